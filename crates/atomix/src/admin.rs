@@ -16,7 +16,7 @@ pub use atomix_protocol::change::{Change, ChangeRefused, NewMember, Plan, Tolera
 pub use atomix_protocol::client::{ManageAction, ManageOutcome};
 pub use atomix_protocol::member::Configuration;
 
-/// Longest wait for the resolver.
+/// Maximum wait for the resolver.
 const RESOLVING: Duration = Duration::from_secs(2);
 
 /// Asks the leader to plan or make a change of the members, or to hand leadership over.

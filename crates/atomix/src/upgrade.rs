@@ -50,7 +50,7 @@ impl Atomix {
     /// Holds or finishes an [upgrade](crate::upgrade) of this client's cluster, or returns its state.
     ///
     /// # Errors
-    /// As [`request_over`]. The time limit is the client's connect timeout.
+    /// As [`request_over`]. The timeout is the client's connect timeout.
     pub async fn upgrade(&self, action: UpgradeAction) -> Result<UpgradeStatus, Error> {
         let (options, transport) = self.reach();
         request_over(transport, options.servers.clone(), action, options.connect_timeout).await

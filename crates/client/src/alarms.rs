@@ -142,9 +142,9 @@ mod tests {
 
     use super::*;
 
-    struct Bell(mpsc::Sender<u32>, u32);
+    struct ChannelWaker(mpsc::Sender<u32>, u32);
 
-    impl Wake for Bell {
+    impl Wake for ChannelWaker {
         fn wake(self: Arc<Self>) {
             let _ = self.0.send(self.1);
         }
@@ -157,7 +157,7 @@ mod tests {
         let (sender, rung) = mpsc::channel();
         let set = |number, after| {
             let deadline = host.now() + after;
-            (alarms.set(deadline, &Arc::new(Bell(sender.clone(), number)).into()), deadline)
+            (alarms.set(deadline, &Arc::new(ChannelWaker(sender.clone(), number)).into()), deadline)
         };
         let late = set(0, Duration::from_secs(3_600));
         for number in 1..4 {

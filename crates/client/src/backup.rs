@@ -10,12 +10,12 @@ use atomix_protocol::status::Status;
 use atomix_protocol::{Address, ClusterId, Index, MemberKind, backup_report};
 use atomix_transport::Transport;
 use bytes::Bytes;
-use tokio::time::{sleep, timeout};
+use tokio::time::{self, sleep};
 
 use crate::ClientError;
-use crate::dialogue::{Dialogue, Failure, is_name};
 use crate::leader_search::{Answer, Request, search};
-use crate::status::{fittest, status_on};
+use crate::rpc::{Failure, RpcConnection, is_name};
+use crate::status::{connect_to_best, status_on};
 
 /// Pause between two requests while the server takes the snapshot.
 const PAUSE: Duration = Duration::from_millis(20);
@@ -23,9 +23,9 @@ const PAUSE: Duration = Duration::from_millis(20);
 /// Reads a snapshot of one server's state. A reserve member has none, and relays to a voter.
 #[derive(Debug)]
 pub struct Backup {
-    dialogue: Dialogue,
+    rpc: RpcConnection,
     address: Address,
-    time_limit: Duration,
+    timeout: Duration,
     /// Description of the snapshot.
     pub meta: SnapshotMeta,
     offset: u64,
@@ -36,38 +36,39 @@ impl Backup {
     ///
     /// # Errors
     /// [`ClientError::Unreachable`] if the server has no such snapshot or does not answer within
-    /// `time_limit`. Servers of earlier versions do not answer.
+    /// `timeout`. Servers of earlier versions do not answer.
     pub async fn begin(
         transport: Arc<dyn Transport>,
         address: &Address,
         index: Index,
-        time_limit: Duration,
+        timeout: Duration,
     ) -> Result<Self, ClientError> {
         let unreachable = |reason| ClientError::Unreachable { tried: vec![address.clone()], reason };
         // A host name may also stand for servers that are behind, or have no state.
-        let chosen =
-            if is_name(address) { Some(fittest(&*transport, address, time_limit).await?.0) } else { None };
+        let chosen = if is_name(address) {
+            Some(connect_to_best(&*transport, address, timeout).await?.0)
+        } else {
+            None
+        };
         let begun = async {
-            let mut dialogue = match chosen {
-                Some(dialogue) => dialogue,
-                None => Dialogue::open(&*transport, address).await?.0,
+            let mut rpc = match chosen {
+                Some(rpc) => rpc,
+                None => RpcConnection::open(&*transport, address).await?.0,
             };
-            if dialogue.offers_relay() && is_reserve(&status_on(&mut dialogue).await?) {
-                dialogue.relay_to_leader().await?;
+            if rpc.offers_relay() && is_reserve(&status_on(&mut rpc).await?) {
+                rpc.relay_to_leader().await?;
             }
             loop {
-                match ask(&mut dialogue, BackupRequest::Begin(index)).await? {
-                    (BackupAnswer::Begins(meta), _) => return Ok((dialogue, meta)),
+                match ask(&mut rpc, BackupRequest::Begin(index)).await? {
+                    (BackupAnswer::Begins(meta), _) => return Ok((rpc, meta)),
                     _ => sleep(PAUSE).await,
                 }
             }
         };
-        match timeout(time_limit, begun).await {
-            Ok(Ok((dialogue, meta))) => {
-                Ok(Backup { dialogue, address: address.clone(), time_limit, meta, offset: 0 })
-            }
+        match time::timeout(timeout, begun).await {
+            Ok(Ok((rpc, meta))) => Ok(Backup { rpc, address: address.clone(), timeout, meta, offset: 0 }),
             Ok(Err(failure)) => Err(Failure::at(failure, address)),
-            Err(_) => Err(unreachable(format!("no snapshot within {} s", time_limit.as_secs_f32()))),
+            Err(_) => Err(unreachable(format!("no snapshot within {} s", timeout.as_secs_f32()))),
         }
     }
 
@@ -80,15 +81,15 @@ impl Backup {
         if self.offset == self.meta.size {
             return Ok(None);
         }
-        let asked = ask(&mut self.dialogue, BackupRequest::Read(self.meta.last, self.offset));
-        let reason = match timeout(self.time_limit, asked).await {
+        let asked = ask(&mut self.rpc, BackupRequest::Read(self.meta.last, self.offset));
+        let reason = match time::timeout(self.timeout, asked).await {
             Ok(Ok((BackupAnswer::Part(offset), bytes))) if offset == self.offset && !bytes.is_empty() => {
                 self.offset += bytes.len() as u64;
                 return Ok(Some(bytes));
             }
             Ok(Ok(_)) => "later snapshots have replaced the one that was being read, or it is corrupt".into(),
             Ok(Err(failure)) => return Err(failure.at(&self.address)),
-            Err(_) => format!("no answer within {} s", self.time_limit.as_secs_f32()),
+            Err(_) => format!("no answer within {} s", self.timeout.as_secs_f32()),
         };
         Err(ClientError::Unreachable { tried: vec![self.address.clone()], reason })
     }
@@ -103,9 +104,9 @@ pub async fn report_backup(
     transport: Arc<dyn Transport>,
     addresses: &[Address],
     cluster: ClusterId,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<(), ClientError> {
-    search(transport, addresses, Some(cluster), Report, time_limit).await
+    search(transport, addresses, Some(cluster), Report, timeout).await
 }
 
 struct Report;
@@ -113,13 +114,11 @@ struct Report;
 impl Request for Report {
     type Outcome = ();
 
-    async fn send(&self, dialogue: &mut Dialogue, hello: &Hello) -> Result<Answer<()>, Failure> {
+    async fn send(&self, rpc: &mut RpcConnection, hello: &Hello) -> Result<Answer<()>, Failure> {
         if hello.feature_level < UPGRADES {
             return Ok(Answer::Outcome(()));
         }
-        dialogue
-            .ask_leader(backup_report::frame(), |frame| backup_report::is_frame(frame).then_some(()))
-            .await
+        rpc.ask_leader(backup_report::frame(), |frame| backup_report::is_frame(frame).then_some(())).await
     }
 }
 
@@ -127,10 +126,10 @@ fn is_reserve(status: &Status) -> bool {
     status.members.iter().any(|member| Some(member.id) == status.server && member.kind == MemberKind::Reserve)
 }
 
-async fn ask(dialogue: &mut Dialogue, asked: BackupRequest) -> Result<(BackupAnswer, Bytes), Failure> {
+async fn ask(rpc: &mut RpcConnection, asked: BackupRequest) -> Result<(BackupAnswer, Bytes), Failure> {
     let pick = |response| match response {
         ClientResponse::Backup(answer, bytes) => Some((answer, bytes)),
         _ => None,
     };
-    dialogue.ask(ClientRequest::Backup(asked), pick).await
+    rpc.ask(ClientRequest::Backup(asked), pick).await
 }

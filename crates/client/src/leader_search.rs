@@ -9,18 +9,18 @@ use atomix_transport::Transport;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::ClientError;
-use crate::dialogue::{Dialogue, Failure};
 use crate::relays::with_relays;
+use crate::rpc::{Failure, RpcConnection};
 use crate::server_list::read_addresses;
 
 /// Pause between two rounds through all servers while no leader was found.
 const PAUSE: Duration = Duration::from_millis(50);
-/// Time limit for a server's handshake. Then the next server is tried.
+/// Timeout for a server's handshake. Then the next server is tried.
 const HANDSHAKE: Duration = Duration::from_secs(2);
 /// Denials after which the search ends. A follower may not have applied a new rule yet.
 const DENIALS: usize = 8;
-/// Maximum number of repetitions of a request that the leader refuses only until its next commits.
-const REPETITIONS: usize = 10;
+/// Maximum number of retries of a request that the leader refuses only until its next commits.
+const MAX_RETRIES: usize = 10;
 
 /// A request that only the leader answers.
 pub(crate) trait Request: Send + Sync {
@@ -29,7 +29,7 @@ pub(crate) trait Request: Send + Sync {
     /// Sends the request to a server with this handshake.
     fn send(
         &self,
-        dialogue: &mut Dialogue,
+        rpc: &mut RpcConnection,
         hello: &Hello,
     ) -> impl Future<Output = Result<Answer<Self::Outcome>, Failure>> + Send;
 
@@ -50,7 +50,7 @@ pub(crate) async fn search<R: Request>(
     addresses: &[Address],
     cluster: Option<ClusterId>,
     request: R,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<R::Outcome, ClientError> {
     let addresses = &read_addresses(&*transport, addresses)?[..];
     if addresses.is_empty() {
@@ -66,14 +66,14 @@ pub(crate) async fn search<R: Request>(
         tried: Vec::new(),
         reason: String::new(),
     };
-    let found = timeout_at(Instant::now() + time_limit, search.run(addresses)).await;
+    let found = timeout_at(Instant::now() + timeout, search.run(addresses)).await;
     match found {
         Ok(outcome) => outcome,
         Err(_) if let Some(unknown) = search.if_lost.take() => Ok(unknown),
         Err(_) if let Some(refusal) = search.refusal.take() => Ok(refusal),
         Err(_) => {
             if search.reason.is_empty() {
-                search.reason = format!("no answer within {} s", time_limit.as_secs_f32());
+                search.reason = format!("no answer within {} s", timeout.as_secs_f32());
             }
             Err(ClientError::Unreachable { tried: search.tried, reason: search.reason })
         }
@@ -146,7 +146,7 @@ impl<R: Request> Search<R> {
 
     /// Asks a server, and repeats the request while its refusal is about to end.
     async fn ask_repeatedly(&mut self, address: &Address) -> Result<Answer<R::Outcome>, Failure> {
-        for _ in 0..REPETITIONS {
+        for _ in 0..MAX_RETRIES {
             match self.ask(address).await? {
                 Answer::Outcome(outcome) if R::ends_soon(&outcome) => self.refusal = Some(outcome),
                 answer => return Ok(answer),
@@ -160,9 +160,9 @@ impl<R: Request> Search<R> {
         if !self.tried.contains(address) {
             self.tried.push(address.clone());
         }
-        let (mut dialogue, hello) = match timeout(HANDSHAKE, Dialogue::open(&*self.transport, address)).await
+        let (mut rpc, hello) = match timeout(HANDSHAKE, RpcConnection::open(&*self.transport, address)).await
         {
-            Ok(dialogue) => dialogue?,
+            Ok(rpc) => rpc?,
             Err(_) => return Err(format!("{address} did not answer within {} s", HANDSHAKE.as_secs()).into()),
         };
         if let Some(cluster) = hello.cluster
@@ -171,22 +171,22 @@ impl<R: Request> Search<R> {
             self.is_misled = true;
             return Err(format!("{address} belongs to another cluster").into());
         }
-        let answer = self.send(&mut dialogue, &hello).await?;
+        let answer = self.send(&mut rpc, &hello).await?;
         let Answer::NotLeader(leader) = &answer else { return Ok(answer) };
         // A reserve member knows no leader. And the leader's address may lead elsewhere in this network.
         let is_dead_end = self.is_misled || leader.as_ref().is_none_or(|leader| leader == address);
         if is_dead_end
-            && dialogue.offers_relay()
-            && let Ok(Ok(hello)) = timeout(HANDSHAKE, dialogue.relay_to_leader()).await
+            && rpc.offers_relay()
+            && let Ok(Ok(hello)) = timeout(HANDSHAKE, rpc.relay_to_leader()).await
         {
-            return self.send(&mut dialogue, &hello).await;
+            return self.send(&mut rpc, &hello).await;
         }
         Ok(answer)
     }
 
-    async fn send(&mut self, dialogue: &mut Dialogue, hello: &Hello) -> Result<Answer<R::Outcome>, Failure> {
+    async fn send(&mut self, rpc: &mut RpcConnection, hello: &Hello) -> Result<Answer<R::Outcome>, Failure> {
         self.if_lost = self.request.if_lost();
-        let answer = self.request.send(dialogue, hello).await?;
+        let answer = self.request.send(rpc, hello).await?;
         self.if_lost = None;
         Ok(answer)
     }

@@ -10,8 +10,8 @@ use atomix_protocol::{Address, ClusterId};
 use atomix_transport::Transport;
 
 use crate::ClientError;
-use crate::dialogue::{Dialogue, Failure};
 use crate::leader_search::{Answer, Request, search};
+use crate::rpc::{Failure, RpcConnection};
 
 /// Ticket of the request. Each connection carries only one at a time.
 const TICKET: u64 = 1;
@@ -20,7 +20,7 @@ const TICKET: u64 = 1;
 /// session.
 ///
 /// Searches for the leader at `addresses`, and at the addresses that these servers name. If the leader's
-/// address does not answer, one of `addresses` relays the request. `time_limit` bounds the search and the
+/// address does not answer, one of `addresses` relays the request. `timeout` bounds the search and the
 /// wait for the answer.
 ///
 /// - A change or transfer is sent again only after a server has reported that it did not do it. If an answer
@@ -39,9 +39,9 @@ pub async fn manage(
     transport: Arc<dyn Transport>,
     addresses: &[Address],
     action: ManageAction,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<ManageOutcome, ClientError> {
-    search(transport, addresses, None, action, time_limit).await
+    search(transport, addresses, None, action, timeout).await
 }
 
 /// Does the same as [`manage()`], but only a server of this cluster gets the request.
@@ -53,16 +53,16 @@ pub async fn manage_cluster(
     addresses: &[Address],
     cluster: ClusterId,
     action: ManageAction,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<ManageOutcome, ClientError> {
-    search(transport, addresses, Some(cluster), action, time_limit).await
+    search(transport, addresses, Some(cluster), action, timeout).await
 }
 
 impl Request for ManageAction {
     type Outcome = ManageOutcome;
 
-    async fn send(&self, dialogue: &mut Dialogue, _: &Hello) -> Result<Answer<ManageOutcome>, Failure> {
-        dialogue.ask(ClientRequest::Manage(Manage { ticket: TICKET, action: self.clone() }), answer_in).await
+    async fn send(&self, rpc: &mut RpcConnection, _: &Hello) -> Result<Answer<ManageOutcome>, Failure> {
+        rpc.ask(ClientRequest::Manage(Manage { ticket: TICKET, action: self.clone() }), answer_in).await
     }
 
     fn if_lost(&self) -> Option<ManageOutcome> {

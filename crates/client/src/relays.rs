@@ -18,7 +18,7 @@ use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::ClientError;
-use crate::dialogue::{Dialogue, Failure};
+use crate::rpc::{Failure, RpcConnection};
 use crate::server_list::read_addresses;
 use crate::status::{status_on, within};
 
@@ -26,7 +26,7 @@ use crate::status::{status_on, within};
 const HEAD_START: Duration = Duration::from_millis(250);
 /// Time that one server has before the next one is asked too.
 const STAGGER: Duration = Duration::from_millis(100);
-/// Time limit for the handshake of such a server.
+/// Timeout for the handshake of such a server.
 const HANDSHAKE: Duration = Duration::from_millis(1_500);
 
 /// Returns a transport that reaches each member of a cluster, also from behind a mapped port, a tunnel or a
@@ -54,26 +54,26 @@ pub fn with_relays(transport: Arc<dyn Transport>, servers: &[Address]) -> Arc<dy
 /// # Errors
 /// [`ClientError::Denied`] if the client lacks the right `manage` at `/`. [`ClientError::Unreachable`]
 /// without a leader, or if neither a member nor a server with an empty data directory answers within
-/// `time_limit`.
+/// `timeout`.
 pub async fn newcomer_status(
     transport: Arc<dyn Transport>,
     servers: &[Address],
     address: &Address,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<Status, ClientError> {
     let servers = read_addresses(&*transport, servers)?;
     let asking = first_of(servers, |server| {
         let transport = transport.clone();
         let newcomer = Destination::Newcomer(address.clone());
         async move {
-            let mut dialogue = enter(&*transport, &server).await?;
-            dialogue.relay_to_leader().await?;
-            dialogue.relay(newcomer).await?;
-            dialogue.handshake().await?;
-            status_on(&mut dialogue).await
+            let mut rpc = enter(&*transport, &server).await?;
+            rpc.relay_to_leader().await?;
+            rpc.relay(newcomer).await?;
+            rpc.handshake().await?;
+            status_on(&mut rpc).await
         }
     });
-    within(address, time_limit, asking).await
+    within(address, timeout, asking).await
 }
 
 /// Begins an attempt at one server after the other. Returns the first success, or else the first refusal.
@@ -99,11 +99,11 @@ where
 }
 
 /// Connects to a server that offers relays.
-async fn enter(transport: &dyn Transport, server: &Address) -> Result<Dialogue, Failure> {
-    let greeted = timeout(HANDSHAKE, Dialogue::greet(transport, server)).await;
-    let (dialogue, hello) = greeted.map_err(|_| format!("{server} does not answer"))??;
-    if dialogue.offers_relay() {
-        return Ok(dialogue);
+async fn enter(transport: &dyn Transport, server: &Address) -> Result<RpcConnection, Failure> {
+    let opened = timeout(HANDSHAKE, RpcConnection::open_once(transport, server)).await;
+    let (rpc, hello) = opened.map_err(|_| format!("{server} does not answer"))??;
+    if rpc.offers_relay() {
+        return Ok(rpc);
     }
     let reason =
         if hello.feature_level < OPERATORS { "it is too old: upgrade it" } else { "it is no member" };
@@ -127,10 +127,10 @@ impl WithRelays {
             let transport = self.inner.clone();
             let member = Destination::Member(member.into());
             async move {
-                let mut dialogue = enter(&*transport, &server).await?;
-                let granted = timeout(limits::HANDSHAKE_TIMEOUT, dialogue.relay(member)).await;
+                let mut rpc = enter(&*transport, &server).await?;
+                let granted = timeout(limits::HANDSHAKE_TIMEOUT, rpc.relay(member)).await;
                 granted.map_err(|_| format!("{server} does not answer"))??;
-                Ok(dialogue.into_connection())
+                Ok(rpc.into_connection())
             }
         })
         .await?;
@@ -159,17 +159,17 @@ impl WithRelays {
 
     /// Returns a connection to the member that has this address in the cluster's own network.
     async fn verified(&self, connection: Connection, address: &str) -> Option<Connection> {
-        let (mut dialogue, hello) = Dialogue::greet_on(connection).await.ok()?;
+        let (mut rpc, hello) = RpcConnection::open_on(connection).await.ok()?;
         let is_ours = self.clusters.lock().contains(&hello.cluster?);
         if !is_ours {
             return self.through_any(address).await.ok();
         }
-        if !dialogue.offers_relay() {
+        if !rpc.offers_relay() {
             return None;
         }
         // The member itself grants this at once, and expects another handshake.
-        dialogue.relay(Destination::Member(address.into())).await.ok()?;
-        Some(dialogue.into_connection())
+        rpc.relay(Destination::Member(address.into())).await.ok()?;
+        Some(rpc.into_connection())
     }
 }
 

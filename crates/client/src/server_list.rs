@@ -10,10 +10,10 @@ use atomix_transport::Transport;
 use tokio::task::{JoinError, JoinSet};
 use tokio::time::{Instant, timeout};
 
-use crate::dialogue::Dialogue;
+use crate::rpc::RpcConnection;
 use crate::{ClientError, DifferentClusters};
 
-/// Shortest wait for the other servers to name their cluster, after the session has opened.
+/// Minimum wait for the other servers to name their cluster, after the session has opened.
 const MIN_WAIT: Duration = Duration::from_millis(50);
 /// A slow connection extends the wait by its own duration, up to this limit.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(200);
@@ -46,7 +46,7 @@ impl ClusterCheck {
         for server in servers.iter().take(limits::MEMBERS).cloned() {
             let transport = transport.clone();
             requests.spawn(async move {
-                let (_, hello) = Dialogue::open(&*transport, &server).await.ok()?;
+                let (_, hello) = RpcConnection::open(&*transport, &server).await.ok()?;
                 Some((server, hello.cluster?))
             });
         }

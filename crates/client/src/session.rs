@@ -17,7 +17,7 @@ use tokio::task::yield_now;
 
 use crate::spans::Spans;
 
-/// Longest time for which a `Drop` blocks its thread.
+/// Maximum time for which a `Drop` blocks its thread.
 const MAX_FLUSH: Duration = Duration::from_millis(500);
 
 /// A session whose driver runs on a tokio runtime.
@@ -42,7 +42,7 @@ impl RunningSession {
             flushed.await;
             drop(done);
         });
-        // After the time limit, the session's timeout frees what it holds.
+        // If this wait ends first, the session's timeout frees what it holds.
         let _ = is_done.recv_timeout(MAX_FLUSH);
     }
 }

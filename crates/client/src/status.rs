@@ -9,12 +9,12 @@ use atomix_protocol::setup::Setup;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, limits};
 use atomix_transport::Transport;
-use tokio::time::{Instant, timeout, timeout_at};
+use tokio::time::{self, Instant, timeout_at};
 
 use crate::ClientError;
-use crate::dialogue::{Dialogue, Failure, is_name};
+use crate::rpc::{Failure, RpcConnection, is_name};
 
-/// Longest wait for a better answer from another server of a name.
+/// Maximum wait for a better answer from another server of a name.
 const FURTHER_SERVER: Duration = Duration::from_secs(1);
 
 /// Requests the [`Status`] of one server. Needs neither a session nor a leader.
@@ -23,25 +23,25 @@ const FURTHER_SERVER: Duration = Duration::from_secs(1);
 /// leader, if there is one.
 ///
 /// # Errors
-/// [`ClientError::Unreachable`] if the server refuses or does not answer within `time_limit`.
+/// [`ClientError::Unreachable`] if the server refuses or does not answer within `timeout`.
 /// [`ClientError::Denied`] if the client has no rights.
 pub async fn status(
     transport: Arc<dyn Transport>,
     address: &Address,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<Status, ClientError> {
-    Ok(fittest(&*transport, address, time_limit).await?.1)
+    Ok(connect_to_best(&*transport, address, timeout).await?.1)
 }
 
 /// Connects to a server, and returns its status too. Of the servers of a host name, it takes the first that
 /// has caught up with a leader. Otherwise it takes the one that knows most.
-pub(crate) async fn fittest(
+pub(crate) async fn connect_to_best(
     transport: &dyn Transport,
     address: &Address,
-    time_limit: Duration,
-) -> Result<(Dialogue, Status), ClientError> {
-    let until = Instant::now() + time_limit;
-    let mut best = within(address, time_limit, ask_status(transport, address)).await?;
+    timeout: Duration,
+) -> Result<(RpcConnection, Status), ClientError> {
+    let until = Instant::now() + timeout;
+    let mut best = within(address, timeout, ask_status(transport, address)).await?;
     let mut seen = vec![best.1.incarnation];
     let rank = |status: &Status| (status.is_serving(), status.leader.is_some(), !status.members.is_empty());
     while !best.1.is_serving() && is_name(address) && seen.len() < limits::MEMBERS {
@@ -59,18 +59,21 @@ pub(crate) async fn fittest(
     Ok(best)
 }
 
-async fn ask_status(transport: &dyn Transport, address: &Address) -> Result<(Dialogue, Status), Failure> {
-    let (mut dialogue, _) = Dialogue::open(transport, address).await?;
-    let status = status_on(&mut dialogue).await?;
-    Ok((dialogue, status))
+async fn ask_status(
+    transport: &dyn Transport,
+    address: &Address,
+) -> Result<(RpcConnection, Status), Failure> {
+    let (mut rpc, _) = RpcConnection::open(transport, address).await?;
+    let status = status_on(&mut rpc).await?;
+    Ok((rpc, status))
 }
 
-pub(crate) async fn status_on(dialogue: &mut Dialogue) -> Result<Status, Failure> {
+pub(crate) async fn status_on(rpc: &mut RpcConnection) -> Result<Status, Failure> {
     let pick = |response| match response {
         ClientResponse::Status(status) => Some(*status),
         _ => None,
     };
-    dialogue.ask(ClientRequest::Status, pick).await
+    rpc.ask(ClientRequest::Status, pick).await
 }
 
 /// Requests the names and values of the counters that [`Status`] lacks. A server of an earlier version has
@@ -81,9 +84,9 @@ pub(crate) async fn status_on(dialogue: &mut Dialogue) -> Result<Status, Failure
 pub async fn counters(
     transport: Arc<dyn Transport>,
     address: &Address,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<Vec<(String, u64)>, ClientError> {
-    within(address, time_limit, async { StatusLink::dial(&*transport, address).await?.ask_counters().await })
+    within(address, timeout, async { StatusLink::dial(&*transport, address).await?.ask_counters().await })
         .await
 }
 
@@ -94,16 +97,15 @@ pub async fn counters(
 pub async fn setup(
     transport: Arc<dyn Transport>,
     address: &Address,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<Option<Setup>, ClientError> {
-    within(address, time_limit, async { StatusLink::dial(&*transport, address).await?.ask_setup().await })
-        .await
+    within(address, timeout, async { StatusLink::dial(&*transport, address).await?.ask_setup().await }).await
 }
 
 /// A connection to one server, for a program that requests its status again and again. It needs neither a
 /// session nor a leader.
 ///
-/// The calls have no time limit. After one has failed or was dropped, open a new link.
+/// The calls have no timeout. After one has failed or was dropped, open a new link.
 ///
 /// ```no_run
 /// # async fn example(transport: &dyn atomix_transport::Transport) -> Result<(), atomix_client::ClientError> {
@@ -116,7 +118,7 @@ pub async fn setup(
 #[derive(Debug)]
 pub struct StatusLink {
     address: Address,
-    dialogue: Dialogue,
+    rpc: RpcConnection,
     hello: Hello,
 }
 
@@ -135,7 +137,7 @@ impl StatusLink {
     /// # Errors
     /// As [`StatusLink::open`].
     pub async fn status(&mut self) -> Result<Status, ClientError> {
-        status_on(&mut self.dialogue).await.map_err(|failure| failure.at(&self.address))
+        status_on(&mut self.rpc).await.map_err(|failure| failure.at(&self.address))
     }
 
     /// Requests the counters that [`Status`] lacks. A server of an earlier version has none.
@@ -155,8 +157,8 @@ impl StatusLink {
     }
 
     async fn dial(transport: &dyn Transport, address: &Address) -> Result<Self, Failure> {
-        let (dialogue, hello) = Dialogue::open(transport, address).await?;
-        Ok(StatusLink { address: address.clone(), dialogue, hello })
+        let (rpc, hello) = RpcConnection::open(transport, address).await?;
+        Ok(StatusLink { address: address.clone(), rpc, hello })
     }
 
     async fn ask_counters(&mut self) -> Result<Vec<(String, u64)>, Failure> {
@@ -167,22 +169,22 @@ impl StatusLink {
             ClientResponse::Counters(counters) => Some(counters),
             _ => None,
         };
-        self.dialogue.ask(ClientRequest::Counters, pick).await
+        self.rpc.ask(ClientRequest::Counters, pick).await
     }
 
     async fn ask_setup(&mut self) -> Result<Option<Setup>, Failure> {
         if self.hello.feature_level < OPERATORS {
             return Ok(None);
         }
-        self.dialogue.ask_setup().await.map(Some)
+        self.rpc.ask_setup().await.map(Some)
     }
 }
 
 pub(crate) async fn within<T>(
     address: &Address,
-    time_limit: Duration,
+    timeout: Duration,
     request: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, ClientError> {
-    let late = |_| Err(format!("no answer within {} s", time_limit.as_secs_f32()).into());
-    timeout(time_limit, request).await.unwrap_or_else(late).map_err(|failure| failure.at(address))
+    let late = |_| Err(format!("no answer within {} s", timeout.as_secs_f32()).into());
+    time::timeout(timeout, request).await.unwrap_or_else(late).map_err(|failure| failure.at(address))
 }

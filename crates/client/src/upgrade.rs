@@ -10,8 +10,8 @@ use atomix_protocol::upgrade::{UpgradeAction, UpgradeStatus};
 use atomix_transport::Transport;
 
 use crate::ClientError;
-use crate::dialogue::{Dialogue, Failure};
 use crate::leader_search::{Answer, Request, search};
+use crate::rpc::{Failure, RpcConnection};
 use crate::status::status_on;
 
 /// Sends a request about an upgrade to the leader, which it finds as [`manage()`](crate::manage()) does. Needs no
@@ -24,10 +24,10 @@ pub async fn upgrade(
     transport: Arc<dyn Transport>,
     addresses: &[Address],
     action: UpgradeAction,
-    time_limit: Duration,
+    timeout: Duration,
 ) -> Result<Option<UpgradeStatus>, ClientError> {
     let is_sent = &AtomicBool::new(false);
-    match search(transport, addresses, None, UpgradeRequest { action, is_sent }, time_limit).await {
+    match search(transport, addresses, None, UpgradeRequest { action, is_sent }, timeout).await {
         Err(ClientError::Unreachable { reason, .. })
             if action != UpgradeAction::Status && is_sent.load(Ordering::Relaxed) =>
         {
@@ -47,8 +47,8 @@ struct UpgradeRequest<'a> {
 impl Request for UpgradeRequest<'_> {
     type Outcome = Option<UpgradeStatus>;
 
-    async fn send(&self, dialogue: &mut Dialogue, hello: &Hello) -> Result<Answer<Self::Outcome>, Failure> {
-        let status = status_on(dialogue).await?;
+    async fn send(&self, rpc: &mut RpcConnection, hello: &Hello) -> Result<Answer<Self::Outcome>, Failure> {
+        let status = status_on(rpc).await?;
         if status.role != "leader" {
             let leader = status.members.into_iter().find(|member| Some(member.id) == status.leader);
             return Ok(Answer::NotLeader(leader.map(|leader| leader.client_address)));
@@ -57,6 +57,6 @@ impl Request for UpgradeRequest<'_> {
             return Ok(Answer::Outcome(None));
         }
         self.is_sent.store(true, Ordering::Relaxed);
-        dialogue.ask_leader(self.action.encode(), |frame| UpgradeStatus::decode(frame).map(Some)).await
+        rpc.ask_leader(self.action.encode(), |frame| UpgradeStatus::decode(frame).map(Some)).await
     }
 }

@@ -273,7 +273,7 @@ pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     } else if is_greeting {
         node.refuse(id, RefusalReason::Busy, &detail);
     } else {
-        node.turn_away(id, &detail);
+        node.refuse_and_close(id, &detail);
     }
 }
 

@@ -13,7 +13,7 @@ pub(crate) struct Conditions {
     pub(crate) has_rules: bool,
     /// Whether a limit applies to the client.
     pub(crate) has_limits: bool,
-    /// See [`disk::refuses_for_room`].
+    /// See [`disk::refuses_for_full_disk`].
     pub(crate) is_disk_full: bool,
     /// The events and replies that the last command has acknowledged.
     pub(crate) acknowledged: Option<(Index, Sequence)>,
@@ -25,7 +25,7 @@ impl Conditions {
             link,
             has_rules: node.rules().is_some(),
             has_limits: limits::has_limits(node, link),
-            is_disk_full: disk::refuses_for_room(node),
+            is_disk_full: disk::refuses_for_full_disk(node),
             acknowledged: None,
         }
     }

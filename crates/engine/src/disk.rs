@@ -12,7 +12,7 @@ use crate::output::{Notice, StopReason};
 use crate::storage::Taken;
 
 /// Maximum number of descriptions of corruption in one notice. The status has them all.
-const NAMED: usize = 3;
+const MAX_NAMED: usize = 3;
 
 /// Maximum bytes of a full disk's reserve for new sessions and their first commands. Other commands get half as
 /// much again.
@@ -32,7 +32,7 @@ const IN_FLIGHT_SHARE: u64 = 32;
 
 /// Reports corruption found at the start. If this server is the only voter, the lost entries are gone for good,
 /// and it stops.
-pub(crate) fn report_damage(node: &mut Node) {
+pub(crate) fn report_corruption(node: &mut Node) {
     let Some(raft) = &node.raft else { return };
     let own = raft.server();
     let until = raft.repair_until();
@@ -40,7 +40,7 @@ pub(crate) fn report_damage(node: &mut Node) {
     let configuration = raft.configuration();
     let sole = configuration.outgoing_voters.is_none() && configuration.voters().eq([own]);
     if until.is_some() || !node.disk.damage.is_empty() {
-        node.notice(Notice::Damaged { damage: node.disk.damage.clone(), repair_until: until });
+        node.notice(Notice::Corrupt { damage: node.disk.damage.clone(), repair_until: until });
     }
     if sole && let Some(until) = until {
         let reach = match until {
@@ -49,19 +49,19 @@ pub(crate) fn report_damage(node: &mut Node) {
         };
         node.stop(StopReason::Damaged(format!(
                 "the log is corrupt{}: what came behind entry {last} may be lost, {reach}, and no other server has it",
-                damage_in_words(node),
+                describe_corruption(node),
             )));
     }
 }
 
 /// Returns the first descriptions of corruption, in brackets.
-fn damage_in_words(node: &Node) -> String {
+fn describe_corruption(node: &Node) -> String {
     let damage = &node.disk.damage;
     if damage.is_empty() {
         return String::new();
     }
-    let named = damage.iter().take(NAMED).map(String::as_str).collect::<Vec<_>>().join("; ");
-    let more = damage.len().saturating_sub(NAMED);
+    let named = damage.iter().take(MAX_NAMED).map(String::as_str).collect::<Vec<_>>().join("; ");
+    let more = damage.len().saturating_sub(MAX_NAMED);
     if more > 0 { format!(" ({named}; and {more} more)") } else { format!(" ({named})") }
 }
 
@@ -79,7 +79,7 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
     }
     if !node.disk.full && node.leads() && raft.lacks_room(node.now) {
         return Some(
-            "the disks of too many members are full: no commands are taken, until there is room".into(),
+            "the disks of too many members are full: no commands are taken, until disk space is freed".into(),
         );
     }
     if !node.disk.full {
@@ -87,7 +87,7 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
     }
     let waits =
         if node.leads() { "no commands are taken" } else { "this server will not lead if another can" };
-    Some(format!("the disk is full but for what is kept in reserve: {waits}, until there is room"))
+    Some(format!("the disk is full but for what is kept in reserve: {waits}, until disk space is freed"))
 }
 
 /// A write of consensus is durable. It may have completed the repair of a corrupt log.
@@ -100,7 +100,7 @@ pub(crate) fn on_log_written(node: &mut Node, token: u64) {
     }
 }
 
-/// The disk has room again, or only its reserve is left.
+/// The disk has space again, or only its reserve is left.
 pub(crate) fn on_room(node: &mut Node, room: bool) {
     let is_full = !room;
     if node.disk.full != is_full {
@@ -117,7 +117,7 @@ pub(crate) fn on_room(node: &mut Node, room: bool) {
     }
 }
 
-/// A write found no room. Consensus repeats its own writes.
+/// A write found no space. Consensus repeats its own writes.
 pub(crate) fn on_not_written(node: &mut Node, token: u64, batch: WriteBatch) {
     if node.raft.is_some() {
         node.disk.needs_snapshot = true;
@@ -128,27 +128,27 @@ pub(crate) fn on_not_written(node: &mut Node, token: u64, batch: WriteBatch) {
 }
 
 /// Returns whether new commands are refused because this disk is full, or those of the followers that a
-/// commit needs. While the leadership moves to a server with room, commands wait for that leader instead.
-pub(crate) fn refuses_for_room(node: &Node) -> bool {
+/// commit needs. While the leadership moves to a server with space, commands wait for that leader instead.
+pub(crate) fn refuses_for_full_disk(node: &Node) -> bool {
     let Some(raft) = &node.raft else { return node.disk.full };
     (node.disk.full || raft.lacks_room(node.now)) && !raft.is_handing_over()
 }
 
-/// Returns whether there is room for a new session. A full disk gives part of its reserve for that.
-pub(crate) fn has_room_for_session(node: &mut Node) -> bool {
-    !refuses_for_room(node) || charge_newcomer(node, SESSION_BYTES)
+/// Returns whether there is space for a new session. A full disk gives part of its reserve for that.
+pub(crate) fn has_space_for_session(node: &mut Node) -> bool {
+    !refuses_for_full_disk(node) || charge_newcomer(node, SESSION_BYTES)
 }
 
-/// Returns whether a full disk's reserve has room for a skip, or for a command that frees or reads. When
+/// Returns whether a full disk's reserve has space for a skip, or for a command that frees or reads. When
 /// their budget is used up, only the first commands of later sessions pass. So clients that poll can't lock
 /// an operator out.
-pub(crate) fn has_room_for_command(node: &mut Node, header: CommandHeader, length: usize) -> bool {
+pub(crate) fn has_space_for_command(node: &mut Node, header: CommandHeader, length: usize) -> bool {
     let bytes = length as u64 + ENTRY_BYTES;
-    let most = newcomers_budget(node) / 2;
+    let max = newcomers_budget(node) / 2;
     let taken = &mut node.disk.taken;
-    if taken.by_commands + bytes <= most {
+    if taken.by_commands + bytes <= max {
         taken.by_commands += bytes;
-        node.disk.needs_snapshot |= taken.by_commands > most / 2;
+        node.disk.needs_snapshot |= taken.by_commands > max / 2;
         return true;
     }
     node.disk.needs_snapshot = true;
@@ -163,14 +163,14 @@ fn newcomers_budget(node: &Node) -> u64 {
 }
 
 fn charge_newcomer(node: &mut Node, bytes: u64) -> bool {
-    let most = newcomers_budget(node);
+    let max = newcomers_budget(node);
     let taken = node.disk.taken.by_newcomers + bytes;
-    // A snapshot gives the room of the earlier ones back.
-    node.disk.needs_snapshot |= taken > most / 2;
-    if taken <= most {
+    // A snapshot gives the space of the earlier ones back.
+    node.disk.needs_snapshot |= taken > max / 2;
+    if taken <= max {
         node.disk.taken.by_newcomers = taken;
     }
-    taken <= most
+    taken <= max
 }
 
 /// Returns whether a command of this length must wait for earlier ones. Entries that don't fit into the log
@@ -178,8 +178,8 @@ fn charge_newcomer(node: &mut Node, bytes: u64) -> bool {
 pub(crate) fn has_too_much_in_flight(node: &Node, length: usize) -> bool {
     let Some(space) = node.disk.space.filter(|space| space.is_tight) else { return false };
     let in_flight = node.raft.as_ref().map_or(0, Raft::unapplied_bytes);
-    let most = (space.headroom / 2).max(node.options.snapshot_log_bytes / IN_FLIGHT_SHARE);
-    in_flight > 0 && in_flight + length as u64 > most
+    let max = (space.headroom / 2).max(node.options.snapshot_log_bytes / IN_FLIGHT_SHARE);
+    in_flight > 0 && in_flight + length as u64 > max
 }
 
 /// Ends consensus after a failure of the disk. `status` is the last one from before the failure.

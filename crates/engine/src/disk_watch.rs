@@ -26,7 +26,7 @@ const HANG: Duration = Duration::from_secs(5);
 /// On a slow disk, the write must also have waited this many times as long as a typical one.
 const HANG_FACTOR: u32 = 4;
 /// Interval between two looks at a write that waits. Also the pause between probes while the speed changes.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A change in how the disk responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -111,7 +111,7 @@ impl DiskWatch {
     fn look(&mut self, now: LocalTime) {
         let pause = now.since(self.looked);
         self.looked = now;
-        if pause > LOOK * 2 {
+        if pause > POLL_INTERVAL * 2 {
             for since in [&mut self.write, &mut self.probe].into_iter().flatten() {
                 *since = *since + pause;
             }
@@ -208,7 +208,7 @@ pub(crate) fn on_time(node: &mut Node) {
 /// Returns when [`on_time`] must be called.
 pub(crate) fn next_deadline(node: &Node) -> Option<LocalTime> {
     let watch = &node.disk_watch;
-    if watch.busy_since().is_some() { Some(watch.looked + LOOK) } else { next_probe(node) }
+    if watch.busy_since().is_some() { Some(watch.looked + POLL_INTERVAL) } else { next_probe(node) }
 }
 
 fn next_probe(node: &Node) -> Option<LocalTime> {
@@ -217,7 +217,7 @@ fn next_probe(node: &Node) -> Option<LocalTime> {
     if node.raft.is_none() || node.disk.full || watch.busy_since().is_some() {
         return None;
     }
-    Some(watch.idle_since + if watch.is_changing() { interval.min(LOOK) } else { interval })
+    Some(watch.idle_since + if watch.is_changing() { interval.min(POLL_INTERVAL) } else { interval })
 }
 
 /// Logs an entry without effect, if this server leads an idle cluster. Consensus learns only from entries

@@ -17,7 +17,7 @@ use crate::output::Output;
 /// Time for which an election counts as recent.
 const RECENT: Duration = Duration::from_mins(10);
 /// Limit on the elections that are kept.
-const KEPT: usize = 1_024;
+const MAX_KEPT: usize = 1_024;
 /// Time after which a hand-over has failed for certain, and so explains no later election.
 const HAND_OVER: Duration = Duration::from_secs(30);
 
@@ -82,7 +82,7 @@ pub(crate) fn on_role_changed(node: &mut Node, term: Term, leader: Option<Server
         let election = Election { at: node.now, term, cause: cause_of_new_term(node) };
         let elections = &mut node.elections;
         if !core::mem::take(&mut elections.is_starting) {
-            if elections.recent.len() == KEPT {
+            if elections.recent.len() == MAX_KEPT {
                 elections.recent.pop_front();
             }
             elections.recent.push_back(election);

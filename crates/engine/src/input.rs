@@ -50,8 +50,8 @@ pub enum Input {
     SnapshotTaken(SnapshotMeta),
     /// That snapshot can't be written, because the state can't be encoded.
     SnapshotNotTaken(EntryId),
-    /// There was no room for that snapshot, and its bytes are removed. The engine asks again later.
-    SnapshotWithoutRoom(EntryId),
+    /// There was no space for that snapshot, and its bytes are removed. The engine asks again later.
+    SnapshotDiskFull(EntryId),
     /// Answer to [`Output::EncodeBackup`](crate::Output::EncodeBackup): the complete description and the
     /// bytes. `None` if the state can't be encoded.
     BackupEncoded(Option<(SnapshotMeta, Bytes)>),
@@ -109,19 +109,19 @@ pub enum Input {
     Scrubbed(u64),
     /// Stored data is corrupt, missing or unreadable; the text says where. If a read has met the corruption, this
     /// input takes the place of its answer.
-    Damaged(Reading, String),
+    Corrupt(Reading, String),
     /// Answer to [`Output::FinishRepair`](crate::Output::FinishRepair): whether all corrupt files are gone.
     RepairFinished(bool),
     /// A write or a sync has failed for good; the text is the cause. The engine sends no more outputs
     /// for the disk. The process stays up, so that operators can read the cause in its status.
     DiskFailed(String),
-    /// There was no room for the write with that number, and its batch is given back.
+    /// There was no space for the write with that number, and its batch is given back.
     ///
     /// No entry of the batch counts, although other parts of it may be durable. [`Input::Room`] must follow
     /// from time to time until the write succeeds, since entries are written again only after it. Term and
     /// vote are written again at once, without the entries.
     NotWritten(u64, WriteBatch),
-    /// Whether the disk has more room than its reserve. Until the first such input, the engine assumes that
+    /// Whether the disk has more space than its reserve. Until the first such input, the engine assumes that
     /// it has.
     Room(bool),
     /// The space of the storage, if it can tell: at the start, and about once a second.

@@ -48,7 +48,7 @@ pub(crate) fn on_report(node: &mut Node, link: LinkId) {
     let (kind, level) = level_of(raft.cluster_time(node.now));
     let result = if node.levels.agreed(&kind) >= level {
         "done"
-    } else if disk::refuses_for_room(node) {
+    } else if disk::refuses_for_full_disk(node) {
         "refused: the disk is full"
     } else {
         let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level, decided_in });

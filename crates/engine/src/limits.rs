@@ -16,12 +16,12 @@ use crate::origin::{Origin, Proof};
 const LINKS_OF_SERVERS: u64 = 64;
 /// Bytes that an entry takes in the log beside the body of its command, roughly.
 const ENTRY_BYTES: usize = 64;
-/// Longest command that gives something back.
+/// Maximum size of a command that gives something back.
 const RELEASE_BYTES: usize = 32;
 /// The same in a delegated session. It has the session's key, a path, and perhaps the error of a task.
 const DELEGATED_RELEASE_BYTES: usize = 2 << 10;
 
-fn most_links(node: &Node) -> u64 {
+fn max_links(node: &Node) -> u64 {
     let limit = Limit::AllConnections;
     node.options.limits.get(&limit).copied().unwrap_or(limit.default_value())
 }
@@ -48,14 +48,14 @@ fn limit_of(node: &Node, id: LinkId, limit: Limit) -> Option<u64> {
     }
     Some(match limit {
         // One client must leave connections for the others.
-        Limit::Connections => limit.default_value().min(most_links(node) / 4 * 3),
+        Limit::Connections => limit.default_value().min(max_links(node) / 4 * 3),
         _ => limit.default_value(),
     })
 }
 
 /// Refuses an amount above a limit.
 fn within(node: &mut Node, id: LinkId, limit: Limit, amount: u64) -> Result<(), Limit> {
-    let is_exceeded = limit_of(node, id, limit).is_some_and(|most| amount > most);
+    let is_exceeded = limit_of(node, id, limit).is_some_and(|max| amount > max);
     let checked = node.accounts.check(limit, is_exceeded);
     checked.inspect_err(|limit| access::report_denial(node, id, Denial::Limit(*limit)))
 }
@@ -66,14 +66,14 @@ pub(crate) fn has_share(own: usize, total: usize, budget: usize) -> bool {
     total + own <= budget
 }
 
-/// Returns whether the server has no room for one more link.
+/// Returns whether the server has its maximum number of links.
 pub(crate) fn is_full(node: &mut Node) -> bool {
-    node.accounts.check(Limit::AllConnections, node.links.len() >= most_links(node)).is_err()
+    node.accounts.check(Limit::AllConnections, node.links.len() >= max_links(node)).is_err()
 }
 
 /// Returns whether clients use links that servers may need.
-pub(crate) fn is_crowded(node: &mut Node) -> bool {
-    let for_clients = most_links(node) - LINKS_OF_SERVERS.min(most_links(node) / 4);
+pub(crate) fn is_near_link_limit(node: &mut Node) -> bool {
+    let for_clients = max_links(node) - LINKS_OF_SERVERS.min(max_links(node) / 4);
     node.accounts.check(Limit::AllConnections, node.links.len() > for_clients).is_err()
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
     let is_client = matches!(origin.proof, Proof::Client(_) | Proof::Missing);
     let is_accepted = link.dialed.is_none();
     link.origin = origin;
-    if is_client && is_crowded(node) {
+    if is_client && is_near_link_limit(node) {
         node.refuse(id, RefusalReason::Busy, "too many clients");
     } else if is_accepted && count_connection(node, id, LINKS_OF_SERVERS).is_err() {
         node.refuse(id, RefusalReason::Busy, "too many connections from this client");
@@ -123,13 +123,13 @@ fn check_rate(node: &mut Node, id: LinkId, rate: Rate, bytes: usize) -> Result<(
 /// Checks the opening of a session. Returns the name for its entry.
 pub(crate) fn check_session(node: &mut Node, id: LinkId, client: ClientId) -> Result<String, Limit> {
     let account = node.account_of(id);
-    let most = limit_of(node, id, Limit::Sessions);
+    let max = limit_of(node, id, Limit::Sessions);
     // A session that replaces one of the same account adds none.
     let adds = node.table.principal(client) != Some(&*account);
     let more = node.accounts.used(&account).sessions + u64::from(adds);
     within(node, id, Limit::Sessions, node.table.count_of(&account) as u64 + more)?;
     check_rate(node, id, Rate::Overhead, 2 * ENTRY_BYTES)?;
-    Ok(if most.is_none() && account.starts_with('@') { String::new() } else { account.to_string() })
+    Ok(if max.is_none() && account.starts_with('@') { String::new() } else { account.to_string() })
 }
 
 /// Checks a command of a client that has limits, or a skip if there is no body. Returns what it uses until it is

@@ -32,13 +32,13 @@ pub struct Options {
     pub priority: u8,
     /// Settings of consensus.
     pub raft: atomix_raft::Config,
-    /// Longest wait for a handshake.
+    /// Maximum wait for a handshake.
     pub handshake_timeout: Duration,
-    /// Longest wait of a read for its confirmation, and for the entries that it must follow.
+    /// Maximum wait of a read for its confirmation, and for the entries that it must follow.
     pub read_wait: Duration,
     /// Bounds of a session's timeout.
     pub session_timeouts: (Duration, Duration),
-    /// Longest session timeout of a client that may only read.
+    /// Maximum session timeout of a client that may only read.
     pub reader_session_timeout: Duration,
     /// Maximum number of open sessions. It must be equal on all servers, because it decides the effect of log entries. So
     /// users can't set it.
@@ -53,7 +53,7 @@ pub struct Options {
     pub command_bytes: usize,
     /// Listed addresses that stand for several servers.
     pub shared_addresses: Vec<Address>,
-    /// Longest reply or answer that the transport carries.
+    /// Maximum size of a reply or answer that the transport carries.
     pub reply_bytes: usize,
     /// Limits that an operator has set.
     pub limits: BTreeMap<Limit, u64>,

@@ -80,7 +80,7 @@ pub enum Output {
     Measure(Measurement),
     /// Run this work beside the loop; report `Checksums`.
     Checksums(Box<dyn FnOnce() -> Page + Send>),
-    /// Write this state into memory, beside the loop, because the disk has no room for it. The description
+    /// Write this state into memory, beside the loop, because the disk has no space for it. The description
     /// lacks size and checksum. Report `BackupEncoded`.
     EncodeBackup(SnapshotMeta, Box<dyn SnapshotSource>),
     /// Read a chunk of a published snapshot for a follower; report `ChunkRead`.
@@ -345,7 +345,7 @@ pub enum Notice {
     /// This server's state differs from that of the others. It takes the leader's.
     Odd,
     /// The disk was found corrupt when this server started.
-    Damaged {
+    Corrupt {
         /// Descriptions of the corruption.
         damage: Vec<String>,
         /// If entries may be lost, the index through which the log must be repaired before this server votes.
@@ -356,7 +356,7 @@ pub enum Notice {
     /// The corrupt log is repaired through this index at least, and this server votes again.
     Repaired(Index),
     /// This running server has found corruption in its files, and replaces them.
-    FilesDamaged {
+    FilesCorrupt {
         /// Description of the corruption.
         damage: String,
         /// How many repairs have come right before this one.
@@ -372,7 +372,7 @@ pub enum Notice {
         /// Its address.
         address: Address,
     },
-    /// Only the reserve of the disk is left, or there is room again.
+    /// Only the reserve of the disk is left, or there is space again.
     Full(bool),
     /// A call of a resource takes long, or has returned after a long time.
     SlowCall(Box<SlowCall>),
@@ -404,6 +404,7 @@ pub enum StopReason {
     Restore(String),
     /// The log is corrupt, and the lost entries exist nowhere else, since this server is the only voter.
     #[error("{0}")]
+    #[doc(alias = "Corrupt")]
     Damaged(String),
     /// The cluster uses a feature, a kind, an operation or a revision that this server's program lacks.
     #[error("{0}")]

@@ -16,10 +16,10 @@ use atomix_raft::Raft;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// Longest wait for the entries of the corrupt files before the first snapshot. Their commit may need a
+/// Maximum wait for the entries of the corrupt files before the first snapshot. Their commit may need a
 /// follower that waits for this snapshot.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Longest pause between the starts of two repairs in a row.
+/// Maximum pause between the starts of two repairs in a row.
 const MAX_PAUSE: Duration = Duration::from_secs(300);
 /// Passes of the scrub without corruption that end a row of repairs. The first one follows a repair at once, and
 /// says little about the disk.
@@ -69,7 +69,7 @@ pub enum Reading {
 
 impl Output {
     /// Returns what this output reads from the storage. If that fails, the driver reports
-    /// [`Input::Damaged`](crate::Input::Damaged).
+    /// [`Input::Corrupt`](crate::Input::Corrupt).
     #[must_use]
     pub fn reading(&self) -> Option<Reading> {
         Some(match *self {
@@ -156,13 +156,13 @@ impl Repair {
         }
     }
 
-    /// An own snapshot has found no room, or the state can't be encoded.
+    /// An own snapshot has found no space, or the state can't be encoded.
     pub(crate) fn on_snapshot_failed(&mut self) {
         self.lacks_snapshot = self.is_pending();
     }
 
     /// Ends the pause between two repairs. After a shutdown, the state is no longer in memory.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn end_pause(&mut self) {
         self.pause_until = LocalTime::ZERO;
     }
 
@@ -220,7 +220,7 @@ fn covers(raft: &Raft, index: Index, through: Index) -> bool {
 }
 
 /// Records corruption. The caller answers the read that has met it.
-pub(crate) fn on_damaged(node: &mut Node, reading: Reading, damage: String) {
+pub(crate) fn on_corruption(node: &mut Node, reading: Reading, damage: String) {
     let repair = &mut node.disk.repair;
     if node.raft.is_some() && repair.is_new(reading) {
         repair.stage = Stage::Due;
@@ -232,7 +232,7 @@ pub(crate) fn on_damaged(node: &mut Node, reading: Reading, damage: String) {
         }
         repair.damage.push_back(damage.clone());
         let repeats = repair.in_a_row;
-        node.notice(Notice::FilesDamaged { damage, repeats });
+        node.notice(Notice::FilesCorrupt { damage, repeats });
     }
     if matches!(reading, Reading::Entries { .. } | Reading::Chunk { .. }) && node.disk.repair.is_stalled() {
         hand_over(node);
@@ -299,7 +299,7 @@ pub(crate) fn on_finished(node: &mut Node, is_complete: bool) {
     }
     repair.stage = Stage::Idle;
     repair.finished += 1;
-    node.disk.scrub.hurry(node.now);
+    node.disk.scrub.end_pause(node.now);
     node.notice(Notice::FilesReplaced);
 }
 

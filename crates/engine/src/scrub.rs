@@ -58,7 +58,7 @@ enum Stage {
 
 impl Scrub {
     /// Ends the pause, so that the files of a repair are verified while the state is still in memory.
-    pub(crate) fn hurry(&mut self, now: LocalTime) {
+    pub(crate) fn end_pause(&mut self, now: LocalTime) {
         self.is_outdated |= self.began.is_some();
         if !matches!(self.stage, Stage::Reading) {
             self.stage = Stage::Pausing(now);
@@ -66,7 +66,7 @@ impl Scrub {
     }
 
     /// The step has met corruption, which ends the pass.
-    pub(crate) fn on_damaged(&mut self, now: LocalTime) {
+    pub(crate) fn on_corruption(&mut self, now: LocalTime) {
         self.began = None;
         self.is_outdated = false;
         self.stage = Stage::Pausing(now);

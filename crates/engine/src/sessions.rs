@@ -68,7 +68,7 @@ pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
 /// Returns how long clients of a lost history may still count on their sessions. Only a leader knows that;
 /// others return zero.
 ///
-/// The time runs from the start of this process. It is the longest session timeout that servers grant, if an
+/// The time runs from the start of this process. It is the maximum session timeout that servers grant, if an
 /// operator has limited that. Otherwise it is the longest one in the copy, and at least the default.
 fn settled_in(node: &mut Node) -> Duration {
     if !node.is_established() {

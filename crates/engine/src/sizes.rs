@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::output::Output;
 use crate::quotas::{self, Quota};
 
-/// Shortest pause between two measurements.
+/// Minimum pause between two measurements.
 const PAUSE: Duration = Duration::from_secs(1);
 /// The pause also lasts this many times as long as the last measurement. A change during a measurement copies
 /// its resource, so large ones are measured seldom.
@@ -72,7 +72,7 @@ impl Measuring {
 
 /// Returns whether commands are refused, or wait for a measurement.
 fn is_urgent(node: &Node) -> bool {
-    disk::refuses_for_room(node) || quotas::may_be_reached(node)
+    disk::refuses_for_full_disk(node) || quotas::may_be_reached(node)
 }
 
 /// Returns the size of the applied state. Zero for a state machine that can't tell.
@@ -94,11 +94,12 @@ pub(crate) fn unmeasured_bytes(node: &Node) -> u64 {
 pub(crate) fn gauges(node: &Node) -> Vec<(String, u64)> {
     let mut gauges = Vec::new();
     if let Some(bytes) = node.state_bytes() {
-        gauges.extend([("state_bytes", bytes), ("state_quota_bytes", Quota::Bytes.most(node).unwrap_or(0))]);
+        gauges
+            .extend([("state_bytes", bytes), ("state_quota_bytes", Quota::Bytes.maximum(node).unwrap_or(0))]);
     }
     if let Some(bytes) = node.state_memory() {
-        let most = Quota::Memory.most(node).unwrap_or(0);
-        gauges.extend([("state_memory_bytes", bytes), ("state_memory_quota_bytes", most)]);
+        let max = Quota::Memory.maximum(node).unwrap_or(0);
+        gauges.extend([("state_memory_bytes", bytes), ("state_memory_quota_bytes", max)]);
     }
     if let Some(space) = node.disk.space {
         gauges.extend([

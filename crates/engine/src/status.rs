@@ -134,7 +134,7 @@ fn role_in_words(node: &Node) -> &'static str {
 fn notice_in_words(node: &Node, forming: &Forming) -> String {
     match (&node.membership, &node.raft) {
         _ if forming.leader_of_full_list(node).is_some() => format!(
-            "the cluster has the maximum of {} members: this server joins when there is room, and its program is a client meanwhile",
+            "the cluster has the maximum of {} members: this server joins when a member is removed, and its program is a client meanwhile",
             limits::MEMBERS
         ),
         (Membership::Empty { .. }, _) if let Some((address, refused)) = node.peers.refusals().next() => {

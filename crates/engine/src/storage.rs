@@ -45,20 +45,20 @@ pub struct RecoveredLog {
     older: OlderEntries,
     newest: VecDeque<Entry>,
     bytes: u64,
-    most_bytes: u64,
+    max_bytes: u64,
 }
 
 impl RecoveredLog {
     /// Keeps as many entries as a running server with this bound on its log's memory.
     #[must_use]
     pub fn new(log_memory_bytes: u64) -> Self {
-        RecoveredLog { most_bytes: log_memory_bytes / KEPT_SHARE, ..RecoveredLog::default() }
+        RecoveredLog { max_bytes: log_memory_bytes / KEPT_SHARE, ..RecoveredLog::default() }
     }
 
     /// Adds the next entry.
     pub fn push(&mut self, entry: Entry) {
         self.bytes += entry.weight();
-        while let Some(oldest) = self.newest.pop_front_if(|_| self.bytes > self.most_bytes) {
+        while let Some(oldest) = self.newest.pop_front_if(|_| self.bytes > self.max_bytes) {
             self.bytes -= oldest.weight();
             self.older.push(oldest);
         }
@@ -86,11 +86,11 @@ pub(crate) struct Disk {
     pub(crate) full: bool,
     /// The space, as the storage has last reported it.
     pub(crate) space: Option<Space>,
-    /// Whether the log has run out of room since the last snapshot that gave space back.
+    /// Whether the log has run out of space since the last snapshot that gave space back.
     pub(crate) needs_snapshot: bool,
     /// What clients have used of the reserve.
     pub(crate) taken: Taken,
-    /// A batch that found no room. Only before there is consensus, which repeats its own writes.
+    /// A batch that found no space. Only before there is consensus, which repeats its own writes.
     pub(crate) unwritten: Option<WriteBatch>,
 }
 

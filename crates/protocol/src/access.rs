@@ -55,7 +55,8 @@ impl fmt::Display for Right {
 pub struct AccessToken(String);
 
 impl AccessToken {
-    /// Longest token in bytes.
+    /// Maximum length of a token in bytes.
+    #[doc(alias = "MAX_BYTES")]
     pub const LONGEST: usize = 256;
 
     /// Reads a token from a text, such as the content of a file. Ignores blanks, line ends and a byte order

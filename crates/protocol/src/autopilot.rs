@@ -13,7 +13,7 @@ use crate::ids::{Address, GroupId, ServerId};
 use crate::kinds::AUTOPILOT;
 use crate::{codec, limits};
 
-/// Longest name of a zone in bytes.
+/// Maximum length of a zone name in bytes.
 pub const ZONE_BYTES: usize = 128;
 /// Maximum number of addresses that a server takes from its seeds, and most that it remembers of other empty servers.
 pub const SEEDS: usize = 256;

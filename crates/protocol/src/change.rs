@@ -112,10 +112,10 @@ pub enum ChangeRefused {
     #[error("the cluster would have {0} voters; 1 to 7 are allowed")]
     Voters(u32),
     /// The new configuration would have more than [`limits::MEMBERS`] members.
-    #[error("the cluster would have {0} members; at most {most} are allowed", most = limits::MEMBERS)]
+    #[error("the cluster would have {0} members; at most {max} are allowed", max = limits::MEMBERS)]
     Members(u32),
     /// An address has this many bytes, more than [`limits::ADDRESS_BYTES`].
-    #[error("an address has {0} bytes; at most {most} are allowed", most = limits::ADDRESS_BYTES)]
+    #[error("an address has {0} bytes; at most {max} are allowed", max = limits::ADDRESS_BYTES)]
     AddressTooLong(u32),
 }
 

@@ -104,9 +104,9 @@ mod tests {
             assert_eq!(Resignation::decode(&bytes.slice(..end)), None);
         }
         for at in 0..codec::FIXED {
-            let mut damaged = bytes.to_vec();
-            damaged[at] ^= 1;
-            assert_eq!(Resignation::decode(&damaged.into()), None);
+            let mut corrupt = bytes.to_vec();
+            corrupt[at] ^= 1;
+            assert_eq!(Resignation::decode(&corrupt.into()), None);
         }
     }
 }

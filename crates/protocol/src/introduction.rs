@@ -16,7 +16,7 @@ use crate::{codec, kinds};
 /// Tag of a [`Description`]. Lower values belong to [`SessionEntry`](crate::session::SessionEntry).
 const DESCRIPTION: u8 = 11;
 
-/// Longest text in an [`Introduction`], in bytes. Clients and servers cut off the rest.
+/// Maximum length of a text in an [`Introduction`], in bytes. Clients and servers cut off the rest.
 pub const TEXT_BYTES: usize = 200;
 
 /// Room for the fields of later versions, which this version skips. Postcard has no optional fields.

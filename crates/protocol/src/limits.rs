@@ -7,50 +7,50 @@ use core::time::Duration;
 pub const VOTERS: usize = 7;
 /// Maximum number of members, of any kind. Each costs every other member two links and a record in every configuration.
 pub const MEMBERS: usize = 64;
-/// Longest address in bytes. A host name has at most 253. With this bound, a configuration of all members
-/// fits in a frame.
+/// Maximum length of an address in bytes. A host name has at most 253. With this bound, a configuration of
+/// all members fits in a frame.
 pub const ADDRESS_BYTES: usize = 512;
 /// Maximum number of kinds of resources that one server may announce to others.
 pub const KINDS: usize = 1_024;
 /// Interval between heartbeats of a leader.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);
-/// Shortest and longest election timeout. Each timer is drawn at random from this range.
+/// Minimum and maximum election timeout. Each timer is drawn at random from this range.
 pub const ELECTION_TIMEOUT: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(600));
 /// Session timeout unless the client chooses one.
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Shortest session timeout that a server grants.
+/// Minimum session timeout that a server grants.
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
-/// Longest session timeout that a server grants.
+/// Maximum session timeout that a server grants.
 pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// Longest session timeout of a client that may only read, and so the longest time for which it delays a
+/// Maximum session timeout of a client that may only read, and so the maximum time for which it delays a
 /// writer.
 pub const READER_SESSION_TIMEOUT: Duration = SESSION_TIMEOUT;
 /// Bound on how much faster or slower than real time any clock runs (ρ).
 pub const CLOCK_DRIFT: f64 = 0.05;
 /// The same bound in parts per million.
 pub const CLOCK_DRIFT_PPM: u32 = 50_000;
-/// Time limit for a handshake.
+/// Timeout for a handshake.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Time limit for a connection attempt.
+/// Timeout for a connection attempt.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longest frame in bytes.
+/// Maximum frame size in bytes.
 pub const FRAME_BYTES: usize = 4 << 20;
-/// Longest body of a command or query in bytes.
+/// Maximum size of the body of a command or query in bytes.
 pub const COMMAND_BYTES: usize = 1 << 20;
-/// Greatest setting for the longest command. An event with two such values, the old and the new one, still
-/// fits into [`ROOM_ENTRY_BYTES`].
+/// Highest setting for the maximum command size. An event with two such values, the old and the new one,
+/// still fits into [`ROOM_ENTRY_BYTES`].
 pub const COMMAND_BYTES_MAX: usize = 1_664 << 10;
-/// Least setting for the longest command. The library's own commands fit into it.
+/// Lowest setting for the maximum command size. The library's own commands fit into it.
 pub const COMMAND_BYTES_MIN: usize = COMMAND_BYTES;
-/// Longest reply to a command or query in bytes, unless the transport has longer frames.
+/// Maximum size of a reply to a command or query in bytes, unless the transport has longer frames.
 pub const REPLY_BYTES: usize = FRAME_BYTES - crate::oversize::HEADER_BYTES;
 /// Maximum number of levels of options, lists, maps and variants in postcard that a client sends or reads.
 pub const NESTING: usize = 20_000;
 /// Maximum number of items without bytes, such as `()`, in the lists and maps of postcard that a client sends or reads.
 pub const EMPTY_ITEMS: u64 = 1 << 22;
-/// Longest key in bytes.
+/// Maximum length of a key in bytes.
 pub const KEY_BYTES: usize = 64 << 10;
-/// Longest path in bytes.
+/// Maximum length of a path in bytes.
 pub const PATH_BYTES: usize = 512;
 /// Maximum bytes of entries in one AppendEntries. A single larger entry is sent alone.
 pub const APPEND_BYTES: u64 = 1 << 20;
@@ -127,7 +127,7 @@ pub const SEGMENT_BYTES: u64 = 64 << 20;
 pub const SNAPSHOT_LOG_BYTES: u64 = 64 << 20;
 /// Default port of a server.
 pub const PORT: u16 = 8_700;
-/// Longest time that a read waits until the server has applied the index or command that it names.
+/// Maximum time that a read waits until the server has applied the index or command that it names.
 pub const READ_WAIT: Duration = Duration::from_secs(5);
 /// Time after which a server regards a call of a resource as hung.
 pub const RESOURCE_TIMEOUT: Duration = Duration::from_secs(10);

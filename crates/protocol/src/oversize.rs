@@ -26,7 +26,8 @@ pub const OVERSIZE: &str = crate::feature::Feature::Oversize.name();
 pub struct ReplyTooLarge {
     /// Length of the reply.
     pub bytes: u64,
-    /// Longest reply that the server can send.
+    /// Maximum size of a reply that the server can send.
+    #[doc(alias = "maximum")]
     pub most: u64,
 }
 

@@ -19,6 +19,7 @@ use crate::introduction::{Extension, Introduction, quoted};
 use crate::tags::{LIST_PARTICIPANTS, LIST_SESSIONS};
 
 /// Maximum number of participants that [`Selection::Awaited`] lists before the caller's own request.
+#[doc(alias = "MAX_AWAITED")]
 pub const MOST_AWAITED: usize = 10;
 
 /// The client of a session. Only [`ClientInfo::reported`] comes from the client itself.

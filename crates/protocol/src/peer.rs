@@ -112,7 +112,7 @@ pub struct AppendEntriesReply {
     /// Greatest round of `term` that the replying server has received. With [`AppendOutcome::Durable`], only
     /// rounds count whose promise it has made.
     pub round: Round,
-    /// Whether the replying server's disk has more room than its reserve. A leader whose own disk is full
+    /// Whether the replying server's disk has more space than its reserve. A leader whose own disk is full
     /// transfers leadership to such a server.
     pub room: bool,
     /// Whether the replying server has lost entries that it once acknowledged. Until it has them again it

@@ -27,6 +27,7 @@ use crate::kinds::{RELAY_GRANTED, RELAY_HELLO, RELAY_REQUEST, RELAYED_CLIENT};
 
 /// Maximum number of relays between a client and its server. A reserve member does not know the leader, so a second relay
 /// follows it.
+#[doc(alias = "MAX_RELAYS")]
 pub const MOST_RELAYS: u8 = 2;
 
 /// A frame that sets up a relay. Only programs with the feature level [`OPERATORS`] get one.

@@ -57,7 +57,7 @@ pub struct Space {
     pub free: u64,
     /// Size of the volume.
     pub total: u64,
-    /// What log and state may still grow, together, before the storage has no room.
+    /// What log and state may still grow, together, before the storage has no space.
     pub headroom: u64,
     /// Whether the volume is too small for an older snapshot and its log, beside the next snapshot. The
     /// server then has them removed after each snapshot.

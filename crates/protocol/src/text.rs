@@ -25,7 +25,7 @@ pub fn brief(text: impl Display) -> String {
 /// As [`brief`], with these numbers of characters from the beginning and the end.
 pub fn shortened(text: impl Display, head: usize, tail: usize) -> String {
     let mut ends =
-        Ends { head: String::new(), head_left: head, tail: VecDeque::new(), most_tail: tail, left_out: 0 };
+        Ends { head: String::new(), head_left: head, tail: VecDeque::new(), max_tail: tail, left_out: 0 };
     // `Ends` never fails. If `Display` does, the text so far is the best there is.
     let _ = write!(ends, "{text}");
     let Ends { mut head, tail, left_out, .. } = ends;
@@ -75,7 +75,7 @@ struct Ends {
     head: String,
     head_left: usize,
     tail: VecDeque<char>,
-    most_tail: usize,
+    max_tail: usize,
     left_out: usize,
 }
 
@@ -87,10 +87,10 @@ impl Write for Ends {
             self.head_left -= 1;
         }
         let rest = characters.as_str();
-        let last = rest.char_indices().rev().take(self.most_tail).last();
+        let last = rest.char_indices().rev().take(self.max_tail).last();
         let (middle, end) = rest.split_at(last.map_or(rest.len(), |(place, _)| place));
         self.tail.extend(end.chars());
-        let surplus = self.tail.len().saturating_sub(self.most_tail);
+        let surplus = self.tail.len().saturating_sub(self.max_tail);
         self.tail.drain(..surplus);
         self.left_out += middle.chars().count() + surplus;
         Ok(())

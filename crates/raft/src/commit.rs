@@ -66,7 +66,7 @@ impl Raft {
     }
 
     /// Does the same as [`Raft::release_compactable`], and keeps no tail before the newest snapshot. A
-    /// follower whose disk has no room for these entries then gets the snapshot.
+    /// follower whose disk has no space for these entries then gets the snapshot.
     pub fn release_snapshotted(&mut self) {
         let snapshots = &mut self.server.snapshots;
         snapshots.tail = snapshots.tail.max(snapshots.published_index());

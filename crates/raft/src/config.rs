@@ -10,7 +10,7 @@ use thiserror::Error;
 pub struct Config {
     /// Interval between heartbeats.
     pub heartbeat: Duration,
-    /// Shortest and longest election timeout. Each timeout is drawn at random between them.
+    /// Minimum and maximum election timeout. Each timeout is drawn at random between them.
     ///
     /// After a restart, a process assumes that the previous one promised not to vote for the shortest
     /// timeout. So with leases, lower the shortest timeout in two steps. First lower [`Config::promise`] on
@@ -37,7 +37,7 @@ pub struct Config {
     /// Time after an acknowledged heartbeat in which a follower does not vote, so that the leader may answer
     /// reads by itself. Zero disables this lease.
     ///
-    /// It must not exceed the shortest election timeout of any server. A server with a shorter one declines
+    /// It must not exceed the minimum election timeout of any server. A server with a shorter one declines
     /// the promise. Without the promises of a quorum there is no lease, and every read needs a round.
     pub promise: Duration,
     /// Limit on how much faster or slower than real time any clock runs, in millionths.
@@ -66,14 +66,14 @@ impl Default for Config {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
-    /// The heartbeat interval exceeds half of the shortest election timeout.
-    #[error("the heartbeat must be at most half of the shortest election timeout")]
+    /// The heartbeat interval exceeds half of the minimum election timeout.
+    #[error("the heartbeat must be at most half of the minimum election timeout")]
     HeartbeatTooSlow,
-    /// The shortest election timeout is not below the longest.
-    #[error("the shortest election timeout must be below the longest")]
+    /// The minimum election timeout is not below the maximum.
+    #[error("the minimum election timeout must be below the maximum")]
     EmptyElectionRange,
-    /// The lease exceeds the shortest election timeout, so that a follower could campaign during its promise.
-    #[error("the lease must be at most the shortest election timeout, after which followers may vote again")]
+    /// The lease exceeds the minimum election timeout, so that a follower could campaign during its promise.
+    #[error("the lease must be at most the minimum election timeout, after which followers may vote again")]
     PromiseTooLong,
     /// With this drift a clock could stand still.
     #[error("the bound on clock drift must be below 1,000,000 millionths")]

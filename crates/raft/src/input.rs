@@ -83,6 +83,7 @@ pub enum Input {
         token: u64,
     },
     /// Whether the disk has free space beyond its reserve. Assumed until the first input of this kind.
+    #[doc(alias = "DiskSpace")]
     Room(bool),
 }
 

@@ -15,7 +15,7 @@ use atomix_protocol::{Index, LocalTime, Round, Term};
 use crate::Config;
 
 /// Limit on unanswered rounds whose start time the leader remembers.
-const ROUNDS: usize = 1_024;
+const MAX_ROUNDS: usize = 1_024;
 
 /// Identifies a round across terms. Later leaders have greater ids.
 pub(crate) type RoundId = (Term, Round);
@@ -113,7 +113,7 @@ impl Lease {
 
     /// Records the start of a round. No message that names the round was sent before `now`.
     pub(crate) fn begin(&mut self, round: Round, now: LocalTime) {
-        if self.is_enabled() && self.begun.len() < ROUNDS {
+        if self.is_enabled() && self.begun.len() < MAX_ROUNDS {
             self.begun.push_back((round, now));
         }
     }
@@ -206,7 +206,7 @@ mod tests {
     fn rounds_that_nobody_answers_take_bounded_room() {
         let mut lease = lease();
         (1..5_000).for_each(|round| lease.begin(Round(round), LocalTime::from_millis(round)));
-        assert_eq!(lease.begun.len(), ROUNDS);
+        assert_eq!(lease.begun.len(), MAX_ROUNDS);
         lease.promised(Round(4_999), Index::ZERO);
         assert_eq!(
             lease.until,

@@ -23,7 +23,7 @@
 //! | `repair` | repair of a corrupt log, during which the server does not vote |
 //! | `membership`, `quorum` | what a change makes of a configuration, and majorities of its voters |
 //! | `progress`, `pipeline`, `chunks` | what a leader knows of one follower, and what is in flight to it |
-//! | `ack_timer`, `patience` | slow disks: how fast those of followers are, and how elections wait for them |
+//! | `ack_timer`, `election_delay` | slow disks: the speed of followers, and how elections wait for them |
 //! | `lease` | promises of followers, and the leader's lease that follows from them |
 //! | `timer`, `clock` | timeouts, and cluster time |
 //! | `invariant` | checks after every step |
@@ -40,6 +40,7 @@ mod clock;
 mod commit;
 mod config;
 mod durability;
+mod election_delay;
 mod input;
 mod invariant;
 mod leader;
@@ -47,7 +48,6 @@ mod lease;
 mod log;
 mod membership;
 mod output;
-mod patience;
 mod pipeline;
 mod progress;
 mod quorum;

@@ -127,8 +127,8 @@ fn fits(current: &Configuration, change: &Change) -> Result<(), ChangeRefused> {
         return Err(ChangeRefused::Members(saturated(current.members.len().saturating_add(add.len()))));
     }
     // Each list names a member at most once, so a longer list names unknown members.
-    let most = current.members.len().max(limits::MEMBERS);
-    if [set_kind.len(), set_priority.len(), remove.len()].into_iter().any(|named| named > most) {
+    let max = current.members.len().max(limits::MEMBERS);
+    if [set_kind.len(), set_priority.len(), remove.len()].into_iter().any(|named| named > max) {
         return Err(ChangeRefused::Malformed);
     }
     match add.iter().find_map(|new| new.address_too_long()) {

@@ -171,7 +171,7 @@ impl Raft {
     /// leader's whole log durably.
     ///
     /// Until another server leads, this one refuses proposals, and confirms reads by rounds only. After the
-    /// longest election timeout it reports [`Output::TransferFailed`](crate::Output::TransferFailed) and
+    /// maximum election timeout it reports [`Output::TransferFailed`](crate::Output::TransferFailed) and
     /// continues to lead. A successor with a slow disk gets more time.
     ///
     /// # Errors

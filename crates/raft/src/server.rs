@@ -15,9 +15,9 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::clock::Clock;
 use crate::durability::Durability;
+use crate::election_delay::ElectionDelay;
 use crate::lease::Promise;
 use crate::log::{Log, later};
-use crate::patience::Patience;
 use crate::replay::Replay;
 use crate::snapshot::Snapshots;
 use crate::timer::Timers;
@@ -116,7 +116,7 @@ pub(crate) struct LeaderView {
     pub(crate) ack_due: bool,
     /// A TimeoutNow caused the election of this term.
     pub(crate) by_transfer: bool,
-    pub(crate) patience: Patience,
+    pub(crate) election_delay: ElectionDelay,
 }
 
 impl Server {
@@ -269,7 +269,7 @@ impl Server {
         self.timers.restart_election(from, &self.config, &mut self.rng);
     }
 
-    /// Whether a write has been outstanding for longer than the shortest election timeout.
+    /// Whether a write has been outstanding for longer than the minimum election timeout.
     pub(crate) fn is_disk_stalled(&self, now: LocalTime) -> bool {
         self.durability.outstanding_for(now).is_some_and(|time| time > self.config.election_timeout.0)
     }
@@ -283,7 +283,7 @@ impl Server {
 
     pub(crate) fn on_room(&mut self, room: bool) {
         self.room = room;
-        self.durability.try_again();
+        self.durability.allow_retry();
     }
 
     /// Records why this leader hands over or steps down.

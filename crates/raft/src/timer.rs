@@ -10,14 +10,14 @@ use crate::Config;
 
 /// Shortest delay before each early pre-vote after a closed link, in microseconds.
 const MIN_FAST_DELAY: u64 = 5_000;
-/// Longest such delay, in microseconds.
+/// Maximum of that delay, in microseconds.
 const MAX_FAST_DELAY: u64 = 30_000;
 /// Delay of one voter, which begins before the others. They must have noticed the closed link by then.
 const FIRST_DELAY: Duration = Duration::from_millis(1);
 /// Time after the closed link in which early pre-votes may start.
 const FAST_SPAN: Duration = Duration::from_millis(100);
 /// Limit on early pre-votes per closed link.
-const FAST_TRIES: u32 = 4;
+const MAX_FAST_TRIES: u32 = 4;
 
 /// Times at which something is due.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Timers {
     /// Schedules early pre-votes, because the link to the leader closed.
     pub(crate) fn start_fast(&mut self, now: LocalTime, is_first: bool, rng: &mut Xoshiro256PlusPlus) {
         let delay = if is_first { FIRST_DELAY } else { fast_delay(rng) };
-        self.fast = Some(EarlyPreVotes { at: now + delay, until: now + FAST_SPAN, tries: FAST_TRIES });
+        self.fast = Some(EarlyPreVotes { at: now + delay, until: now + FAST_SPAN, tries: MAX_FAST_TRIES });
     }
 
     /// Delays the early pre-vote, because another server has requested one.
@@ -144,7 +144,7 @@ mod tests {
                 assert!(timers.take_fast(at, &mut rng));
                 tries += 1;
             }
-            assert!((2..=FAST_TRIES).contains(&tries), "{tries}");
+            assert!((2..=MAX_FAST_TRIES).contains(&tries), "{tries}");
         }
     }
 }

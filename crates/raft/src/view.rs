@@ -246,6 +246,7 @@ impl Raft {
     ///
     /// The reserve of a full disk is not for commands: it lets a new leader begin its term.
     #[must_use]
+    #[doc(alias = "lacks_disk_space")]
     pub fn lacks_room(&self, now: LocalTime) -> bool {
         self.as_leader().is_some_and(|leader| leader.lacks_room(&self.server, now))
     }

@@ -21,8 +21,8 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
         own.into_iter().flatten().chain(&options.bootstrap).chain(&options.join).chain(&options.seeds);
     if let Some(long) = named.into_iter().find(|address| address.is_too_long()) {
         let bytes = long.as_str().len();
-        let most = limits::ADDRESS_BYTES;
-        return refused(format!("an address has {bytes} bytes: the limit is {most}"));
+        let max = limits::ADDRESS_BYTES;
+        return refused(format!("an address has {bytes} bytes: the limit is {max}"));
     }
     if !options.seeds.is_empty() {
         return check_seeds(options).map_err(ServerError::Settings);
@@ -51,8 +51,8 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
     }
     if options.bootstrap.len() > limits::VOTERS {
         let listed = options.bootstrap.len();
-        let most = limits::VOTERS;
-        return refused(format!("the list names {listed} servers: at most {most} can form a cluster"));
+        let max = limits::VOTERS;
+        return refused(format!("the list names {listed} servers: at most {max} can form a cluster"));
     }
     Ok(())
 }
@@ -111,7 +111,7 @@ pub(crate) fn engine_options(
     let (shortest, longest) = options.session_timeouts;
     if longest < shortest {
         return Err(ServerError::Settings(format!(
-            "the longest session timeout is {longest:?}, which is below the shortest: choose at least {shortest:?}"
+            "the maximum session timeout is {longest:?}, which is below the minimum: choose at least {shortest:?}"
         )));
     }
     engine.session_timeouts = options.session_timeouts;
@@ -154,13 +154,13 @@ pub(crate) fn engine_limits(
     mut limits: BTreeMap<Limit, u64>,
     links: usize,
 ) -> Result<BTreeMap<Limit, u64>, ServerError> {
-    if let Some((limit, _)) = limits.iter().find(|(_, most)| **most == 0) {
+    if let Some((limit, _)) = limits.iter().find(|(_, max)| **max == 0) {
         return Err(ServerError::Settings(format!(
             "the limit `{limit}` is zero, which allows nothing: raise it"
         )));
     }
     // The engine must reach its limit before the links do, because it keeps room for other servers.
-    let most = limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
-    *most = (*most).min(links.min(descriptors_for_links()) as u64);
+    let max = limits.entry(Limit::AllConnections).or_insert(Limit::AllConnections.default_value());
+    *max = (*max).min(links.min(descriptors_for_links()) as u64);
     Ok(limits)
 }

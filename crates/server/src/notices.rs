@@ -304,7 +304,7 @@ fn log_difference(server: u64, term: u64, notice: &Notice) {
 /// Logs a notice about the disk.
 fn log_disk(server: u64, term: u64, notice: &Notice) {
     match notice {
-        Notice::Damaged { damage, repair_until: Some(until) } => {
+        Notice::Corrupt { damage, repair_until: Some(until) } => {
             let damage = damage.join("; ");
             let until = match *until {
                 REACH_UNKNOWN => "the end of the leader's log".to_owned(),
@@ -318,19 +318,19 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 "part of the log is corrupt; this server does not vote until a leader has sent the lost entries again"
             );
         }
-        Notice::Damaged { damage, repair_until: None } => {
+        Notice::Corrupt { damage, repair_until: None } => {
             warn!(server, term, damage = damage.join("; "), "a file is corrupt, but no data is lost")
         }
         Notice::Repaired(index) => {
             info!(server, term, index = index.0, "the corrupt log is repaired; this server votes again")
         }
-        Notice::FilesDamaged { damage, repeats: 0 } => warn!(
+        Notice::FilesCorrupt { damage, repeats: 0 } => warn!(
             server,
             term,
             damage,
             "stored data is corrupt; this server has it in memory, and replaces the files by a snapshot: check the disk"
         ),
-        Notice::FilesDamaged { damage, repeats } => error!(
+        Notice::FilesCorrupt { damage, repeats } => error!(
             server,
             term,
             damage,

@@ -15,7 +15,7 @@ use crate::meters::MAX_PATHS;
 /// The label of the queues that have no series of their own. No path is like it.
 const OTHERS: &str = "others";
 
-/// Shortest time between two pages.
+/// Minimum time between two pages.
 const INTERVAL: Duration = Duration::from_millis(250);
 
 type Reading = fn(&QueueGauges) -> f64;

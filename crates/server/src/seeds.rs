@@ -13,7 +13,7 @@ use tracing::debug;
 
 use crate::worker::Done;
 
-/// Pause between two lookups, and the longest wait for the lookups of all seeds.
+/// Pause between two lookups, and the maximum wait for the lookups of all seeds.
 const INTERVAL: Duration = Duration::from_secs(2);
 
 pub(crate) struct Seeds {

@@ -9,7 +9,7 @@ use tokio::time::{Instant, timeout_at};
 
 use crate::options::ServerOptions;
 
-/// Longest delay of a start by a slow resolver.
+/// Maximum delay of a start by a slow resolver.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Returns those that matter when a server checks the cluster of its directory: the ones that its

@@ -19,9 +19,9 @@ const LOG_TARGET: &str = "atomix_cli::admin";
 
 /// Maximum number of connections. A further one replaces the oldest, so that silent connections can't keep a probe out.
 const CONNECTIONS: usize = 64;
-/// Longest time in which a caller takes no byte of a response.
-const WRITE_TIME: Duration = Duration::from_secs(10);
-/// Longest head of a request.
+/// Maximum time in which a caller takes no byte of a response.
+const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum size of a request head.
 const REQUEST_BYTES: usize = 16 << 10;
 
 /// The server at the admin address.
@@ -47,7 +47,7 @@ impl Admin {
         limits.connections = CONNECTIONS;
         limits.head_bytes = REQUEST_BYTES;
         limits.idle_time = Duration::ZERO;
-        limits.write_time = WRITE_TIME;
+        limits.write_time = WRITE_TIMEOUT;
         let health = health.clone();
         let answer = async move |method: Method, uri: Uri| health.answer(&method, uri.path());
         let builder = Server::builder(listener).name("admin").limits(limits);

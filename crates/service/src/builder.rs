@@ -132,10 +132,10 @@ fn start_http(
 
 fn gateway(replica: &Replica, args: &Flags) -> Gateway {
     // Each caller and each session takes up to two descriptors: both ends of a connection to this server.
-    let most = ConnectionLimits::default().usable_connections() / 2;
+    let max = ConnectionLimits::default().usable_connections() / 2;
     let mut limits = Limits::default();
-    limits.callers = limits.callers.min(most);
-    limits.sessions = limits.sessions.min(most);
+    limits.callers = limits.callers.min(max);
+    limits.sessions = limits.sessions.min(max);
     let builder = Gateway::builder(&replica.atomix()).limits(limits);
     let hosts = [&args.http, &args.listen, &args.advertise].into_iter().flatten().chain(&args.http_host);
     hosts.map(String::as_str).fold(builder, GatewayBuilder::host).build()
@@ -185,7 +185,7 @@ fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     let builder = if args.expect_cluster { builder.expect_cluster() } else { builder };
     let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
     let builder = superusers.fold(builder, ReplicaBuilder::superuser);
-    let builder = args.limits.iter().fold(builder, |builder, (limit, most)| builder.limit(*limit, *most));
+    let builder = args.limits.iter().fold(builder, |builder, (limit, max)| builder.limit(*limit, *max));
     if args.require_auth { builder.require_auth() } else { builder }
 }
 

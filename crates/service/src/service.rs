@@ -21,7 +21,7 @@ use crate::{ServiceBuilder, ServiceError, Settings};
 /// The name in the log, by which operators of `atomix serve` filter.
 pub(crate) const LOG_TARGET: &str = "atomix_cli::serve";
 
-/// Longest time of a clean end, beyond the wait for the successor of a vote.
+/// Maximum time of a clean end, beyond the wait for the successor of a vote.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// A [`Replica`] with probes, metrics and a graceful stop. The [crate's page](crate) has an example.

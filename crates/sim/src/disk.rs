@@ -126,7 +126,7 @@ impl SimDisk {
         image.settle_names();
     }
 
-    /// Leaves room for this many further bytes. Returns the quota, which [`SimDisk::make_room`] removes.
+    /// Leaves space for this many further bytes. Returns the quota, which [`SimDisk::remove_quota`] removes.
     pub(crate) fn fill(&self, room: usize) -> usize {
         let mut image = self.0.lock();
         let quota = image.used() + room;
@@ -134,7 +134,7 @@ impl SimDisk {
         quota
     }
 
-    pub(crate) fn make_room(&self, quota: usize) {
+    pub(crate) fn remove_quota(&self, quota: usize) {
         let quotas = &mut self.0.lock().quotas;
         quotas.iter().position(|other| *other == quota).map(|at| quotas.swap_remove(at));
     }
@@ -145,7 +145,7 @@ impl Image {
         self.names.values().map(|file| self.files[file].data.len()).sum()
     }
 
-    fn check_room(&self, more: usize) -> io::Result<()> {
+    fn check_space(&self, more: usize) -> io::Result<()> {
         if more > 0 && self.quotas.iter().any(|quota| self.used() + more > *quota) {
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -188,7 +188,7 @@ impl Disk for SimDisk {
         if image.names.contains_key(name) {
             image.change_names().remove(name);
         }
-        image.check_room(length as usize)?;
+        image.check_space(length as usize)?;
         image.last_file += 1;
         let number = image.last_file;
         image.change_names().insert(name.into(), number);
@@ -209,7 +209,7 @@ impl Disk for SimDisk {
         let mut image = self.0.lock();
         let bytes = parts.concat();
         let more = (offset as usize + bytes.len()).saturating_sub(image.file(name)?.data.len());
-        image.check_room(more)?;
+        image.check_space(more)?;
         image.file(name)?.write(offset as usize, bytes);
         Ok(())
     }
@@ -290,7 +290,7 @@ mod tests {
         let quota = disk.fill(1);
         disk.write_at("a", 0, &[b"12345"]).unwrap();
         assert_eq!(disk.allocate("b", 1).unwrap_err().kind(), io::ErrorKind::StorageFull);
-        disk.make_room(quota);
+        disk.remove_quota(quota);
         disk.allocate("b", 1).unwrap();
     }
 }

@@ -11,7 +11,7 @@ use tracing_subscriber::registry::{LookupSpan, Registry};
 
 use crate::Source;
 use crate::heap;
-use crate::shared::{Life, State, state};
+use crate::shared::{ProcessId, State, state};
 
 /// The crates of Atomix that log.
 const LIBRARY: [&str; 7] = [
@@ -56,15 +56,15 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Timeline {
         let spans = context.event_scope(event).into_iter().flat_map(|scope| scope.from_root());
         let spans: String = spans.map(|span| format!("{}: ", span.name())).collect();
         let mut state = state();
-        let life = state.current;
+        let pid = state.current;
         if state.runs_dead_code() {
             return;
         }
         let source = if is_library(event.metadata()) { Source::Library } else { Source::Program };
         let line = || format!("{spans}{}{}", fields.message, fields.others);
-        heap::uncounted(|| state.say(life.map(|life| life.machine), source, line()));
-        if let (Source::Library, Some(life)) = (source, life) {
-            state.learn(life, &fields);
+        heap::uncounted(|| state.say(pid.map(|pid| pid.machine), source, line()));
+        if let (Source::Library, Some(pid)) = (source, pid) {
+            state.learn(pid, &fields);
         }
     }
 
@@ -79,8 +79,8 @@ impl<S: Subscriber + for<'a> LookupSpan<'a>> Layer<S> for Timeline {
 
 impl Timeline {
     fn wants(&self, metadata: &Metadata<'_>) -> bool {
-        let most = if is_library(metadata) { Level::INFO } else { self.level };
-        *metadata.level() <= most || metadata.target() == OPENS_SESSIONS
+        let max = if is_library(metadata) { Level::INFO } else { self.level };
+        *metadata.level() <= max || metadata.target() == OPENS_SESSIONS
     }
 }
 
@@ -127,8 +127,8 @@ impl Visit for Fields {
 impl State {
     /// Follows the cluster through its log lines. They also come from servers that a program embeds, which
     /// the simulator can't ask.
-    fn learn(&mut self, life: Life, fields: &Fields) {
-        let machine = life.machine;
+    fn learn(&mut self, pid: ProcessId, fields: &Fields) {
+        let machine = pid.machine;
         match &*fields.message {
             "role changed" => {
                 self.machines[machine].server = Some(fields.server);
@@ -144,7 +144,7 @@ impl State {
                 self.machines[machine].server = Some(fields.server);
                 self.machines[machine].voters.clone_from(&fields.voters);
             }
-            "session opened" => _ = self.sessions.insert(fields.session, life),
+            "session opened" => _ = self.sessions.insert(fields.session, pid),
             "session expired" => {
                 let Some(owner) = self.sessions.remove(&fields.session) else { return };
                 self.mark("session expired");

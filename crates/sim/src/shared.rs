@@ -15,7 +15,7 @@ use tokio::sync::watch;
 
 use crate::World;
 use crate::disk::SimDisk;
-use crate::faults::{PendingCrash, Trap};
+use crate::faults::{PendingCrash, PendingPause};
 use crate::journal::Journal;
 use crate::network::{Network, Packet};
 use crate::runtime::Parts;
@@ -71,7 +71,7 @@ pub(crate) struct State {
     pub(crate) steps: u64,
     pub(crate) machines: Vec<Machine>,
     /// The process whose code runs.
-    pub(crate) current: Option<Life>,
+    pub(crate) current: Option<ProcessId>,
     pub(crate) network: Network,
     pub(crate) threads: Vec<Thread>,
     /// The machines whose servers form the cluster.
@@ -81,10 +81,10 @@ pub(crate) struct State {
     /// The machine that leads in `term`, until it ends or steps down.
     pub(crate) leader: Option<usize>,
     /// The process of each session that has not expired.
-    pub(crate) sessions: BTreeMap<u64, Life>,
+    pub(crate) sessions: BTreeMap<u64, ProcessId>,
     /// When an instance has last lost its data.
     pub(crate) last_loss: Time,
-    pub(crate) traps: Vec<Trap>,
+    pub(crate) pending_pauses: Vec<PendingPause>,
     pub(crate) journal: Journal,
 }
 
@@ -99,7 +99,7 @@ pub(crate) enum Event {
 
 /// One process of a machine, from its start to its end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Life {
+pub(crate) struct ProcessId {
     pub(crate) machine: usize,
     pub(crate) number: u32,
 }
@@ -107,7 +107,7 @@ pub(crate) struct Life {
 pub(crate) struct Machine {
     pub(crate) name: String,
     /// Number of processes that have ended.
-    pub(crate) life: u32,
+    pub(crate) process_number: u32,
     pub(crate) has_power: bool,
     pub(crate) paused_until: Option<Time>,
     pub(crate) stalls: Stalls,
@@ -146,7 +146,7 @@ pub(crate) struct Stalls {
 
 /// Blocking work of a process.
 pub(crate) struct Thread {
-    pub(crate) life: Life,
+    pub(crate) pid: ProcessId,
     /// Whether its steps take the time of the disk.
     pub(crate) uses_disk: bool,
     /// `None` during a step, and after the last one.
@@ -180,7 +180,7 @@ impl State {
         let shown = self.now + SECOND + devices.random_range(0..100 * MILLISECOND);
         self.machines.push(Machine {
             name: name.into(),
-            life: 0,
+            process_number: 0,
             has_power: true,
             paused_until: None,
             stalls: Stalls::default(),
@@ -207,18 +207,18 @@ impl State {
         self.machines.iter().position(|machine| machine.name == name)
     }
 
-    pub(crate) fn life(&self, machine: usize) -> Life {
-        Life { machine, number: self.machines[machine].life }
+    pub(crate) fn pid(&self, machine: usize) -> ProcessId {
+        ProcessId { machine, number: self.machines[machine].process_number }
     }
 
-    pub(crate) fn is_alive(&self, life: Life) -> bool {
-        self.life(life.machine) == life
+    pub(crate) fn is_alive(&self, pid: ProcessId) -> bool {
+        self.pid(pid.machine) == pid
     }
 
     /// Whether the running code belongs to a process that has ended. A real process runs no destructors then,
     /// so they must not count.
     pub(crate) fn runs_dead_code(&self) -> bool {
-        self.current.is_some_and(|life| !self.is_alive(life))
+        self.current.is_some_and(|pid| !self.is_alive(pid))
     }
 
     pub(crate) fn plan(&mut self, at: Time, event: Event) {
@@ -246,8 +246,8 @@ impl State {
 
     /// Returns the sessions that a machine's present process has opened, and that have not expired.
     pub(crate) fn sessions_of(&self, machine: usize) -> Vec<u64> {
-        let life = self.life(machine);
-        self.sessions.iter().filter(|(_, owner)| **owner == life).map(|(session, _)| *session).collect()
+        let pid = self.pid(machine);
+        self.sessions.iter().filter(|(_, owner)| **owner == pid).map(|(session, _)| *session).collect()
     }
 
     pub(crate) fn has_expired_one_of(&self, sessions: &[u64]) -> bool {
@@ -270,11 +270,11 @@ impl State {
 
     /// Plans the next step of a thread after the time that its disk needs.
     pub(crate) fn wake_thread(&mut self, thread: usize) {
-        let life = self.threads[thread].life;
-        if self.is_alive(life) && !self.threads[thread].uses_disk {
+        let pid = self.threads[thread].pid;
+        if self.is_alive(pid) && !self.threads[thread].uses_disk {
             self.plan_thread(thread, self.now);
-        } else if self.is_alive(life) {
-            let machine = &mut self.machines[life.machine];
+        } else if self.is_alive(pid) {
+            let machine = &mut self.machines[pid.machine];
             let slow = machine.slow_disk_until.saturating_sub(self.now).min(SECOND);
             let due = self.now + machine.devices.random_range(100..3 * MILLISECOND + slow);
             self.plan_thread(thread, due);
@@ -283,10 +283,10 @@ impl State {
 
     /// Ends a process for all others. Its code can then reach neither the network nor the disk, not even in
     /// destructors.
-    pub(crate) fn end_life(&mut self, machine: usize, loses_power: bool) {
-        let life = self.life(machine);
+    pub(crate) fn end_process(&mut self, machine: usize, loses_power: bool) {
+        let pid = self.pid(machine);
         let ended = &mut self.machines[machine];
-        ended.life += 1;
+        ended.process_number += 1;
         ended.has_power = !loses_power;
         ended.paused_until = None;
         ended.stalls = Stalls::default();
@@ -296,6 +296,6 @@ impl State {
             ended.disk.lose_power(&mut ended.devices);
         }
         self.leader.take_if(|leader| *leader == machine);
-        self.close_sockets(life);
+        self.close_sockets(pid);
     }
 }

@@ -4,8 +4,8 @@ use atomix_protocol::{ClusterTime, Entry, EntryId, WriteBatch};
 
 use crate::format::{ALIGNMENT, HEADER, Kind, RecordHeader, record_bytes};
 
-/// Longest payload that is copied next to its header. A batch of short entries is then one part of a write,
-/// instead of two for each entry.
+/// Maximum size of a payload that is copied next to its header. A batch of short entries is then one part of
+/// a write, instead of two for each entry.
 const COPIED: usize = 1_024;
 
 /// Position and key that all records of a batch share.

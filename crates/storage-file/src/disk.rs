@@ -24,7 +24,7 @@ pub trait Disk: Send {
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
 
     /// Returns the free bytes of the volume, and its size. With `None`, the default, the storage keeps no
-    /// room for snapshots.
+    /// space for snapshots.
     fn free_and_total_bytes(&mut self) -> Option<(u64, u64)> {
         None
     }
@@ -47,7 +47,7 @@ pub trait Disk: Send {
     }
 
     /// Cuts a file to `length` bytes, and frees the space of the rest. The length is durable only after `sync`.
-    /// The default does nothing. Then a volume that other files have filled has no room for a snapshot.
+    /// The default does nothing. Then a volume that other files have filled has no space for a snapshot.
     ///
     /// # Errors
     /// The error of the operating system.
@@ -121,7 +121,7 @@ pub trait Disk: Send {
 /// old file or the new one. Overwriting would not do: the system may have to read a bad sector for that.
 ///
 /// # Errors
-/// [`StorageError::Full`] if there is no room; then the old file stays. Otherwise the device refused.
+/// [`StorageError::Full`] if there is no space; then the old file stays. Otherwise the device refused.
 pub(crate) fn replace(
     disk: &mut dyn Disk,
     name: &str,
@@ -153,7 +153,7 @@ pub(crate) fn is_missing(error: &io::Error) -> bool {
 }
 
 /// Whether a write into a file of `length` bytes has failed because the file is gone, or because it was cut
-/// short and has no room to grow again. The device itself has refused nothing then.
+/// short and has no space to grow again. The device itself has refused nothing then.
 pub(crate) fn is_lost(disk: &mut dyn Disk, name: &str, length: u64, error: &io::Error) -> bool {
     let is_short = |files: Vec<(String, u64)>| files.iter().any(|file| file.0 == name && file.1 < length);
     is_missing(error) || (is_full(error) && disk.list().is_ok_and(is_short))
@@ -169,7 +169,7 @@ pub(crate) fn failed(what: &str, name: &str) -> impl FnOnce(io::Error) -> Storag
 }
 
 /// Like [`failed`], for operations that change nothing on a full disk. Their caller may retry when there
-/// is room.
+/// is space.
 pub(crate) fn failed_or_full(what: &str, name: &str) -> impl FnOnce(io::Error) -> StorageError {
     move |error| {
         if is_full(&error) {

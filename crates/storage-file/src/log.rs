@@ -49,12 +49,12 @@ pub(crate) struct Log {
     abandoned: Vec<(u64, u64)>,
     /// Whether nothing was written since recovery found a corrupt end. Then the next start would find the
     /// corruption again.
-    ends_damaged: bool,
+    ends_corrupt: bool,
     /// The newest segment whose file was lost under a write, and how. A copy may have taken its name.
     lost: Option<(u64, String)>,
     /// Whether the next batch begins a short segment, although it fits into the present one.
     pub(crate) ends_early: bool,
-    /// A truncation that found no room. It is written with the next entries.
+    /// A truncation that found no space. It is written with the next entries.
     deferred: Option<EntryId>,
     pub(crate) mark: MarkFile,
     scratch: Vec<u8>,
@@ -71,19 +71,19 @@ impl Log {
         survey: &Survey,
     ) -> Result<Log, StorageError> {
         let spares = Spares::resume(disk, options, &survey.listing)?;
-        let damaged = survey.is_log_damaged();
+        let corrupt = survey.is_log_corrupt();
         let restarts = survey.restarts();
         let catalog =
             if restarts { Catalog::after(survey.usable_snapshot()) } else { survey.scanned.catalog.clone() };
         let mut tail = if restarts { None } else { survey.scanned.tail };
-        if damaged && let Some(tail) = &mut tail {
+        if corrupt && let Some(tail) = &mut tail {
             // A corrupt segment gets no more batches, and no number that a batch behind the corruption may have
             // had is used again.
             tail.length = tail.offset;
             tail.next_batch = survey.ending.batches + 1;
         }
         let segments = if restarts { VecDeque::new() } else { extents(survey) };
-        let dead = |number: &u64| !damaged && survey.ending.headerless.contains(number);
+        let dead = |number: &u64| !corrupt && survey.ending.headerless.contains(number);
         let others = survey.segments.iter().map(|segment| (segment.number, segment.length));
         let others = others.filter(|(number, _)| !segments.iter().any(|held| held.number == *number));
         let (dead, abandoned): (Vec<_>, Vec<_>) = others.partition(|(number, _)| dead(number));
@@ -98,7 +98,7 @@ impl Log {
             segments: Arc::new(Mutex::new(segments)),
             trusted_from: 0,
             abandoned,
-            ends_damaged: damaged,
+            ends_corrupt: corrupt,
             lost: None,
             ends_early: false,
             deferred: None,
@@ -114,7 +114,7 @@ impl Log {
                 log.spares.retire(disk, number, length)?;
             }
         }
-        if !damaged {
+        if !corrupt {
             log.repair(disk, survey)?;
         }
         if log.tail.is_none() {
@@ -145,7 +145,7 @@ impl Log {
         // record remains at all.
         let mut at = tail.offset;
         // A torn record may claim more bytes than its file has. Writing beyond the end of the file would need
-        // room.
+        // space.
         let remains = survey.ending.remains.min(tail.length);
         while at < remains {
             let piece = usize::try_from(remains - at).unwrap_or(usize::MAX).min(ZEROS.len());
@@ -155,7 +155,7 @@ impl Log {
         if unsure || remains > tail.offset {
             disk.sync(&name).map_err(failed("sync", &name))?;
             match self.mark.ensure(disk, &mut self.spares) {
-                // The next write also needs the mark, and waits for room.
+                // The next write also needs the mark, and waits for space.
                 Err(StorageError::Full(_)) => return Ok(()),
                 result => result?,
             }
@@ -164,7 +164,7 @@ impl Log {
         Ok(())
     }
 
-    /// Applies a truncation in memory that found no room on the disk.
+    /// Applies a truncation in memory that found no space on the disk.
     pub(crate) fn defer(&mut self, id: EntryId) {
         self.catalog.lock().truncate_after(id);
         self.deferred = Some(id);
@@ -217,15 +217,15 @@ impl Log {
 
     /// Returns whether the log is not being repaired.
     fn is_sound(&self) -> bool {
-        !self.ends_damaged && self.abandoned.is_empty() && self.deferred.is_none()
+        !self.ends_corrupt && self.abandoned.is_empty() && self.deferred.is_none()
     }
 
-    /// Makes room for a small snapshot on a full volume, from the unused end of the newest segment. After a
+    /// Frees space for a small snapshot on a full volume, from the unused end of the newest segment. After a
     /// crash the file has either length, and both hold all its batches.
     ///
     /// # Errors
     /// If the device refused.
-    pub(crate) fn give_room_to_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
+    pub(crate) fn free_space_for_snapshot(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         let Some(tail) = self.tail.filter(|tail| self.is_sound() && tail.segment >= self.trusted_from) else {
             return Ok(());
         };
@@ -242,7 +242,7 @@ impl Log {
         match disk.shorten(&name, length).and_then(|()| disk.sync(&name)) {
             // The next write finds a lost file too, and begins its repair.
             Err(error) if is_lost(disk, &name, length, &error) => Ok(()),
-            // A file system that copies on write may need room even for this.
+            // A file system that copies on write may need space even for this.
             Err(error) if error.kind() == std::io::ErrorKind::StorageFull => Ok(()),
             result => result.map_err(failed("shorten", &name)),
         }
@@ -256,8 +256,8 @@ impl Log {
     }
 
     /// Whether the next start would find the same corruption again.
-    pub(crate) fn ends_damaged(&self) -> bool {
-        self.ends_damaged
+    pub(crate) fn ends_corrupt(&self) -> bool {
+        self.ends_corrupt
     }
 
     /// Removes corrupt segments after a leader has sent their entries again.
@@ -277,7 +277,7 @@ impl Log {
     /// Appends a batch with one write and one sync. The caller must call [`Log::mark`] next.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room for a new segment; then nothing was written. After other
+    /// [`StorageError::Full`] if there is no space for a new segment; then nothing was written. After other
     /// errors the batch may or may not be written.
     ///
     /// # Panics
@@ -322,7 +322,7 @@ impl Log {
             ..tail
         });
         self.scratch = encoded.into_scratch();
-        self.ends_damaged = false;
+        self.ends_corrupt = false;
         if batch.truncate_after.is_some() {
             self.deferred = None;
         }
@@ -433,8 +433,8 @@ impl Log {
 
     /// Describes a segment of the log whose file was lost under a write.
     pub(crate) fn lost_segment(&self) -> Option<String> {
-        let (number, damage) = self.lost.as_ref()?;
-        self.segments.lock().iter().any(|segment| segment.number == *number).then(|| damage.clone())
+        let (number, corruption) = self.lost.as_ref()?;
+        self.segments.lock().iter().any(|segment| segment.number == *number).then(|| corruption.clone())
     }
 
     /// Whether a segment from before [`Log::distrust`] is still in the log.

@@ -59,7 +59,7 @@ impl Manifest {
 pub(crate) enum Copy {
     Missing,
     /// The checksums do not match.
-    Damaged {
+    Corrupt {
         /// Whether a valid header shows that the copy was written more than once. Then a complete copy
         /// existed before.
         again: bool,
@@ -111,7 +111,7 @@ impl Copies {
     /// Whether the server can't have acknowledged anything yet. The second copy is created only after the
     /// first is complete and durable. On a full disk the first may be the only copy, and still change.
     pub(crate) fn was_never_complete(&self) -> bool {
-        self.0[1] == Copy::Missing && matches!(self.0[0], Copy::Missing | Copy::Damaged { again: false })
+        self.0[1] == Copy::Missing && matches!(self.0[0], Copy::Missing | Copy::Corrupt { again: false })
     }
 }
 
@@ -130,21 +130,21 @@ pub(crate) fn verify(read_file: &mut ReadFile<'_>, name: &str, generation: u64) 
 fn read(read: &mut ReadFile<'_>, length: u64) -> Result<Copy, StorageError> {
     let mut header = [0; HEADER];
     if read(0, &mut header)? < HEADER {
-        return Ok(Copy::Damaged { again: false });
+        return Ok(Copy::Corrupt { again: false });
     }
     let header = match ManifestHeader::decode(&header) {
         Decoded::Valid(header) => header,
         Decoded::Foreign => return Ok(Copy::Foreign),
-        Decoded::Invalid => return Ok(Copy::Damaged { again: false }),
+        Decoded::Invalid => return Ok(Copy::Corrupt { again: false }),
     };
-    let damaged = Copy::Damaged { again: header.generation > 1 };
+    let corrupt = Copy::Corrupt { again: header.generation > 1 };
     if HEADER as u64 + u64::from(header.length) > length {
-        return Ok(damaged);
+        return Ok(corrupt);
     }
     let mut payload = vec![0; header.length as usize];
     let got = read(HEADER as u64, &mut payload)?;
     if got < payload.len() || crc32c::crc32c(&payload) != header.payload_crc {
-        return Ok(damaged);
+        return Ok(corrupt);
     }
     // The checksum matches, so another version wrote a payload of another format.
     let Ok(manifest) = codec::from_bytes(&payload) else { return Ok(Copy::Foreign) };
@@ -152,7 +152,7 @@ fn read(read: &mut ReadFile<'_>, length: u64) -> Result<Copy, StorageError> {
 }
 
 /// The generation that both copies durably contain. `None` during a change, and while a change waits for
-/// room.
+/// space.
 pub(crate) type Settled = Arc<Mutex<Option<u64>>>;
 
 /// The writer of the manifest.
@@ -195,7 +195,7 @@ impl Manifests {
     /// Writes a change to both copies, durably. Also writes unchanged content if it may not be durable yet.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no room. Then one copy is valid, and has the old or the new
+    /// [`StorageError::Full`] if there was no space. Then one copy is valid, and has the old or the new
     /// content. Otherwise the device refused.
     pub(crate) fn store(&mut self, disk: &mut dyn Disk, manifest: Manifest) -> Result<(), StorageError> {
         if manifest == self.current && self.settled.lock().is_some() {
@@ -211,7 +211,7 @@ impl Manifests {
     /// Replaces each copy that is missing or corrupt.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no room. Otherwise the device refused.
+    /// [`StorageError::Full`] if there was no space. Otherwise the device refused.
     pub(crate) fn repair(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         self.store(disk, self.current.clone())?;
         for name in names::MANIFESTS {
@@ -240,7 +240,7 @@ impl Manifests {
         Ok(())
     }
 
-    /// Makes a manifest current that found no room on the disk. It is written with the next change, before
+    /// Makes a manifest current that found no space on the disk. It is written with the next change, before
     /// anything that follows.
     pub(crate) fn defer(&mut self, manifest: Manifest) {
         self.current = manifest;
@@ -274,7 +274,7 @@ impl Manifests {
                 disk.sync_dir().map_err(failed("sync", "the data directory"))?;
                 self.exist[copy] = true;
             }
-            // If there is no room for the other copy, it must be written before this one changes again.
+            // If there is no space for the other copy, it must be written before this one changes again.
             self.first = 1 - copy;
         }
         Ok(())

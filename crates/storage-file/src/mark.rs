@@ -16,13 +16,13 @@ pub(crate) struct MarkFile {
     /// Length of the file; zero if it does not exist.
     length: u64,
     /// Why the file had to be replaced, until the server has learned of it.
-    pub(crate) damage: Option<String>,
+    pub(crate) corruption: Option<String>,
 }
 
 impl MarkFile {
     /// Continues with the file that recovery found, if there is one.
     pub(crate) fn resume(length: Option<u64>) -> MarkFile {
-        MarkFile { length: length.unwrap_or(0), damage: None }
+        MarkFile { length: length.unwrap_or(0), corruption: None }
     }
 
     /// Whether the file was created with its full length.
@@ -30,15 +30,15 @@ impl MarkFile {
         self.length >= MARK_BYTES
     }
 
-    /// Creates the file with its full length, so that later marks need no room. On a full disk it takes the
-    /// room of spare files.
+    /// Creates the file with its full length, so that later marks need no space. On a full disk it takes the
+    /// space of spare files.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room.
+    /// [`StorageError::Full`] if there is no space.
     pub(crate) fn ensure(&mut self, disk: &mut dyn Disk, spares: &mut Spares) -> Result<(), StorageError> {
         loop {
             match self.extend(disk) {
-                Err(StorageError::Full(_)) if spares.make_room(disk)? => {}
+                Err(StorageError::Full(_)) if spares.free_space(disk)? => {}
                 result => return result,
             }
         }
@@ -49,7 +49,7 @@ impl MarkFile {
             // A crash came before the file had its full length. Marks that it already contains are kept.
             match disk.write_at(names::MARK, self.length, &[&[0; LENGTH][self.length as usize..]]) {
                 Err(error) if is_missing(&error) => {
-                    self.damage = Some(format!("{}: {error}", names::MARK));
+                    self.corruption = Some(format!("{}: {error}", names::MARK));
                     self.length = 0;
                 }
                 extended => extended.map_err(failed_or_full("extend", names::MARK))?,
@@ -70,7 +70,7 @@ impl MarkFile {
         match disk.write_at(names::MARK, mark.slot(), &[&mark.encode()]) {
             Err(error) if is_lost(disk, names::MARK, MARK_BYTES, &error) => {
                 match self.replace_after(disk, Some(mark), &error) {
-                    // The batch is durable already. The next one waits until there is room for the file.
+                    // The batch is durable already. The next one waits until there is space for the file.
                     Err(StorageError::Full(_)) => {
                         self.length = 0;
                         Ok(())
@@ -87,7 +87,7 @@ impl MarkFile {
     /// with the mark `synced`.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if the file system needs room to overwrite. Otherwise the device refused.
+    /// [`StorageError::Full`] if the file system needs space to overwrite. Otherwise the device refused.
     pub(crate) fn rewrite(
         &mut self,
         disk: &mut dyn Disk,
@@ -112,7 +112,7 @@ impl MarkFile {
     /// Replaces the file by one with the mark `synced`, if the device can't return all of it.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room. Otherwise the device refused.
+    /// [`StorageError::Full`] if there is no space. Otherwise the device refused.
     pub(crate) fn repair(&self, disk: &mut dyn Disk, synced: Option<Mark>) -> Result<(), StorageError> {
         if !self.exists() || matches!(disk.read_uncached(names::MARK, 0, &mut [0; LENGTH]), Ok(LENGTH)) {
             return Ok(());
@@ -126,7 +126,7 @@ impl MarkFile {
         synced: Option<Mark>,
         error: &std::io::Error,
     ) -> Result<(), StorageError> {
-        self.damage = Some(format!("{}: {error}", names::MARK));
+        self.corruption = Some(format!("{}: {error}", names::MARK));
         replace(disk, names::MARK, MARK_BYTES, &content(synced))
     }
 }

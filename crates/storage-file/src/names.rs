@@ -12,7 +12,7 @@ pub(crate) const LOCK: &str = "lock";
 pub(crate) const MANIFESTS: [&str; 2] = ["manifest-0", "manifest-1"];
 /// A segment file that the log no longer needs. It becomes the next segment.
 pub(crate) const SPARE: &str = "spare.seg";
-/// A segment file that is used only when the disk has no room for another one.
+/// A segment file that is used only when the disk has no space for another one.
 pub(crate) const RESERVE: &str = "reserve.seg";
 /// Records the position up to which the log was synced.
 pub(crate) const MARK: &str = "mark";

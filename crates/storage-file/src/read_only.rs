@@ -56,7 +56,7 @@ impl Storage for ReadOnlyStorage {
         }
         let Manifest { identity, hard_state, configuration, .. } = survey.manifest();
         let abstention = survey.repair_until();
-        let damage = survey.damage();
+        let damage = survey.corruption();
         let snapshot = survey.snapshots.newest.clone();
         self.survey = Some(survey);
         Ok(Recovered { identity, hard_state, configuration, abstention, snapshot, damage })

@@ -154,12 +154,12 @@ fn verify_snapshot(
     position: &mut Option<SnapshotPosition>,
     bytes: u64,
 ) -> Result<bool, StorageError> {
-    let damaged = || StorageError::Corrupt(format!("{}: does not verify", names::snapshot(*last)));
+    let corrupt = || StorageError::Corrupt(format!("{}: does not verify", names::snapshot(*last)));
     let Some(SnapshotPosition { meta, offset, crc }) = position else {
         match snapshot::describe(read, *last, None)? {
             Decoded::Valid(meta) => *position = Some(SnapshotPosition { meta, offset: 0, crc: 0 }),
             Decoded::Foreign => return Ok(true),
-            Decoded::Invalid => return Err(damaged()),
+            Decoded::Invalid => return Err(corrupt()),
         }
         return Ok(false);
     };
@@ -169,7 +169,7 @@ fn verify_snapshot(
     *crc = crc32c::crc32c_append(*crc, &data);
     let is_done = *offset == meta.size;
     if !is_complete || (is_done && *crc != meta.checksum) {
-        return Err(damaged());
+        return Err(corrupt());
     }
     Ok(is_done)
 }
@@ -180,7 +180,7 @@ fn verify_segment(
     position: &mut Option<SegmentPosition>,
     bytes: u64,
 ) -> Result<bool, StorageError> {
-    let damaged = |at: u64, what: &str| {
+    let corrupt = |at: u64, what: &str| {
         StorageError::Corrupt(format!("{} at {at}: {what}", names::segment(extent.number)))
     };
     let Some(SegmentPosition { seed, offset, chain, unused }) = position else {
@@ -188,7 +188,7 @@ fn verify_segment(
         read(0, &mut header)?;
         let seed = match SegmentHeader::decode(&header) {
             Decoded::Valid(header) if header.segment == extent.number => header.seed,
-            _ => return Err(damaged(0, "the header does not verify")),
+            _ => return Err(corrupt(0, "the header does not verify")),
         };
         *position = Some(SegmentPosition { seed, offset: HEADER as u64, chain: seed, unused: 0 });
         return Ok(false);
@@ -200,7 +200,7 @@ fn verify_segment(
             Window::new(&mut read, extent.number, (extent.end - *offset).min(bytes.max(MIN_WINDOW)));
         loop {
             let record = window.record(*offset, *seed)?.filter(|record| record.header.chain == *chain);
-            let record = record.ok_or_else(|| damaged(*offset, "a record does not verify"))?;
+            let record = record.ok_or_else(|| corrupt(*offset, "a record does not verify"))?;
             *offset = record.end;
             *chain = record.chain;
             if *offset >= until {
@@ -212,7 +212,7 @@ fn verify_segment(
     let from = (*unused).max(*offset);
     let mut data = vec![0; bytes.min(extent.length.saturating_sub(from)) as usize];
     if read(from, &mut data)? < data.len() {
-        return Err(damaged(from, "the file is too short"));
+        return Err(corrupt(from, "the file is too short"));
     }
     *unused = from + data.len() as u64;
     Ok(*unused >= extent.length)

@@ -118,7 +118,7 @@ pub(crate) struct Snapshots {
     /// All snapshot files, valid or not, ascending by index.
     files: Vec<EntryId>,
     /// Corrupt snapshots, newest first.
-    pub(crate) damaged: Vec<EntryId>,
+    pub(crate) corrupt: Vec<EntryId>,
     /// A snapshot that another version wrote.
     pub(crate) foreign: Option<EntryId>,
     /// Last snapshot that this process has published.
@@ -137,7 +137,7 @@ impl Snapshots {
     ) -> Result<Snapshots, StorageError> {
         let mut list = SnapshotList::default();
         let mut newest = None;
-        let mut damaged = Vec::new();
+        let mut corrupt = Vec::new();
         let mut foreign = None;
         for (last, length) in files.iter().rev() {
             if newest.is_some() {
@@ -151,11 +151,11 @@ impl Snapshots {
                     newest = Some(meta);
                 }
                 Decoded::Foreign => foreign = Some(*last),
-                Decoded::Invalid => damaged.push(*last),
+                Decoded::Invalid => corrupt.push(*last),
             }
         }
         let files = files.iter().map(|(last, _)| *last).collect();
-        Ok(Snapshots { list: Arc::new(Mutex::new(list)), newest, files, damaged, foreign, published: None })
+        Ok(Snapshots { list: Arc::new(Mutex::new(list)), newest, files, corrupt, foreign, published: None })
     }
 
     /// Returns the last entry of the newest snapshot that verifies.
@@ -236,7 +236,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Deletes the older of two snapshots to make room. Returns whether there were two.
+    /// Deletes the older of two snapshots to free space. Returns whether there were two.
     ///
     /// # Errors
     /// If the device refused.

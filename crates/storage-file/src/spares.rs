@@ -1,6 +1,6 @@
 //! Segment files outside the log: a spare one, one in preparation, and the reserve for a full disk.
 //!
-//! New segments leave room for the next snapshot. The state grows by about as much as the log does. So a
+//! New segments leave space for the next snapshot. The state grows by about as much as the log does. So a
 //! segment takes at most half of the space that is free beside that snapshot.
 
 use atomix_storage::{Space, StorageError};
@@ -28,7 +28,7 @@ pub(crate) struct Spares {
     /// Length of the reserve, if there is one.
     reserve: Option<u64>,
     /// Number and length of the segment that was announced to the disk. The length is zero if there was no
-    /// room to announce it.
+    /// space to announce it.
     prepared: Option<(u64, u64)>,
     /// Number and length of the segment from which the lengths double.
     doubles_from: (u64, u64),
@@ -62,7 +62,7 @@ impl Spares {
     /// not durable yet.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room, and the reserve is gone or too short.
+    /// [`StorageError::Full`] if there is no space, and the reserve is gone or too short.
     pub(crate) fn begin(
         &mut self,
         disk: &mut dyn Disk,
@@ -94,7 +94,7 @@ impl Spares {
         {
             return Ok(reserve);
         }
-        // A deletion waits behind these entries. Half of the snapshot's room is enough after a large one.
+        // A deletion waits behind these entries. Half of the snapshot's space is enough after a large one.
         let short = length.max(self.short_length());
         match Volume::of(disk) {
             Some(volume) if volume.beside(self.kept_free / 2) >= short => allocate(disk, &name, short),
@@ -103,7 +103,7 @@ impl Spares {
     }
 
     /// Returns whether a segment of this length should end early, so that the next snapshot can replace it.
-    /// Without room for that snapshot, its unused rest is worth more.
+    /// Without space for that snapshot, its unused rest is worth more.
     pub(crate) fn may_end_early(&self, disk: &mut dyn Disk, length: u64) -> bool {
         let short = self.short_length();
         let has_room = |volume: Volume| volume.beside(self.kept_free) >= short;
@@ -131,7 +131,7 @@ impl Spares {
     /// takes the reserve.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room.
+    /// [`StorageError::Full`] if there is no space.
     pub(crate) fn begin_short(&mut self, disk: &mut dyn Disk, segment: u64) -> Result<u64, StorageError> {
         self.prepared = None;
         self.doubles_from = (segment, self.short_length());
@@ -158,8 +158,8 @@ impl Spares {
     fn allowed_length(&self, disk: &mut dyn Disk, segment: u64, needed: u64, unused: u64) -> Option<u64> {
         let (first, length) = self.doubles_from;
         let doubled = length.saturating_mul(1 << segment.saturating_sub(first).min(32));
-        let most = self.allowance(disk).saturating_sub(unused) / 2;
-        (most >= needed.max(self.short_length())).then(|| doubled.min(self.segment_bytes).min(most))
+        let max = self.allowance(disk).saturating_sub(unused) / 2;
+        (max >= needed.max(self.short_length())).then(|| doubled.min(self.segment_bytes).min(max))
     }
 
     /// Announces the next segment to the disk, unless there is a spare one. The present segment has `unused`
@@ -187,7 +187,7 @@ impl Spares {
         if self.reserve.is_some() {
             space.headroom = allowance.saturating_add(unused + prepared + spare);
         }
-        // A snapshot that frees nothing must leave room for the next one, after two segments of growth.
+        // A snapshot that frees nothing must leave space for the next one, after two segments of growth.
         space.is_tight = allowance < self.kept_free.saturating_add(self.segment_bytes.saturating_mul(2));
         Some(space)
     }
@@ -229,12 +229,12 @@ impl Spares {
         remove(disk, &names::segment(segment))
     }
 
-    /// Deletes the spare segment or the reserve, to make room for something more important. Returns whether
+    /// Deletes the spare segment or the reserve, to free space for something more important. Returns whether
     /// there was one.
     ///
     /// # Errors
     /// If the device refused.
-    pub(crate) fn make_room(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
+    pub(crate) fn free_space(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         let name = if std::mem::take(&mut self.spare) {
             names::SPARE
         } else if self.reserve.take().is_some() {
@@ -250,7 +250,7 @@ impl Spares {
     /// `unused` rest of the present segment.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     pub(crate) fn fill_reserve(&mut self, disk: &mut dyn Disk, unused: u64) -> Result<bool, StorageError> {
         if self.reserve.is_some() {
             return Ok(true);

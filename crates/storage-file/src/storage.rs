@@ -111,13 +111,13 @@ impl FileStorage {
         let log = Log::resume(disk, &self.options, &survey)?;
         // Files may have been renamed or created right before a crash, so their names may not be durable yet.
         disk.sync_dir().map_err(failed("sync", "the data directory"))?;
-        let damage = survey.damage();
+        let damage = survey.corruption();
         let start = survey.usable_snapshot();
         let conflicting = survey.is_conflicting();
         let Survey { snapshots, facts, scanned, listing, .. } = survey;
         scanned.kept.iter().for_each(|kept| version_mark.note(kept));
-        let is_damaged = !damage.is_empty() || manifests.current().repair_until.is_some();
-        version_mark.resume(disk, listing.has_version_mark, &snapshots.newest_head(), is_damaged)?;
+        let is_corrupt = !damage.is_empty() || manifests.current().repair_until.is_some();
+        version_mark.resume(disk, listing.has_version_mark, &snapshots.newest_head(), is_corrupt)?;
         let mut open = OpenFiles { manifests, log, snapshots, version_mark, compactable: Index::ZERO };
         if conflicting {
             let truncation = WriteBatch { truncate_after: Some(start), ..WriteBatch::default() };
@@ -147,7 +147,7 @@ impl FileStorage {
 }
 
 /// Restores both copies of the manifest. If acknowledged entries may be lost, also stores the index before
-/// which the server must not vote. This comes before any other write. If there is no room for it, nothing
+/// which the server must not vote. This comes before any other write. If there is no space for it, nothing
 /// else is written until there is.
 fn recover_manifest(disk: &mut dyn Disk, survey: &mut Survey) -> Result<Manifests, StorageError> {
     let mut manifests = Manifests::resume(&survey.copies);
@@ -177,7 +177,7 @@ impl OpenFiles {
     fn write(&mut self, disk: &mut dyn Disk, batch: &WriteBatch) -> Result<bool, StorageError> {
         self.version_mark.before_batch(disk, batch)?;
         let batch = &*self.log.with_deferred(batch);
-        if batch.abstention == Some(None) && self.log.ends_damaged() {
+        if batch.abstention == Some(None) && self.log.ends_corrupt() {
             // The leader has confirmed the log without any write behind the corruption. Write a truncation there,
             // so that the next start does not report the same corruption again.
             let last = self.log.catalog().lock().last();
@@ -235,7 +235,7 @@ impl OpenFiles {
         }
     }
 
-    /// Replaces corrupt copies of the manifest and a corrupt mark. Returns false if there was no room.
+    /// Replaces corrupt copies of the manifest and a corrupt mark. Returns false if there was no space.
     fn repair_small_files(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         match self.manifests.repair(disk).and_then(|()| self.log.repair_mark(disk)) {
             Err(StorageError::Full(_)) => Ok(false),
@@ -380,7 +380,7 @@ impl Storage for FileStorage {
     fn prepare_reclaim(&mut self) -> Result<(), StorageError> {
         self.run(|disk, open| {
             if open.manifests.current().repair_until.is_none() {
-                open.log.give_room_to_snapshot(disk)?;
+                open.log.free_space_for_snapshot(disk)?;
             }
             open.end_segment(disk)
         })
@@ -403,8 +403,8 @@ impl Storage for FileStorage {
 
     fn find_damage(&mut self) -> Option<String> {
         let open = self.open.as_mut()?;
-        if let Some(damage) = open.log.mark.damage.take().or_else(|| open.log.lost_segment()) {
-            return Some(damage);
+        if let Some(corruption) = open.log.mark.corruption.take().or_else(|| open.log.lost_segment()) {
+            return Some(corruption);
         }
         // The list fails without a free file descriptor, and if another thread removes a file meanwhile.
         let files: BTreeMap<String, u64> = self.disk.list().ok()?.into_iter().collect();
@@ -424,7 +424,7 @@ impl Storage for FileStorage {
 
     fn finish_repair(&mut self) -> Result<bool, StorageError> {
         self.reclaim()?;
-        // The removals may have made the room that was missing at the beginning.
+        // The removals may have freed the space that was missing at the beginning.
         self.run(|disk, open| Ok(open.repair_small_files(disk)? && !open.log.has_distrusted()))
     }
 

@@ -35,13 +35,13 @@ impl VersionMark {
         disk: &mut dyn Disk,
         exists: bool,
         head: &[u8],
-        is_damaged: bool,
+        is_corrupt: bool,
     ) -> Result<(), StorageError> {
         self.exists = exists;
         self.is_in_snapshot = mark::is_in_snapshot(head);
         if !self.is_needed() {
             // The corrupt data may have had the mark.
-            return if is_damaged { Ok(()) } else { self.remove(disk) };
+            return if is_corrupt { Ok(()) } else { self.remove(disk) };
         }
         match self.create(disk) {
             // The next snapshot retries.

@@ -12,10 +12,10 @@ use redb::{
 };
 
 use crate::directory::DatabaseDirectory;
-use crate::medium::{Fault, Medium};
 use crate::tables::{
     FORMAT, FORMAT_VERSION, LOG, MARKED_VERSION, META, PIECES, SNAPSHOTS, put_version, unseal,
 };
+use crate::tracked_file::{Fault, TrackedFile};
 
 /// Estimated space of a transaction beyond its own bytes, for pages that are rewritten from leaf to root.
 const OVERHEAD_BYTES: u64 = 1 << 20;
@@ -54,7 +54,7 @@ pub(crate) struct Shared {
     /// `None` before recovery, and while the database can't be opened again. The write lock is taken only to
     /// open it; transactions share the read lock.
     open: RwLock<Option<Open>>,
-    /// Whether the last write found no room.
+    /// Whether the last write found no space.
     full: AtomicBool,
     /// The error of the device that has kept the database from opening. Such an error is final (D5).
     failed: OnceLock<StorageError>,
@@ -117,17 +117,17 @@ impl Shared {
         if !matches!(read, Err(StorageError::Full(_))) {
             return read;
         }
-        // A write on any thread found no room. The stored data is intact, so open the database again.
+        // A write on any thread found no space. The stored data is intact, so open the database again.
         self.open()?;
         self.with(|database| run(&database.begin_read()?))
     }
 
     /// Runs a write transaction, which is durable on return. `bytes` is the approximate amount of new data.
-    /// If there is no other room, the reserve is used.
+    /// If there is no other space, the reserve is used.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room. The transaction then counts as not done, but may be in the
-    /// database all the same. `run` must allow for both.
+    /// [`StorageError::Full`] if there is no space. The transaction then counts as not done, but may be in
+    /// the database all the same. `run` must allow for both.
     pub(crate) fn write<T>(
         &self,
         bytes: u64,
@@ -177,9 +177,9 @@ impl Shared {
 
     fn with<T>(&self, run: impl FnOnce(&Database) -> Result<T, Problem>) -> Result<T, StorageError> {
         let open = self.open.read();
-        // The database could not be opened again, because there was no room. The next call retries.
+        // The database could not be opened again, because there was no space. The next call retries.
         let Some(open) = &*open else {
-            return Err(StorageError::Full("the database is closed until the disk has room".into()));
+            return Err(StorageError::Full("the database is closed until the disk has free space".into()));
         };
         run(&open.database).map_err(|problem| explain(problem, &open.fault))
     }
@@ -193,9 +193,9 @@ fn builder(cache_bytes: usize) -> Builder {
 
 /// Creates the tables in an empty file, and stores the version of the format.
 fn format(file: Box<dyn StorageBackend>, cache_bytes: usize) -> Result<(), StorageError> {
-    let (medium, fault) = Medium::new(file);
+    let (tracked_file, fault) = TrackedFile::new(file);
     let make = || {
-        let database = builder(cache_bytes).create_with_backend(medium)?;
+        let database = builder(cache_bytes).create_with_backend(tracked_file)?;
         let mut transaction = database.begin_write()?;
         transaction.set_two_phase_commit(true);
         put_version(&transaction, FORMAT_VERSION)?;
@@ -210,9 +210,9 @@ fn format(file: Box<dyn StorageBackend>, cache_bytes: usize) -> Result<(), Stora
 }
 
 fn open_database(file: Box<dyn StorageBackend>, cache_bytes: usize) -> Result<Open, StorageError> {
-    let (medium, fault) = Medium::new(file);
+    let (tracked_file, fault) = TrackedFile::new(file);
     let open = || {
-        let database = builder(cache_bytes).create_with_backend(medium)?;
+        let database = builder(cache_bytes).create_with_backend(tracked_file)?;
         check_format(&database)?;
         Ok(database)
     };

@@ -38,7 +38,7 @@ pub(crate) trait DatabaseDirectory: fmt::Debug + Send + Sync {
     /// close the database.
     fn has_space(&self, bytes: u64) -> bool;
 
-    /// Returns whether the reserve exists. Creates it if there is room for twice its size.
+    /// Returns whether the reserve exists. Creates it if there is space for twice its size.
     fn keep_reserve(&self) -> Result<bool, StorageError>;
 
     /// Deletes the reserve. Returns whether there was one.

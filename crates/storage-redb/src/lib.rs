@@ -24,7 +24,7 @@
 //! | `reader` | reads log ranges and parts of snapshots on another thread |
 //! | `tables` | the tables and the encoding of their values |
 //! | `database` | transactions, and opening the database again after an error |
-//! | `medium` | the file as redb uses it; remembers the first error |
+//! | `tracked_file` | the file as redb uses it; remembers the first error |
 //! | `directory` | the data directory with its lock and its reserve |
 //! | `options` | [`RedbOptions`] |
 //!
@@ -49,7 +49,6 @@
 
 mod database;
 mod directory;
-mod medium;
 mod options;
 mod reader;
 mod recovery;
@@ -58,6 +57,7 @@ mod storage;
 mod tables;
 #[cfg(test)]
 mod tests;
+mod tracked_file;
 mod version_mark;
 
 pub use options::RedbOptions;

@@ -91,10 +91,10 @@ pub(crate) fn read_pieces(
     let mut skip = usize::try_from(offset % PIECE_BYTES as u64).unwrap_or(usize::MAX);
     let mut left = bytes;
     while left > 0 {
-        let damaged = || StorageError::Corrupt(format!("piece {number} of a snapshot is corrupt"));
-        let value = table.get((generation, number))?.ok_or_else(damaged)?;
-        let piece = unseal(&key_of(generation, number), value.value()).ok_or_else(damaged)?;
-        let piece = piece.get(skip..).filter(|piece| !piece.is_empty()).ok_or_else(damaged)?;
+        let corrupt = || StorageError::Corrupt(format!("piece {number} of a snapshot is corrupt"));
+        let value = table.get((generation, number))?.ok_or_else(corrupt)?;
+        let piece = unseal(&key_of(generation, number), value.value()).ok_or_else(corrupt)?;
+        let piece = piece.get(skip..).filter(|piece| !piece.is_empty()).ok_or_else(corrupt)?;
         let piece = &piece[..piece.len().min(left)];
         take(piece);
         left -= piece.len();

@@ -86,11 +86,11 @@ fn examine(transaction: &ReadTransaction) -> Result<(Found, Repair), Problem> {
     if there != Some(Some(start)) {
         // A log that conflicts with the snapshot, or ends before it, is useless. If the cause is a corrupt
         // newer snapshot or a corrupt entry, acknowledged entries may be lost.
-        let damaged = there == Some(None);
-        if damaged {
+        let corrupt = there == Some(None);
+        if corrupt {
             recovered.damage.push(format!("log entry {} is corrupt", start.index));
         }
-        if damaged || lost.is_some() {
+        if corrupt || lost.is_some() {
             recovered.abstention = recovered.abstention.max(lost.max(Some(last)));
         }
         repair.reset = Some(start);

@@ -50,7 +50,7 @@ pub(crate) fn publish(
         .cloned()
         .partition(|other| other.last.index <= last.index);
     // A follower that could not read a received snapshot may get an older one from the next leader.
-    if let Some(newest) = dropped.iter().rfind(|newer| !is_damaged(shared, newer)) {
+    if let Some(newest) = dropped.iter().rfind(|newer| !is_corrupt(shared, newer)) {
         return Err(StorageError::BadSnapshot(format!(
             "the snapshot at {last} is older than the published one at {}",
             newest.last
@@ -82,7 +82,7 @@ pub(crate) fn publish(
     Ok(())
 }
 
-fn is_damaged(shared: &Shared, meta: &SnapshotMeta) -> bool {
+fn is_corrupt(shared: &Shared, meta: &SnapshotMeta) -> bool {
     let size = usize::try_from(meta.size).unwrap_or(usize::MAX);
     let read = shared.read(|transaction| match stored(transaction, meta.last)? {
         Some((_, generation)) => read_pieces(transaction, generation, 0, size, &mut |_| ()),

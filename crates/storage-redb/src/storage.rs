@@ -33,7 +33,7 @@ pub struct RedbStorage {
     last: Option<EntryId>,
     /// The first final error. After it nothing is written.
     failed: Option<StorageError>,
-    /// Whether a batch that found no room may be in the database all the same, behind the end of the log.
+    /// Whether a batch that found no space may be in the database all the same, behind the end of the log.
     has_uncertain_batch: bool,
     /// Index up to which the server allows compaction.
     compactable: Index,
@@ -138,7 +138,7 @@ fn truncate_after(
 }
 
 /// Returns the entry before the first one in the log. Always reads it from the database, because a
-/// transaction that found no room may have changed it all the same.
+/// transaction that found no space may have changed it all the same.
 fn base(transaction: &WriteTransaction) -> Result<EntryId, Problem> {
     let meta = transaction.open_table(META)?;
     let Some(value) = meta.get(BASE)? else { return Ok(EntryId::ZERO) };
@@ -211,7 +211,7 @@ impl Storage for RedbStorage {
         assert!(self.last.is_none() && self.failed.is_none(), "`recover` must be called only once");
         self.run(|this| {
             this.shared.open()?;
-            // The result does not matter here. If there is no room, the next write finds that out.
+            // The result does not matter here. If there is no space, the next write finds that out.
             this.shared.has_room()?;
             let Found { recovered, last, list } = recovery::recover(&this.shared, entry)?;
             this.last = Some(last);

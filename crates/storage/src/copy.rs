@@ -5,7 +5,7 @@ use std::io;
 use std::os::unix::fs::{FileExt, MetadataExt};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-/// Longest content of the file.
+/// Maximum size of the file.
 const BYTES: usize = 256;
 /// Prefix of the line with the time at which a copy was detected.
 const COPIED: &str = "copied ";
@@ -15,7 +15,7 @@ const SLACK: Duration = Duration::from_millis(100);
 /// may still hold locks during that time, and a server that restarts must take them into account too.
 const REMEMBERED: Duration = Duration::from_secs(3_600);
 /// How often the file is written again when a busy machine took longer than [`SLACK`].
-const TRIES: usize = 3;
+const MAX_ATTEMPTS: usize = 3;
 
 /// Returns whether the directory of `file` may have been restored from a copy since the last call. For a new
 /// file the answer is yes.
@@ -62,7 +62,7 @@ fn compare(file: &File) -> io::Result<bool> {
 
 /// Writes the file's identity and the time of this write.
 fn describe(file: &File, place: &str, copied: &str) -> io::Result<()> {
-    for _ in 0..TRIES {
+    for _ in 0..MAX_ATTEMPTS {
         let now = SystemTime::now();
         write(file, &[place, &line(now)?, copied].concat())?;
         file.set_modified(now)?;

@@ -26,6 +26,7 @@ pub struct Recovered {
     /// What is corrupt, and where, in plain words for an operator; empty without corruption. If acknowledged
     /// entries may be lost, [`abstention`](Recovered::abstention) is set, and durable, before `recover`
     /// returns.
+    #[doc(alias = "corruption")]
     pub damage: Vec<String>,
 }
 
@@ -125,9 +126,9 @@ pub trait Storage: Send {
     /// the next batch only after the call has returned.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room. Then the truncation and the entries of the batch have no
+    /// [`StorageError::Full`] if there is no space. Then the truncation and the entries of the batch have no
     /// effect; the fields before them may or may not be durable. The next batch may be a different one. A
-    /// term and a vote need little room, and should succeed even when entries do not fit.
+    /// term and a vote need little space, and should succeed even when entries do not fit.
     ///
     /// After any other error the batch may or may not be durable, and nothing may be written any more.
     fn write(&mut self, batch: &WriteBatch) -> Result<(), StorageError>;
@@ -157,7 +158,7 @@ pub trait Storage: Send {
     /// # Errors
     /// - [`StorageError::BadSnapshot`]: no finished snapshot has this description, or a newer one is
     ///   published. Nothing has changed.
-    /// - [`StorageError::Full`]: there is no room. The snapshot remains finished.
+    /// - [`StorageError::Full`]: there is no space. The snapshot remains finished.
     /// - Any other error: the snapshot may or may not be durable.
     fn publish(&mut self, snapshot: &SnapshotMeta) -> Result<(), StorageError>;
 
@@ -165,13 +166,13 @@ pub trait Storage: Send {
     /// snapshot covers them. An implementation may keep more.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no room for the removal itself; the server calls again later.
+    /// [`StorageError::Full`] if there was no space for the removal itself; the server calls again later.
     /// Otherwise the device refused.
     fn compact(&mut self, through: Index) -> Result<(), StorageError>;
 
-    /// Returns whether there is room beyond the reserve. A storage without a reserve returns true.
+    /// Returns whether there is space beyond the reserve. A storage without a reserve returns true.
     ///
-    /// Without that room the server takes no new data. Deletions, votes and other small writes use the
+    /// Without that space the server takes no new data. Deletions, votes and other small writes use the
     /// reserve.
     ///
     /// The server calls this method after each write as long as it returns true, so the call should cost
@@ -179,7 +180,8 @@ pub trait Storage: Send {
     /// implementation should refill its reserve during these calls.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
+    #[doc(alias = "has_space")]
     fn has_room(&mut self) -> Result<bool, StorageError> {
         Ok(true)
     }
@@ -191,7 +193,7 @@ pub trait Storage: Send {
     }
 
     /// Announces the size of the next snapshot. The log should leave that much space free, and
-    /// [`has_room`](Storage::has_room) should return false when it can't grow otherwise. Without room for a
+    /// [`has_room`](Storage::has_room) should return false when it can't grow otherwise. Without space for a
     /// snapshot, no deletion could ever shorten the log. The default does nothing.
     fn keep_free(&mut self, _bytes: u64) {}
 
@@ -200,7 +202,7 @@ pub trait Storage: Send {
     /// state does not change. The default does nothing.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn prepare_reclaim(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -210,7 +212,7 @@ pub trait Storage: Send {
     /// and when space is tight. The default does nothing.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn reclaim(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -221,7 +223,7 @@ pub trait Storage: Send {
     /// that disk. The default does nothing.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn probe(&mut self) -> Result<bool, StorageError> {
         Ok(false)
     }
@@ -231,6 +233,7 @@ pub trait Storage: Send {
     ///
     /// The server calls this method about twice a second, so it should not read the stored data:
     /// [`StorageReader::scrub`] does that. The default finds nothing.
+    #[doc(alias = "find_corruption")]
     fn find_damage(&mut self) -> Option<String> {
         None
     }
@@ -243,18 +246,18 @@ pub trait Storage: Send {
     /// repeated. The default calls [`prepare_reclaim`](Storage::prepare_reclaim).
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn begin_repair(&mut self) -> Result<(), StorageError> {
         self.prepare_reclaim()
     }
 
     /// Removes the snapshots and the log from before [`begin_repair`](Storage::begin_repair), and does not
     /// reuse their space without a new allocation. Returns false if some of them must stay, for example for
-    /// lack of room. The server then repeats the whole repair later. The default calls
+    /// lack of space. The server then repeats the whole repair later. The default calls
     /// [`reclaim`](Storage::reclaim), and returns true.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn finish_repair(&mut self) -> Result<bool, StorageError> {
         self.reclaim().map(|()| true)
     }

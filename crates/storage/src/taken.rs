@@ -12,7 +12,7 @@ pub struct Taken {
 }
 
 impl Taken {
-    /// Creates an empty collection with room for `bytes` of [`Entry::weight`].
+    /// Creates an empty collection with capacity for `bytes` of [`Entry::weight`].
     #[must_use]
     pub fn new(bytes: u64) -> Self {
         Taken { entries: Vec::new(), room: bytes }

@@ -4,7 +4,7 @@ use std::net::Ipv6Addr;
 
 use atomix_transport::TransportError;
 
-/// Longest address in bytes. A host name has at most 253.
+/// Maximum length of an address in bytes. A host name has at most 253.
 const ITEM_BYTES: usize = 512;
 
 /// Parses a list of addresses `host:port`. Each text may contain several, separated by commas, semicolons or

@@ -28,7 +28,7 @@ pub(crate) fn header(payload: &[u8]) -> [u8; HEADER_BYTES] {
 
 /// First frame of a buffer.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Front {
+pub(crate) enum Parsed {
     /// Payload of a complete frame, which was removed from the buffer. It shares the buffer's memory.
     Frame(Bytes),
     /// The frame is incomplete. The buffer needs at least this many bytes to continue.
@@ -37,9 +37,9 @@ pub(crate) enum Front {
 
 /// Removes the first frame from the buffer. The header is checked as soon as it is complete, before the
 /// buffer grows for the payload.
-pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Front, TransportError> {
+pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Parsed, TransportError> {
     let Some((header, rest)) = buffer.split_first_chunk::<HEADER_BYTES>() else {
-        return Ok(Front::Incomplete(HEADER_BYTES));
+        return Ok(Parsed::Incomplete(HEADER_BYTES));
     };
     let word = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
     if word(0) != MAGIC {
@@ -52,13 +52,13 @@ pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Front, Transpo
         )));
     }
     let Some(payload) = rest.get(..length) else {
-        return Ok(Front::Incomplete(HEADER_BYTES + length));
+        return Ok(Parsed::Incomplete(HEADER_BYTES + length));
     };
     if crc32c::crc32c(payload) != word(8) {
         return Err(TransportError::BadFrame(format!("the checksum of its {length} bytes does not match")));
     }
     buffer.advance(HEADER_BYTES);
-    Ok(Front::Frame(buffer.split_to(length).freeze()))
+    Ok(Parsed::Frame(buffer.split_to(length).freeze()))
 }
 
 #[cfg(test)]
@@ -71,7 +71,7 @@ mod tests {
         [&header(payload)[..], payload].concat()
     }
 
-    fn check(bytes: &[u8]) -> Result<Front, TransportError> {
+    fn check(bytes: &[u8]) -> Result<Parsed, TransportError> {
         take(&mut BytesMut::from(bytes), LIMIT)
     }
 
@@ -85,9 +85,9 @@ mod tests {
     fn frames_are_taken_one_by_one() {
         let mut buffer = BytesMut::from(&[bytes(b"one"), bytes(b""), bytes(b"three")].concat()[..]);
         for expected in [&b"one"[..], b"", b"three"] {
-            assert_eq!(take(&mut buffer, LIMIT), Ok(Front::Frame(Bytes::copy_from_slice(expected))));
+            assert_eq!(take(&mut buffer, LIMIT), Ok(Parsed::Frame(Bytes::copy_from_slice(expected))));
         }
-        assert_eq!(take(&mut buffer, LIMIT), Ok(Front::Incomplete(HEADER_BYTES)));
+        assert_eq!(take(&mut buffer, LIMIT), Ok(Parsed::Incomplete(HEADER_BYTES)));
     }
 
     #[test]
@@ -95,7 +95,7 @@ mod tests {
         let whole = bytes(b"payload");
         for length in 0..whole.len() {
             let wanted = if length < HEADER_BYTES { HEADER_BYTES } else { whole.len() };
-            assert_eq!(check(&whole[..length]), Ok(Front::Incomplete(wanted)), "{length} bytes");
+            assert_eq!(check(&whole[..length]), Ok(Parsed::Incomplete(wanted)), "{length} bytes");
         }
     }
 
@@ -109,11 +109,11 @@ mod tests {
         bad(&bytes(&[0; LIMIT + 1])[..HEADER_BYTES], "above the limit");
         let whole = bytes(b"payload");
         for bit in 0..8 * whole.len() {
-            let mut damaged = whole.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
+            let mut corrupt = whole.clone();
+            corrupt[bit / 8] ^= 1 << (bit % 8);
             // A corrupt length may also ask for more than there is.
-            let taken = check(&damaged);
-            assert!(!matches!(taken, Ok(Front::Frame(_))), "bit {bit}: {taken:?}");
+            let taken = check(&corrupt);
+            assert!(!matches!(taken, Ok(Parsed::Frame(_))), "bit {bit}: {taken:?}");
         }
     }
 
@@ -121,7 +121,7 @@ mod tests {
     fn a_payload_shares_the_buffer() {
         let mut buffer = BytesMut::from(&bytes(b"payload")[..]);
         let place = buffer[HEADER_BYTES..].as_ptr();
-        let Ok(Front::Frame(payload)) = take(&mut buffer, LIMIT) else { panic!("a whole frame") };
+        let Ok(Parsed::Frame(payload)) = take(&mut buffer, LIMIT) else { panic!("a whole frame") };
         assert_eq!(payload.as_ptr(), place);
     }
 }

@@ -14,7 +14,7 @@ use crate::transport::{TcpOptions, connection};
 /// Pause after the system ran out of file descriptors or memory. Without it the listener would retry at
 /// once, in an endless loop.
 const EXHAUSTED_PAUSE: Duration = Duration::from_millis(50);
-/// Shortest time between two warnings of that.
+/// Minimum time between two warnings of that.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 pub(crate) struct TcpFrameListener {

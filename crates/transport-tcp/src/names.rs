@@ -19,7 +19,7 @@ use tokio::time::{Instant, timeout};
 /// How long an attempt waits for a new result if an earlier one is known. Then it uses the earlier one.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long an unused result stays valid. After that the name may point to another address.
-const FRESH: Duration = Duration::from_secs(30);
+const MAX_AGE: Duration = Duration::from_secs(30);
 /// Maximum number of names that are remembered.
 const NAMES: usize = 1_000;
 
@@ -129,7 +129,7 @@ impl Names {
 /// Whether a lookup is running, or has a result that is still valid.
 fn is_useful(current: &LookUp) -> bool {
     match &*current.borrow() {
-        Some((at, _)) => at.elapsed() < FRESH,
+        Some((at, _)) => at.elapsed() < MAX_AGE,
         None => current.has_changed().is_ok(),
     }
 }

@@ -14,15 +14,15 @@ use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::tcp::OwnedReadHalf;
 use tokio::time::{Sleep, sleep};
 
-use crate::frame::{Front, take};
+use crate::frame::{Parsed, take};
 
 /// Room for the first read after a wait, and least room for further reads.
 const READ_BYTES: usize = 128 << 10;
 /// Approximate limit of one call, so that a busy connection can't fill the memory of its reader.
 const CALL_BYTES: usize = 1 << 20;
-/// Longest wait for the rest of a frame.
-const FRAME_TIME: Duration = Duration::from_secs(30);
-/// The time limit of a frame runs in this many steps. A freeze of this process uses up only one of them.
+/// Maximum wait for the rest of a frame.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
+/// The timeout of a frame runs in this many steps. A freeze of this process uses up only one of them.
 const STEPS: u32 = 10;
 
 thread_local! {
@@ -61,7 +61,7 @@ impl TcpReceiver {
         let before = frames.len();
         loop {
             match take(&mut self.buffer, self.limit) {
-                Ok(Front::Frame(payload)) => frames.push(payload),
+                Ok(Parsed::Frame(payload)) => frames.push(payload),
                 _ if frames.len() > before => break,
                 other => return other.map(|_| false),
             }
@@ -118,7 +118,7 @@ impl TcpReceiver {
 impl FrameReceiver for TcpReceiver {
     fn limit(&mut self, allowance: Allowance) {
         self.allowance = Some(allowance);
-        self.frame_timeout = Some(FRAME_TIME);
+        self.frame_timeout = Some(FRAME_TIMEOUT);
     }
 
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
@@ -162,7 +162,7 @@ mod tests {
         (
             near,
             TcpReceiver {
-                frame_timeout: Some(FRAME_TIME),
+                frame_timeout: Some(FRAME_TIMEOUT),
                 ..TcpReceiver::new(far.into_split().0, options.frame_bytes)
             },
         )

@@ -25,7 +25,7 @@ const BACKLOG: i32 = 4_096;
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TcpOptions {
-    /// Longest frame that is sent or received; 4 MiB by default.
+    /// Maximum size of a frame that is sent or received; 4 MiB by default.
     pub frame_bytes: usize,
     /// Silence after which the system probes whether the other end is still there; 15 s by default. After the
     /// same time again and three unanswered probes, the connection is closed. `None` disables the probes.
@@ -168,7 +168,7 @@ pub(crate) fn connection(stream: TcpStream, remote: String, options: &TcpOptions
         sockopt::set_tcp_keepintvl(&stream, (keepalive / 3).max(Duration::from_secs(1)))?;
         sockopt::set_tcp_keepcnt(&stream, 3)?;
     }
-    // Longest payload that the length field can express.
+    // Maximum size of a payload that the length field can express.
     let limit = options.frame_bytes.min(u32::MAX as usize);
     let (receiver, sender) = stream.into_split();
     Ok(Connection {

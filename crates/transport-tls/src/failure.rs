@@ -12,7 +12,7 @@ use tracing::warn;
 use crate::certificate::date;
 
 const FAILURES: &str = "atomix_tls_handshake_failures_total";
-/// Shortest time between two warnings of one cause.
+/// Minimum time between two warnings of one cause.
 const WARNING_PAUSE: Duration = Duration::from_secs(10);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -13,7 +13,7 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 
 use crate::provider::Provider;
 
-/// Longest file that is read.
+/// Maximum size of a file that is read.
 const FILE_BYTES: u64 = 4 << 20;
 
 /// Why certificates can't be used or issued. The message names the file, the cause and the remedy.

@@ -27,7 +27,7 @@ use crate::records::{self, are_records, outgoing};
 use crate::verifier::Endpoint;
 use crate::workers::Workers;
 
-pub(crate) const HANDSHAKE_TIME: Duration = Duration::from_secs(5);
+pub(crate) const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Wait for the first frame after which a handshake counts as stalled.
 pub(crate) const FIRST_FRAME_STALL: Duration = Duration::from_millis(100);
 /// The same for a later frame, which the other end must compute.

@@ -19,7 +19,7 @@ use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
 use crate::certificate::host;
 use crate::failure::{Cause, FailureLog};
-use crate::handshake::{FIRST_FRAME_STALL, HANDSHAKE_TIME, Handshake, LATER_FRAME_STALL, Waiting};
+use crate::handshake::{FIRST_FRAME_STALL, HANDSHAKE_TIMEOUT, Handshake, LATER_FRAME_STALL, Waiting};
 use crate::transport::TlsTransport;
 use crate::workers::Workers;
 
@@ -170,10 +170,11 @@ fn evict(pending: &mut HashMap<Id, Pending>, distrusted: &mut HashMap<String, In
     let now = Instant::now();
     distrusted.retain(|_, until| *until > now);
     pending.retain(|_, entry| {
-        let Some((since, time_limit)) = *entry.waiting.lock() else { return true };
-        let time_limit = if distrusted.contains_key(&entry.host) { FIRST_FRAME_STALL } else { time_limit };
-        let ends = hosts[&entry.host] > share && since + time_limit <= now;
-        if ends && time_limit == LATER_FRAME_STALL {
+        let Some((since, stall_timeout)) = *entry.waiting.lock() else { return true };
+        let stall_timeout =
+            if distrusted.contains_key(&entry.host) { FIRST_FRAME_STALL } else { stall_timeout };
+        let ends = hosts[&entry.host] > share && since + stall_timeout <= now;
+        if ends && stall_timeout == LATER_FRAME_STALL {
             distrusted.insert(entry.host.clone(), now + DISTRUST);
         }
         if ends {
@@ -191,7 +192,7 @@ async fn admit(
 ) {
     let outcome = tokio::select! {
         outcome = handshake.accept(transport.store.clone()) => outcome,
-        () = sleep(HANDSHAKE_TIME) => Err(Cause::TIMEOUT.with("")),
+        () = sleep(HANDSHAKE_TIMEOUT) => Err(Cause::TIMEOUT.with("")),
         () = evicted.notified() => Err(Cause::BUSY.with("")),
     };
     match outcome {

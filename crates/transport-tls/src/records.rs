@@ -16,10 +16,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use parking_lot::Mutex;
 use tokio::time::{Instant, Sleep, sleep};
 
-/// Longest outer frame.
+/// Maximum size of an outer frame.
 pub(crate) const FRAME_BYTES: usize = 4 << 20;
-/// Longest wait for the rest of an outer frame.
-const FRAME_TIME: Duration = Duration::from_secs(30);
+/// Maximum wait for the rest of an outer frame.
+const FRAME_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum plain text in one TLS record.
 const RECORD_BYTES: usize = 16 << 10;
 const HEADER_BYTES: usize = 4;
@@ -163,8 +163,8 @@ struct TlsReceiver {
     plain: BytesMut,
     /// Time by which that frame must be complete.
     deadline: Option<Instant>,
-    /// Rings at least once per [`FRAME_TIME`], so a new deadline is never before it. A frame therefore sets
-    /// no timer.
+    /// Rings at least once per [`FRAME_TIMEOUT`], so a new deadline is never before it. A frame therefore
+    /// sets no timer.
     alarm: Pin<Box<Sleep>>,
     failed: Option<TransportError>,
     allowance: Option<Allowance>,
@@ -217,12 +217,12 @@ impl TlsReceiver {
     /// Returns the time that is left for an incomplete frame, and starts its clock.
     fn receive_timeout(&mut self) -> Result<Duration, TransportError> {
         if self.plain.is_empty() {
-            return Ok(FRAME_TIME);
+            return Ok(FRAME_TIMEOUT);
         }
         let now = Instant::now();
-        match self.deadline.get_or_insert(now + FRAME_TIME).saturating_duration_since(now) {
+        match self.deadline.get_or_insert(now + FRAME_TIMEOUT).saturating_duration_since(now) {
             Duration::ZERO => Err(TransportError::Lost(format!(
-                "the other end did not complete a frame within {FRAME_TIME:?}"
+                "the other end did not complete a frame within {FRAME_TIMEOUT:?}"
             ))),
             left => Ok(left),
         }

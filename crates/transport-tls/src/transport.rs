@@ -13,7 +13,7 @@ use crate::credentials::Store;
 use crate::dials::Dials;
 use crate::failure::{Cause, Failure, FailureLog};
 use crate::files::{TlsError, TlsFiles};
-use crate::handshake::{HANDSHAKE_TIME, Handshake, expected_name};
+use crate::handshake::{HANDSHAKE_TIMEOUT, Handshake, expected_name};
 use crate::listener::TlsListener;
 use crate::verifier::Endpoint;
 use crate::workers::Workers;
@@ -148,7 +148,7 @@ impl Transport for TlsTransport {
             .await
             .map_err(failed)?;
         let mut handshake = Handshake::new(self.inner.connect(target).await?, endpoint, self.workers.clone());
-        match timeout(HANDSHAKE_TIME, handshake.dial(tls))
+        match timeout(HANDSHAKE_TIMEOUT, handshake.dial(tls))
             .await
             .unwrap_or_else(|_| Err(Cause::TIMEOUT.with("")))
         {

@@ -1,7 +1,7 @@
 //! The way from the tasks of one link to the event loop.
 //!
 //! The reports of a link wait in its own inbox, so they stay in order. Each report puts a notice into one of
-//! two queues. An inbox has little room, so a busy link can't fill a queue at the cost of other links.
+//! two queues. An inbox has a small capacity, so a busy link can't fill a queue at the cost of other links.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -12,9 +12,9 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use crate::{Connection, TransportError};
 
 /// Reports of one link that may wait for the event loop. When there are more, its tasks pause.
-const ROOM: usize = 2;
+const CAPACITY: usize = 2;
 /// The same limit for a preferred link.
-const PREFERRED_ROOM: usize = 128;
+const PREFERRED_CAPACITY: usize = 128;
 
 /// Message from a task of a link to the event loop.
 pub(crate) enum Report {
@@ -67,10 +67,10 @@ impl Inbox {
     pub(crate) fn new(link: u64, queue: &Queue) -> Arc<Self> {
         let notifier = queue.notifier.clone();
         let state = State { reports: VecDeque::new(), notifier, preferred: false, exempt: false };
-        Arc::new(Inbox { link, room: Semaphore::new(ROOM), state: Mutex::new(state) })
+        Arc::new(Inbox { link, room: Semaphore::new(CAPACITY), state: Mutex::new(state) })
     }
 
-    /// Waits for room and adds a report. A closed inbox drops the report.
+    /// Adds a report, and waits while the inbox is full (backpressure). A closed inbox drops the report.
     pub(crate) async fn post(&self, report: Report) {
         let Ok(room) = self.room.acquire().await else { return };
         room.forget();
@@ -94,7 +94,7 @@ impl Inbox {
         for _ in &state.reports {
             let _ = state.notifier.send(Notice::Link(self.link));
         }
-        self.room.add_permits(PREFERRED_ROOM - ROOM);
+        self.room.add_permits(PREFERRED_CAPACITY - CAPACITY);
     }
 
     pub(crate) fn is_preferred(&self) -> bool {

@@ -19,9 +19,9 @@ use crate::{FrameReceiver, FrameSender, TransportError};
 
 /// Maximum number of frames in one event of a link that is not preferred.
 const EVENT_FRAMES: usize = 256;
-/// Maximum number of frames for which a link keeps room after a write.
+/// Maximum number of frames for which a link keeps capacity after a write.
 const SPARE_FRAMES: usize = 128;
-/// Longest write under a limit of waiting bytes.
+/// Maximum size of a write under a limit of waiting bytes.
 const STALL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Link {

@@ -30,8 +30,8 @@ const LINKS_PER_ACCEPTED: usize = 32;
 /// Links that a flush writes itself before it delegates, and most links of one [`DelegatedWrites`]. Their
 /// writes take far longer than the wake-up of a thread.
 const LINKS_PER_THREAD: usize = 64;
-/// Longest delegated write. If the threads fall behind, the writes grow. The event loop then does them itself,
-/// and so can't fill the memory with frames.
+/// Maximum size of a delegated write. If the threads fall behind, the writes grow. The event loop then does
+/// them itself, and so can't fill the memory with frames.
 const DELEGATED_BYTES: usize = 16 << 10;
 /// With [`Links::serve_on`], few links may delegate longer writes, up to this total.
 const ALL_DELEGATED_BYTES: usize = 16 << 20;
@@ -42,7 +42,7 @@ const OWN_FRAMES: usize = 4;
 /// Limits of [`Links`].
 #[derive(Clone, Debug)]
 pub struct LinkLimits {
-    /// Longest connection attempt.
+    /// Timeout of a connection attempt.
     pub connect_timeout: Duration,
     /// How long a closed link may still take to deliver its last frames.
     pub linger: Duration,
@@ -214,9 +214,9 @@ impl Links {
         let transport = self.transport.clone();
         let reporter = inbox.clone();
         let address = address.to_owned();
-        let time_limit = self.limits.connect_timeout;
+        let connect_timeout = self.limits.connect_timeout;
         let task = Task::spawn(async move {
-            let connected = match timeout(time_limit, transport.connect(&address)).await {
+            let connected = match timeout(connect_timeout, transport.connect(&address)).await {
                 Ok(connected) => connected,
                 Err(_) => Err(TransportError::Unreachable { address, reason: "timed out".into() }),
             };

@@ -52,7 +52,7 @@ pub trait Transport: Send + Sync + 'static {
         Ok(vec![address.into()])
     }
 
-    /// Returns the length of the longest frame that the connections carry; 4 MiB by default. A server sends
+    /// Returns the maximum size of a frame that the connections carry; 4 MiB by default. A server sends
     /// no longer reply.
     fn frame_bytes(&self) -> usize {
         4 << 20

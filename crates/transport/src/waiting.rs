@@ -10,7 +10,7 @@ use crate::link::Link;
 
 /// Factor by which waiting bytes may exceed their limit for a while.
 const BURST_FACTOR: usize = 4;
-/// Longest time for which they may do so.
+/// Maximum time for which they may do so.
 const BURST_TIME: Duration = Duration::from_secs(5);
 
 /// Bytes that wait for links that are not preferred.

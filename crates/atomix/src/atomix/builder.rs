@@ -58,13 +58,13 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets the longest wait of [`AtomixBuilder::connect`].
+    /// Sets the maximum wait of [`AtomixBuilder::connect`].
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.connect_timeout = timeout;
         self
     }
 
-    /// Sets the longest wait for an operation. After that, a command ends as *unknown*, and a query as timed
+    /// Sets the maximum wait for an operation. After that, a command ends as *unknown*, and a query as timed
     /// out. A command that still waits for its turn is *not done*.
     pub fn operation_timeout(mut self, timeout: Duration) -> Self {
         self.options.operation_timeout = Some(timeout);
@@ -85,8 +85,9 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets the longest command or query that this client sends, from 1 MiB, the default, to 1,664 KiB. The
-    /// servers need the same setting. A longer one ends as [`NotDone::TooLarge`](crate::NotDone::TooLarge).
+    /// Sets the maximum size of a command or query that this client sends, from 1 MiB, the default, to 1,664
+    /// KiB. The servers need the same setting. A longer one ends as
+    /// [`NotDone::TooLarge`](crate::NotDone::TooLarge).
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().command_bytes(1_536 << 10);
@@ -232,13 +233,13 @@ impl AtomixBuilder {
     }
 }
 
-/// Checks a setting of the longest command.
+/// Checks a setting of the maximum command size.
 pub(crate) fn check_command_bytes(bytes: usize) -> Result<(), Error> {
     if (COMMAND_BYTES_MIN..=COMMAND_BYTES_MAX).contains(&bytes) {
         return Ok(());
     }
     Err(Error::Settings(format!(
-        "the longest command can't have {bytes} bytes: choose from {} MiB to {} KiB",
+        "the maximum size of a command can't be {bytes} bytes: choose from {} MiB to {} KiB",
         COMMAND_BYTES_MIN >> 20,
         COMMAND_BYTES_MAX >> 10
     )))

@@ -50,7 +50,7 @@ pub struct Atomix {
 struct Inner {
     options: ClientOptions,
     transport: Arc<dyn Transport>,
-    ways: GuestRoutes,
+    routes: GuestRoutes,
     client: OnceCell<Client>,
     states: watch::Sender<ClientState>,
 }
@@ -82,9 +82,9 @@ impl Atomix {
     }
 
     /// Returns a client that connects when it is first used.
-    pub(crate) fn lazy(options: ClientOptions, transport: Arc<dyn Transport>, ways: GuestRoutes) -> Self {
+    pub(crate) fn lazy(options: ClientOptions, transport: Arc<dyn Transport>, routes: GuestRoutes) -> Self {
         let states = watch::Sender::new(ClientState::Suspended);
-        Atomix { inner: Arc::new(Inner { options, transport, ways, client: OnceCell::new(), states }) }
+        Atomix { inner: Arc::new(Inner { options, transport, routes, client: OnceCell::new(), states }) }
     }
 
     #[cfg(feature = "messaging")]
@@ -102,8 +102,8 @@ impl Atomix {
         (&self.inner.options, self.inner.transport.clone())
     }
 
-    pub(crate) fn ways(&self) -> &GuestRoutes {
-        &self.inner.ways
+    pub(crate) fn routes(&self) -> &GuestRoutes {
+        &self.inner.routes
     }
 
     pub(crate) async fn client(&self) -> Result<&Client, Error> {

@@ -19,6 +19,7 @@ pub enum BackupError {
     OtherVersion,
     /// The backup is cut off, has changed, or has further bytes at its end. The text tells which.
     #[error("{0}")]
+    #[doc(alias = "Corrupt")]
     Damaged(String),
     /// The backup is whole, but this program can't read the state of a resource in it.
     #[error("the backup is whole, but this program can't read its state: {0}")]

@@ -22,7 +22,7 @@ const FORMAT: &[u8; 16] = b"atomix backup 1\n";
 const DATED_FORMAT: &[u8; 16] = b"atomix backup 2\n";
 /// The first bytes of a backup of any version.
 const ANY_FORMAT: &[u8] = b"atomix backup ";
-/// Longest description.
+/// Maximum size of a description.
 const DESCRIPTION_BYTES: u32 = 1 << 20;
 /// The first bytes of compressed files, with the programs that unpack them.
 const COMPRESSED: [(&[u8], &str); 5] = [
@@ -99,13 +99,13 @@ pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<He
     let mut snapshot = Crc32cWriter::new(snapshot);
     let size = io::copy(&mut source.take(meta.size), &mut snapshot)?;
     if size < meta.size {
-        return Err(damaged(&format!("it is cut off, and lacks its last {} bytes", meta.size - size)));
+        return Err(corrupt(&format!("it is cut off, and lacks its last {} bytes", meta.size - size)));
     }
     if snapshot.crc32c() != meta.checksum {
-        return Err(damaged("the checksum of its state does not match"));
+        return Err(corrupt("the checksum of its state does not match"));
     }
     if !up_to(source, 1)?.is_empty() {
-        return Err(damaged("other bytes follow its end"));
+        return Err(corrupt("other bytes follow its end"));
     }
     Ok(header)
 }
@@ -139,7 +139,7 @@ fn check_format(first: &[u8]) -> Result<(), BackupError> {
         _ if first == FORMAT || first == DATED_FORMAT => Ok(()),
         _ if first.is_empty() => foreign("it is empty"),
         _ if FORMAT.starts_with(first) || DATED_FORMAT.starts_with(first) => Err(cut_in_header()),
-        Some(b"1\r" | b"2\r") => Err(damaged("a terminal or a transfer as text has changed its line breaks")),
+        Some(b"1\r" | b"2\r") => Err(corrupt("a terminal or a transfer as text has changed its line breaks")),
         Some([b'3'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => Err(BackupError::OtherVersion),
         _ => foreign("it does not begin with `atomix backup`"),
     }
@@ -157,10 +157,10 @@ fn up_to(source: &mut dyn Read, length: u32) -> io::Result<Vec<u8>> {
 }
 
 fn cut_in_header() -> BackupError {
-    damaged("it is cut off before its state")
+    corrupt("it is cut off before its state")
 }
 
-fn damaged(how: &str) -> BackupError {
+fn corrupt(how: &str) -> BackupError {
     BackupError::Damaged(format!("the backup is corrupt: {how}"))
 }
 

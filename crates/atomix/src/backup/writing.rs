@@ -20,7 +20,7 @@ use crate::{Address, Atomix, ClusterId, Consistency, Error, Index, ResourceError
 
 /// Maximum number of parts of a snapshot that wait for the disk.
 const WAITING: usize = 4;
-/// Longest search for the leader after a backup.
+/// Timeout of the search for the leader after a backup.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a backup was not written.
@@ -172,9 +172,9 @@ impl Atomix {
     #[doc(hidden)]
     pub async fn report_backup(&self, cluster: ClusterId) {
         let (options, transport) = self.reach();
-        let time_limit = options.connect_timeout.min(REPORT_TIMEOUT);
+        let report_timeout = options.connect_timeout.min(REPORT_TIMEOUT);
         if let Err(error) =
-            atomix_client::report_backup(transport, &options.servers, cluster, time_limit).await
+            atomix_client::report_backup(transport, &options.servers, cluster, report_timeout).await
         {
             tracing::warn!(%error, "the backup is complete, but the cluster has not recorded its time");
         }

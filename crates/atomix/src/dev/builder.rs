@@ -178,7 +178,7 @@ impl ClusterBuilder {
             }
             [] if port == 0 => return Ok(vec![0; servers]),
             [] if (port..=u16::MAX).len() < servers => {
-                format!("port {port} leaves no room for {servers} servers: choose a lower one")
+                format!("port {port} leaves too few ports for {servers} servers: choose a lower one")
             }
             [] => return Ok((port..=u16::MAX).take(servers).collect()),
             [first, ..] if stored.len() == servers && [0, *first].contains(&port) => return Ok(stored.into()),

@@ -17,7 +17,7 @@ use tokio::sync::watch;
 
 /// Time after which a frozen thread looks whether it may go on.
 const FROZEN_POLL: Duration = Duration::from_millis(10);
-/// Longest frame of TCP. A network in memory has no limit, and a test must not pass only there.
+/// Maximum frame size of TCP. A network in memory has no limit, and a test must not pass only there.
 const FRAME_BYTES: usize = 4 << 20;
 
 /// The transport that all servers and clients of a cluster share.
@@ -144,7 +144,11 @@ impl Host for ServerSide {
     }
 
     fn spawn(&self, name: &str, work: Box<dyn Blocking>) -> io::Result<Waker> {
-        let work = BehindGate { inner: work, door: self.door(), _user: Some(self.users.subscribe()) };
+        let work = BehindGate {
+            inner: work,
+            frame_filter: self.frame_filter(),
+            _user: Some(self.users.subscribe()),
+        };
         self.host.spawn(name, Box::new(work))
     }
 
@@ -160,14 +164,18 @@ impl Host for ServerSide {
 #[async_trait]
 impl Transport for ServerSide {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
-        let mut door = self.door();
-        door.opened().await?;
-        Ok(door.guard(self.network.0.connect(address).await?))
+        let mut frame_filter = self.frame_filter();
+        frame_filter.opened().await?;
+        Ok(frame_filter.guard(self.network.0.connect(address).await?))
     }
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
         let inner = self.network.0.listen(address).await?;
-        Ok(Box::new(BehindGate { inner, door: self.door(), _user: Some(self.users.subscribe()) }))
+        Ok(Box::new(BehindGate {
+            inner,
+            frame_filter: self.frame_filter(),
+            _user: Some(self.users.subscribe()),
+        }))
     }
 
     fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
@@ -198,7 +206,7 @@ impl Transport for ServerSide {
 }
 
 impl ServerSide {
-    fn door(&self) -> FrameFilter {
+    fn frame_filter(&self) -> FrameFilter {
         FrameFilter(self.state.subscribe())
     }
 }
@@ -225,8 +233,10 @@ impl FrameFilter {
     }
 
     fn guard(&self, connection: Connection) -> Connection {
-        let sender = Box::new(BehindGate { inner: connection.sender, door: self.clone(), _user: None });
-        let receiver = Box::new(BehindGate { inner: connection.receiver, door: self.clone(), _user: None });
+        let sender =
+            Box::new(BehindGate { inner: connection.sender, frame_filter: self.clone(), _user: None });
+        let receiver =
+            Box::new(BehindGate { inner: connection.receiver, frame_filter: self.clone(), _user: None });
         Connection { sender, receiver, ..connection }
     }
 }
@@ -234,14 +244,14 @@ impl FrameFilter {
 /// A thread, a listener or a half of a connection, behind the gate.
 struct BehindGate<T: ?Sized> {
     inner: Box<T>,
-    door: FrameFilter,
+    frame_filter: FrameFilter,
     /// Dropped after `inner`.
     _user: Option<watch::Receiver<()>>,
 }
 
 impl Blocking for BehindGate<dyn Blocking> {
     fn step(&mut self) -> Step {
-        let condition = self.door.0.borrow().condition;
+        let condition = self.frame_filter.0.borrow().condition;
         match condition {
             Condition::Healthy | Condition::Isolated => self.inner.step(),
             Condition::Frozen => Step::Wait(Some(FROZEN_POLL)),
@@ -253,7 +263,7 @@ impl Blocking for BehindGate<dyn Blocking> {
 #[async_trait]
 impl Listener for BehindGate<dyn Listener> {
     async fn accept(&mut self) -> Result<Connection, TransportError> {
-        Ok(self.door.guard(self.inner.accept().await?))
+        Ok(self.frame_filter.guard(self.inner.accept().await?))
     }
 
     fn address(&self) -> String {
@@ -268,7 +278,7 @@ impl Listener for BehindGate<dyn Listener> {
 #[async_trait]
 impl FrameSender for BehindGate<dyn FrameSender> {
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
-        self.door.opened().await?;
+        self.frame_filter.opened().await?;
         self.inner.send(frames).await
     }
 }
@@ -277,10 +287,10 @@ impl FrameSender for BehindGate<dyn FrameSender> {
 impl FrameReceiver for BehindGate<dyn FrameReceiver> {
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
         loop {
-            self.door.opened().await?;
+            self.frame_filter.opened().await?;
             tokio::select! {
                 biased;
-                () = self.door.closed() => {}
+                () = self.frame_filter.closed() => {}
                 received = self.inner.receive(frames) => return received,
             }
         }

@@ -19,7 +19,7 @@ use crate::{
     Address, Atomix, AtomixBuilder, Error, Host, NotDone, Replica, ResourceError, Status, Transport,
 };
 
-/// Longest wait for a leader.
+/// Maximum wait for a leader.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Time between two looks for a leader.
 const POLL: Duration = Duration::from_millis(10);

@@ -19,11 +19,11 @@ const REVOCABLE: [&str; 2] = ["lock", "semaphore"];
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(Limit::ALL.iter().filter_map(|limit| refusals(evidence, *limit)));
 
-    let most = thresholds.requests_per_second.map_or(f64::INFINITY, |most| most as f64);
-    let sessions = evidence.sessions.iter().filter(|session| session.requests_per_second >= most);
+    let max = thresholds.requests_per_second.map_or(f64::INFINITY, |max| max as f64);
+    let sessions = evidence.sessions.iter().filter(|session| session.requests_per_second >= max);
     let named = BTreeSet::from_iter(sessions.clone().map(|session| key_of(&session.client)));
     let mut clients = evidence.load().clients;
-    clients.retain(|busy| busy.requests_per_second as f64 >= most && !named.contains(&key_of(&busy.client)));
+    clients.retain(|busy| busy.requests_per_second as f64 >= max && !named.contains(&key_of(&busy.client)));
     let clients = clients.iter().map(|busy| {
         let mut remedy = String::from(
             "stop or correct that program; to slow its writes, lower `max-client-log-bytes-per-second` and reload the servers",
@@ -40,13 +40,13 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         Finding::new(Severity::Warning, Subject::BusyClient, &rate(busy), &remedy)
     });
     add_first(sessions.chain(clients), findings);
-    add_first(evidence.participants.iter().filter_map(sick_instance), findings);
+    add_first(evidence.participants.iter().filter_map(unhealthy_instance), findings);
 
     let long = longest_waits(evidence).into_iter().filter(|waiter| waiter.duration.time >= thresholds.wait);
     add_first(long.map(|waiter| long_wait(evidence, waiter)), findings);
 }
 
-fn sick_instance(participant: &Participant) -> Option<Finding> {
+fn unhealthy_instance(participant: &Participant) -> Option<Finding> {
     let trouble = participant.detail.strip_prefix(FAILING)?;
     let Participant { client, path, .. } = participant;
     let errors = match &*participant.kind {

@@ -19,15 +19,15 @@ const LOW_BYTES: u64 = 2 << 30;
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     for (server, status) in evidence.members() {
         findings.extend(findings_of(server, status));
-        findings.extend(repaired_damage(server, status));
+        findings.extend(repaired_corruption(server, status));
     }
 }
 
 pub(super) fn findings_of(server: &ServerReport, status: &Status) -> Vec<Finding> {
-    [damage(server, status), speed(server, status), space(server, status)].into_iter().flatten().collect()
+    [corruption(server, status), speed(server, status), space(server, status)].into_iter().flatten().collect()
 }
 
-fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
+fn corruption(server: &ServerReport, status: &Status) -> Option<Finding> {
     let problem = format!("{}: {}", server.address, status.notice);
     if status.role == "failed" {
         let remedy = "repair the disk and restart the server, or replace the server";
@@ -43,7 +43,7 @@ fn damage(server: &ServerReport, status: &Status) -> Option<Finding> {
 }
 
 /// A repair takes a moment, so an operator seldom sees it. The disk may lose data again.
-fn repaired_damage(server: &ServerReport, status: &Status) -> Option<Finding> {
+fn repaired_corruption(server: &ServerReport, status: &Status) -> Option<Finding> {
     let first =
         status.damage.first().filter(|_| status.abstains_until.is_none() && !status.has_damaged_files())?;
     let problem = format!("{} has found corruption, which is repaired: {first}", server.address);

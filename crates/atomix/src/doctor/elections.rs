@@ -58,9 +58,9 @@ const NOTICED: [Cause; 6] = [
 
 pub(super) fn examine(evidence: &Evidence) -> Option<Finding> {
     // A restarted server has forgotten the elections before, so the highest count is the best.
-    let most = |gauge: &str| evidence.members().filter_map(|(server, _)| server.gauge(gauge)).max();
-    let recent = most("recent_elections").filter(|recent| *recent >= FREQUENT)?;
-    let times = |cause: &Cause| most(&format!("recent_elections_{}", cause.name)).unwrap_or(0);
+    let highest = |gauge: &str| evidence.members().filter_map(|(server, _)| server.gauge(gauge)).max();
+    let recent = highest("recent_elections").filter(|recent| *recent >= FREQUENT)?;
+    let times = |cause: &Cause| highest(&format!("recent_elections_{}", cause.name)).unwrap_or(0);
     // Of equally frequent causes, the later one in the list is nearer to the root.
     let noticed = NOTICED.iter().max_by_key(|cause| times(cause));
     let cause =

@@ -15,7 +15,7 @@ use crate::guests::GuestRoutes;
 use crate::overview::{Participant, SessionSummary};
 use crate::{Address, Atomix, Error, MemberKind, ResourceSize, Status};
 
-/// Shortest time between two readings of a server's counters. Their difference shows present refusals.
+/// Minimum time between two readings of a server's counters. Their difference shows present refusals.
 const SAMPLE: Duration = Duration::from_millis(300);
 /// Pause between two looks for a leader.
 const ELECTION_PAUSE: Duration = Duration::from_millis(100);

@@ -164,7 +164,7 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
     }
 
     let Some(member) = &server.member else {
-        return findings.push(stranger(evidence, server, status, notice));
+        return findings.push(non_member(evidence, server, status, notice));
     };
     let leader = evidence.leader().and_then(|leader| leader.status.as_ref().ok());
     let follows_log = member.kind != MemberKind::Reserve && status.role != "failed";
@@ -190,7 +190,7 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
 }
 
 /// Returns the finding about a server that answers, but is no member.
-fn stranger(evidence: &Evidence, server: &ServerReport, status: &Status, notice: &str) -> Finding {
+fn non_member(evidence: &Evidence, server: &ServerReport, status: &Status, notice: &str) -> Finding {
     let ours = evidence.newest().and_then(|newest| newest.cluster);
     let is_copy = evidence.members().any(|(_, member)| member.incarnation == status.incarnation);
     let (what, remedy) = match status.cluster {

@@ -37,9 +37,9 @@ pub fn memory_shortage(
         Some(bytes) => Some(("`max-state-memory`", bytes)),
         None => bytes_quota.map(|bytes| ("`max-state-bytes`", bytes)),
     };
-    let most = limit / STATES;
+    let max = limit / STATES;
     let mut amounts = quota.into_iter().chain(state.map(|bytes| ("the memory of the state", bytes)));
-    let (name, bytes) = amounts.find(|(_, bytes)| *bytes > most)?;
+    let (name, bytes) = amounts.find(|(_, bytes)| *bytes > max)?;
     let problem = format!(
         "the memory limit is {}, but {name} is {}, so the server may run out of memory",
         size(limit),
@@ -48,7 +48,7 @@ pub fn memory_shortage(
     let remedy = format!(
         "raise the limit to {}, or keep the state smaller: set `max-state-memory` to {}MiB on all servers",
         size(bytes.saturating_mul(STATES)),
-        most >> 20
+        max >> 20
     );
     Some((problem, remedy))
 }

@@ -23,10 +23,10 @@ mod evidence;
 mod gaps;
 mod members;
 mod memory;
-mod mixture;
 mod report;
 mod resources;
 mod servers;
+mod setup;
 mod words;
 
 use std::cmp::Reverse;
@@ -120,7 +120,7 @@ impl Doctor {
         self
     }
 
-    /// Sets the longest wait for each answer. The default is 3 s.
+    /// Sets the maximum wait for each answer. The default is 3 s.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -176,7 +176,7 @@ impl Doctor {
         disks::examine(&evidence, &mut findings);
         calls::examine(&evidence, &mut findings);
         findings.extend(elections::examine(&evidence));
-        mixture::examine(&evidence, &self.thresholds, &mut findings);
+        setup::examine(&evidence, &self.thresholds, &mut findings);
         findings.extend(backups::examine(&evidence, &self.thresholds));
         copies::examine(&evidence, &mut findings);
         resources::examine(&evidence, &self.thresholds, &mut findings);

@@ -125,6 +125,7 @@ pub enum Subject {
     /// A disk is full or nearly so.
     FillingDisk,
     /// A disk has failed, or has lost a part of the log.
+    #[doc(alias = "CorruptDisk")]
     DamagedDisk,
     /// Elections are frequent.
     Elections,

@@ -12,7 +12,7 @@ const QUOTAS: [[&str; 4]; 2] = [
     ["max-state-memory", "state_memory_quota_bytes", "state_memory_bytes", "the memory of the state is"],
 ];
 /// Maximum number of findings of one kind. One cause often hits many resources, and would bury the other findings.
-const MOST: usize = 5;
+const MAX_FINDINGS: usize = 5;
 
 pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &mut Vec<Finding>) {
     findings.extend(QUOTAS.iter().filter_map(|names| quota(evidence, names)));
@@ -49,7 +49,7 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
 
 /// Adds the first findings of one kind. The last of them counts the rest.
 pub(super) fn add_first(mut all: impl Iterator<Item = Finding>, findings: &mut Vec<Finding>) {
-    findings.extend(all.by_ref().take(MOST));
+    findings.extend(all.by_ref().take(MAX_FINDINGS));
     let rest = all.count();
     if rest > 0
         && let Some(last) = findings.last_mut()
@@ -59,9 +59,9 @@ pub(super) fn add_first(mut all: impl Iterator<Item = Finding>, findings: &mut V
 }
 
 /// Only the leader's quota counts.
-fn quota(evidence: &Evidence, [setting, most, used, words]: &[&str; 4]) -> Option<Finding> {
+fn quota(evidence: &Evidence, [setting, max, used, words]: &[&str; 4]) -> Option<Finding> {
     let leader = evidence.leader()?;
-    let quota = leader.gauge(most).filter(|quota| *quota > 0)?;
+    let quota = leader.gauge(max).filter(|quota| *quota > 0)?;
     let state = leader.gauge(used)?;
     let percent = state.saturating_mul(100) / quota;
     if percent < NEAR_QUOTA {

@@ -22,9 +22,9 @@
 //! # fn main() {}
 //! ```
 
-mod entrance;
+mod anonymous;
+mod local_acceptor;
 mod pool;
-mod unproven;
 
 use std::fmt;
 use std::sync::Arc;
@@ -32,10 +32,10 @@ use std::sync::Arc;
 use atomix_client::{ClientOptions, with_token};
 use atomix_transport::Transport;
 
-use self::entrance::{AuthenticatedTransport, LocalAcceptor};
+use self::anonymous::AnonymousTransport;
+use self::local_acceptor::{AuthenticatedTransport, LocalAcceptor};
 #[doc(hidden)]
 pub use self::pool::{OnDemand, Pool, PoolError};
-use self::unproven::Unproven;
 use crate::credentials::Renewal;
 use crate::doctor::Doctor;
 use crate::overview::Introduction;
@@ -67,13 +67,13 @@ impl Guest {
     }
 }
 
-/// The ways to the cluster that a client offers to guests, beside its own transport.
+/// The routes to the cluster that a client offers to guests, beside its own transport.
 #[derive(Clone, Default)]
 pub(crate) struct GuestRoutes {
     #[cfg(feature = "tls")]
     tls: Option<crate::tls::TlsTransport>,
     /// The server in this process, with its address. Only a member may vouch for a certificate.
-    pub(crate) entrance: Option<(Address, LocalAcceptor)>,
+    pub(crate) local_acceptor: Option<(Address, LocalAcceptor)>,
 }
 
 impl GuestRoutes {
@@ -82,7 +82,7 @@ impl GuestRoutes {
         GuestRoutes {
             #[cfg(feature = "tls")]
             tls: renewal.tls.clone(),
-            entrance: None,
+            local_acceptor: None,
         }
     }
 
@@ -94,7 +94,7 @@ impl GuestRoutes {
     ) -> (Arc<dyn Transport>, Option<LocalAcceptor>) {
         #[cfg(feature = "tls")]
         if self.tls.is_some() {
-            let (transport, acceptor) = entrance::with_acceptor(transport);
+            let (transport, acceptor) = local_acceptor::with_acceptor(transport);
             return (transport, Some(acceptor));
         }
         (transport, None)
@@ -109,7 +109,7 @@ pub struct Reception {
     options: ClientOptions,
     /// A transport that proves no name.
     bare: Arc<dyn Transport>,
-    ways: GuestRoutes,
+    routes: GuestRoutes,
 }
 
 impl Reception {
@@ -132,7 +132,7 @@ impl Reception {
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(&self) -> Option<&crate::tls::TlsTransport> {
-        self.ways.tls.as_ref()
+        self.routes.tls.as_ref()
     }
 
     /// Returns a transport whose connections have the rights of `guest`.
@@ -143,7 +143,7 @@ impl Reception {
     /// [`Error::Settings`] for a certificate, unless this reception is that of a [`Replica`](crate::Replica)
     /// with TLS.
     pub fn transport(&self, guest: &Guest) -> Result<Arc<dyn Transport>, Error> {
-        match (guest, &self.ways.entrance) {
+        match (guest, &self.routes.local_acceptor) {
             (Guest::Anonymous, _) => Ok(self.bare.clone()),
             (Guest::Token(token), _) => Ok(with_token(self.bare.clone(), token.clone())),
             (Guest::Certificate(name), Some((server, acceptor))) => {
@@ -195,12 +195,12 @@ impl From<&Atomix> for Reception {
         options.host = own.host.clone();
         options.clock_drift = own.clock_drift;
         options.on_behalf_of = Some(Introduction::default());
-        let ways = atomix.ways().clone();
+        let routes = atomix.routes().clone();
         #[cfg(feature = "tls")]
-        if let Some(tls) = &ways.tls {
-            return Reception { options, bare: Arc::new(tls.anonymous()), ways };
+        if let Some(tls) = &routes.tls {
+            return Reception { options, bare: Arc::new(tls.anonymous()), routes };
         }
-        Reception { options, bare: Arc::new(Unproven::of(transport)), ways }
+        Reception { options, bare: Arc::new(AnonymousTransport::of(transport)), routes }
     }
 }
 

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 use super::Guest;
 
 /// Maximum number of new guests whose admission runs at one time. Each may need a connection to each server.
-const ADMISSIONS: usize = 8;
+const MAX_ADMISSIONS: usize = 8;
 /// Time without a request after which a guest's entry is dropped.
 const IDLE: Duration = Duration::from_secs(60);
 
@@ -30,17 +30,17 @@ pub enum PoolError {
 /// What a gateway keeps for each guest. An entry stays while a request has it.
 pub struct Pool<T> {
     maximum: usize,
-    patience: Duration,
+    wait_timeout: Duration,
     /// By identity, with the time of the last request.
     entries: Mutex<HashMap<String, (Arc<T>, Instant)>>,
     admissions: Semaphore,
 }
 
 impl<T> Pool<T> {
-    /// Returns an empty pool. A new guest waits for its turn for at most `patience`.
+    /// Returns an empty pool. A new guest waits for its turn for at most `wait_timeout`.
     #[must_use]
-    pub fn new(maximum: usize, patience: Duration) -> Self {
-        Pool { maximum, patience, entries: Mutex::default(), admissions: Semaphore::new(ADMISSIONS) }
+    pub fn new(maximum: usize, wait_timeout: Duration) -> Self {
+        Pool { maximum, wait_timeout, entries: Mutex::default(), admissions: Semaphore::new(MAX_ADMISSIONS) }
     }
 
     /// Returns the entry of a guest. `admit` checks a new guest, and makes its entry. New guests take turns, so
@@ -57,7 +57,7 @@ impl<T> Pool<T> {
             return Ok(known);
         }
         let _turn =
-            timeout(self.patience, self.admissions.acquire()).await.map_err(|_| PoolError::Crowded)?;
+            timeout(self.wait_timeout, self.admissions.acquire()).await.map_err(|_| PoolError::Crowded)?;
         if let Some(known) = self.find(guest) {
             return Ok(known);
         }
@@ -120,16 +120,17 @@ impl<C> OnDemand<C> {
         self.client.lock().clone().filter(|client| !(self.has_ended)(client))
     }
 
-    /// Returns the present client, or runs `connect`. It waits for another request's attempt for at most `patience`.
+    /// Returns the present client, or runs `connect`. It waits for another request's attempt for at most
+    /// `wait_timeout`.
     ///
     /// # Errors
     /// That of `connect`, or [`PoolError::Connecting`].
     pub async fn get<E: From<PoolError>>(
         &self,
-        patience: Duration,
+        wait_timeout: Duration,
         connect: impl Future<Output = Result<C, E>>,
     ) -> Result<Arc<C>, E> {
-        let _turn = timeout(patience, self.connecting.lock()).await.map_err(|_| PoolError::Connecting)?;
+        let _turn = timeout(wait_timeout, self.connecting.lock()).await.map_err(|_| PoolError::Connecting)?;
         if let Some(client) = self.present() {
             return Ok(client);
         }

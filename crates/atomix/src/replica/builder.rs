@@ -82,7 +82,7 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the shortest and the longest election timeout.
+    /// Sets the minimum and the maximum election timeout.
     pub fn election_timeout(mut self, shortest: Duration, longest: Duration) -> Self {
         self.server.election_timeout = (shortest, longest);
         self
@@ -92,7 +92,7 @@ impl ReplicaBuilder {
     /// default, a majority must confirm each read.
     ///
     /// With each heartbeat, a majority promises for the time `lease` not to elect another leader. `lease` is
-    /// at most the shortest election timeout of every server. If a leader is lost, the next election waits
+    /// at most the minimum election timeout of every server. If a leader is lost, the next election waits
     /// until these promises have passed.
     ///
     /// Reads stay linearizable if no machine's clock runs more than 5 % faster or slower than real time.
@@ -105,21 +105,22 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the shortest and the longest session timeout that the server grants to clients.
+    /// Sets the minimum and the maximum session timeout that the server grants to clients.
     pub fn session_timeouts(mut self, shortest: Duration, longest: Duration) -> Self {
         self.server.session_timeouts = (shortest, longest);
         self
     }
 
-    /// Sets the longest session timeout that the server grants to clients. If all servers are put back to an
+    /// Sets the maximum session timeout that the server grants to clients. If all servers are put back to an
     /// older copy of their data, no lock is granted for this time. A client of the lost history may still
     /// count on its lock. Without this limit, servers know only the timeouts in the copy.
+    #[doc(alias = "max_session_timeout")]
     pub fn longest_session_timeout(mut self, longest: Duration) -> Self {
         self.server.session_timeouts.1 = longest;
         self
     }
 
-    /// Sets the longest session timeout of a client that may only read, in a cluster with rules. Writers of
+    /// Sets the maximum session timeout of a client that may only read, in a cluster with rules. Writers of
     /// topics and groups wait at most this long for such a client. The default is 5 seconds.
     pub fn reader_session_timeout(mut self, longest: Duration) -> Self {
         self.server.reader_session_timeout = longest;
@@ -160,9 +161,9 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the longest command or query that this server accepts and its own client sends, from 1 MiB, the
-    /// default, to 1,664 KiB. The leader's setting counts, so give all servers the same. Other clients need
-    /// [`AtomixBuilder::command_bytes`](crate::AtomixBuilder::command_bytes).
+    /// Sets the maximum size of a command or query that this server accepts and its own client sends, from 1
+    /// MiB, the default, to 1,664 KiB. The leader's setting counts, so give all servers the same. Other
+    /// clients need [`AtomixBuilder::command_bytes`](crate::AtomixBuilder::command_bytes).
     pub fn command_bytes(mut self, bytes: usize) -> Self {
         self.server.command_bytes = bytes;
         self.client.command_bytes = bytes;
@@ -226,8 +227,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the longest wait of [`Replica::shutdown`] for the successor of this replica's vote. The default is 20
-    /// seconds. Choose more than a new instance needs to copy the data.
+    /// Sets the maximum wait of [`Replica::shutdown`] for the successor of this replica's vote. The default
+    /// is 20 seconds. Choose more than a new instance needs to copy the data.
     pub fn hand_over_timeout(mut self, timeout: Duration) -> Self {
         self.server.hand_over_timeout = timeout;
         self
@@ -362,8 +363,8 @@ impl ReplicaBuilder {
     }
 
     /// Sets a limit of clients. All servers of a cluster should have the same limits.
-    pub fn limit(mut self, limit: Limit, most: u64) -> Self {
-        self.server.limits.insert(limit, most);
+    pub fn limit(mut self, limit: Limit, max: u64) -> Self {
+        self.server.limits.insert(limit, max);
         self
     }
 
@@ -420,7 +421,8 @@ impl ReplicaBuilder {
 
     /// Starts the server as a new member of an existing cluster, which it reaches at any of these addresses.
     /// The server is a learner until it has caught up, and then gets its vote. [`Replica::status`] shows its
-    /// progress. [`Replica::ready`] waits for both, unless the cluster has the most voters already.
+    /// progress. [`Replica::ready`] waits for both, unless the cluster has the maximum number of voters
+    /// already.
     ///
     /// A server whose data directory was emptied returns in this way, and takes the place of its former self.
     /// A server that is a member already keeps its role, and only compares the addresses.

@@ -50,8 +50,8 @@ impl ReplicaBuilder {
         };
         let asked = self.server.address.clone();
         let mut servers = [self.server.bootstrap.as_slice(), &self.server.join, &self.server.seeds].concat();
-        let mut ways = GuestRoutes::of(&renewal);
-        let (listening, acceptor) = ways.with_acceptor(transport.clone());
+        let mut routes = GuestRoutes::of(&renewal);
+        let (listening, acceptor) = routes.with_acceptor(transport.clone());
         self.client.embedded_kinds = self.registry.kinds().into_iter().map(|known| known.kind).collect();
         let longest_hand_over = if has_seeds { self.server.hand_over_timeout } else { Duration::ZERO };
         let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
@@ -63,8 +63,8 @@ impl ReplicaBuilder {
         client_options.servers = servers;
         // After a restart, the server knows its cluster.
         client_options.cluster = server.status().cluster;
-        ways.entrance = acceptor.map(|acceptor| (server.address().clone(), acceptor));
-        let client = OwnClient::new(Atomix::lazy(reading_here(&client_options), transport.clone(), ways));
+        routes.local_acceptor = acceptor.map(|acceptor| (server.address().clone(), acceptor));
+        let client = OwnClient::new(Atomix::lazy(reading_here(&client_options), transport.clone(), routes));
         if has_seeds {
             client.report_to(server.remark());
         }

@@ -46,7 +46,7 @@ impl LocalReader {
     }
 
     /// Waits until the replica has applied the entry `index`, and returns its copy then. A replica that is
-    /// cut off never gets the entry, so give the wait a time limit.
+    /// cut off never gets the entry, so give the wait a timeout.
     ///
     /// # Errors
     /// [`Error::Stopped`] if the server has stopped. [`Error::Refused`] while it has no copy, because the cluster has

@@ -27,7 +27,7 @@ use self::own_client::OwnClient;
 use crate::credentials::Renewal;
 use crate::{AccessToken, Atomix, AtomixBuilder, Error, Limit};
 
-/// Longest wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
+/// Maximum wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
 /// it. The session then ends by its timeout.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which [`Replica::ready`] logs what is missing.
@@ -140,7 +140,7 @@ impl Replica {
     #[must_use]
     pub fn atomix(&self) -> Atomix {
         self.client.get(|ended| {
-            Atomix::lazy(reading_here(&self.client_options), self.transport.clone(), ended.ways().clone())
+            Atomix::lazy(reading_here(&self.client_options), self.transport.clone(), ended.routes().clone())
         })
     }
 
@@ -226,9 +226,10 @@ impl Replica {
         replaced.map_err(|error| Error::starting(self.data_dir.as_deref(), error))
     }
 
-    /// Returns the longest wait of a stop for the successor of a vote.
+    /// Returns the maximum wait of a stop for the successor of a vote.
     #[doc(hidden)]
     #[must_use]
+    #[doc(alias = "hand_over_timeout")]
     pub fn longest_hand_over(&self) -> Duration {
         self.longest_hand_over
     }

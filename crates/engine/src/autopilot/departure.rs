@@ -9,7 +9,7 @@ use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::output::Notice;
 
-/// Longest wait for a leader: a multiple of the longest election timeout.
+/// Maximum wait for a leader: a multiple of the maximum election timeout.
 const ELECTIONS: u32 = 5;
 
 /// A stop that waits for the leader.

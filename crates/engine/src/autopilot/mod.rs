@@ -30,7 +30,7 @@ pub struct AutopilotOptions {
     pub zone: String,
     /// Time after which a member that does not answer loses its role. The leader's setting counts.
     pub replace_after: Duration,
-    /// Longest wait of a server that stops for the successor of its vote.
+    /// Maximum wait of a server that stops for the successor of its vote.
     pub hand_over_timeout: Duration,
     /// Whether this server knows that the cluster exists, and so takes no part in a new one.
     pub expects_cluster: bool,

@@ -12,11 +12,11 @@ use crate::output::Notice;
 /// A call is reported from this time on.
 pub(crate) const SLOW: Duration = Duration::from_secs(1);
 /// Interval between two looks at a call. It is half of the least time for which a client waits for a response.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// In a longer pause between two looks, the whole process stood still, and the call is not to blame.
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 /// Number of slow calls that are kept, each of another resource or operation.
-const KEPT: usize = 16;
+const MAX_KEPT: usize = 16;
 
 /// The origin of a call.
 #[derive(Clone, Copy, Debug)]
@@ -65,7 +65,7 @@ impl CallWatch {
     }
 
     pub(crate) fn next_look(&self) -> LocalTime {
-        self.signed + LOOK
+        self.signed + POLL_INTERVAL
     }
 
     /// Returns the part of the status's notice about a hung call. Any client can read it, so it has no names.
@@ -122,7 +122,7 @@ pub(crate) fn on_return(node: &mut Node, took: Duration, caller: impl Fn() -> Ca
     }
     let recent = &mut node.call_watch.recent;
     recent.retain(|(other, _)| (&other.path, &other.operation) != (&call.path, &call.operation));
-    if recent.len() == KEPT {
+    if recent.len() == MAX_KEPT {
         recent.remove(0);
     }
     recent.push((call.clone(), node.now));

@@ -18,7 +18,7 @@ use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
 use crate::output::{Notice, StopReason};
 use crate::{access, limits};
 
-/// Longest text taken over from another process.
+/// Maximum length of a text taken over from another process.
 const DETAIL_CHARS: usize = 256;
 
 impl Connections {
@@ -266,7 +266,7 @@ fn refuse_remote(
 }
 
 pub(super) fn admit_client(node: &mut Node, id: LinkId) {
-    if limits::is_crowded(node) {
+    if limits::is_near_link_limit(node) {
         return node.refuse(id, RefusalReason::Busy, "too many clients");
     }
     if let Err(limit) = limits::count_connection(node, id, 0) {
@@ -323,9 +323,9 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
 /// Takes the levels of another server. It sends them once, so they are kept even if the configuration does
 /// not name it yet. Any process can pretend to be such a server, so their number is limited.
 pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(String, u16)>) {
-    let crowded = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
+    let is_full = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
     let long = kinds.len() > KINDS || kinds.iter().any(|(kind, _)| kind.len() > PATH_BYTES);
-    if crowded || long {
+    if is_full || long {
         return node.reject(id, "too many levels of resource kinds, or too long names".into());
     }
     // The server may have restarted with a fixed role. A profile would have come before its levels.

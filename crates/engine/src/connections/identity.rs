@@ -24,7 +24,7 @@ pub(super) enum Remote {
 }
 
 /// Why a handshake is refused.
-type Objection = (RefusalReason, String);
+type Rejection = (RefusalReason, String);
 
 /// Returns this server's handshake.
 pub(crate) fn hello(node: &Node, role: Role) -> Hello {
@@ -34,7 +34,7 @@ pub(crate) fn hello(node: &Node, role: Role) -> Hello {
 }
 
 /// Decides from its handshake what the other end is.
-pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Objection> {
+pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Rejection> {
     if hello.magic != MAGIC {
         return Err((RefusalReason::Version, "another protocol".into()));
     }
@@ -79,7 +79,7 @@ pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> 
 }
 
 /// Refuses a server that shows this server's own identity.
-fn check_identity(node: &Node, hello: &Hello) -> Result<(), Objection> {
+fn check_identity(node: &Node, hello: &Hello) -> Result<(), Rejection> {
     if hello.incarnation != node.identity.incarnation {
         return Ok(());
     }
@@ -97,7 +97,7 @@ fn check_identity(node: &Node, hello: &Hello) -> Result<(), Objection> {
 /// Decides whether a server of this cluster is the member that its handshake names. If this configuration is
 /// too old to name that id, the server is accepted for now, and consensus decides which of its messages
 /// count. A removed server is refused.
-fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Objection> {
+fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result<Remote, Rejection> {
     let refused = |detail| Err((RefusalReason::NotAMember, detail));
     let directory = short(hello.incarnation);
     let Some(server) = hello.server else {

@@ -30,7 +30,7 @@ const CALLS: usize = 32;
 /// requested that may wait for the answer.
 const LAST_FRAMES: Duration = Duration::from_secs(1);
 
-/// Longest address of a new server: a host name and a port.
+/// Maximum length of a new server's address: a host name and a port.
 const ADDRESS_BYTES: usize = 261;
 
 /// The relays that are being set up, by their destinations.
@@ -51,7 +51,7 @@ impl Relays {
     pub(crate) fn on_request(&mut self, node: &mut Node, id: LinkId, to: &Destination, awaits_answer: bool) {
         if awaits_answer || node.links.client(id).is_none_or(|client| client.is_served() || client.reads > 0)
         {
-            return node.turn_away(id, "a link that is in use can't be relayed");
+            return node.refuse_and_close(id, "a link that is in use can't be relayed");
         }
         // A manager can make the servers dial any address in any case, by adding a member.
         let action = if matches!(to, Destination::Newcomer(_)) { Action::Manage } else { Action::Connect };
@@ -121,7 +121,7 @@ impl Relays {
 
     fn call(&mut self, node: &mut Node, client: LinkId, server: Callee, address: Address) {
         let Some(RelayStage::Waiting { as_leader, .. }) = node.links.relay(client) else { return };
-        if limits::is_crowded(node) {
+        if limits::is_near_link_limit(node) {
             return decline(node, client, "too many clients");
         }
         let call = node.links.next_id();

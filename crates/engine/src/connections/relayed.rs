@@ -12,7 +12,8 @@ use crate::node::links::{LinkStage, RelayStage, Relayed};
 use crate::origin::{Origin, Proof};
 use crate::{access, limits};
 
-/// Longest name and address of an introduced client, together. A server's certificate may have many names.
+/// Maximum length of name and address of an introduced client, together. A server's certificate may have
+/// many names.
 const ORIGIN_BYTES: usize = 16 << 10;
 
 /// Takes the first frame of a server that wants to relay a client.

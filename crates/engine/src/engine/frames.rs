@@ -178,8 +178,8 @@ impl Engine {
             }
             (LinkStage::Peer(_), true, Message::Release) => self.autopilot.on_release(),
             (LinkStage::Forming(_), false, Message::Profile(_)) => link.has_profile = true,
-            (LinkStage::Forming(_), false, Message::Discover(asker)) => {
-                self.forming.on_discover(node, id, asker)
+            (LinkStage::Forming(_), false, Message::Discover(requester)) => {
+                self.forming.on_discover(node, id, requester)
             }
             (LinkStage::Forming(_), true, Message::Discovered(answer)) => {
                 self.forming.on_discovered(node, id, answer)
@@ -218,7 +218,7 @@ impl Engine {
             // The client sent this before it learned that its session has left the link.
             (ClientRequest::Close, None) if detached => {}
             (ClientRequest::Command(_) | ClientRequest::Close | ClientRequest::Query(..), _) => {
-                node.turn_away(id, NO_SESSION);
+                node.refuse_and_close(id, NO_SESSION);
             }
             (ClientRequest::Open(open), _) => match &mut self.leader {
                 Some(leader) if node.is_established() && !node.is_lent() => leader.open(node, id, open),

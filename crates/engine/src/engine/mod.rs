@@ -156,7 +156,7 @@ impl Engine {
             Input::Fetched { to, from, entries } => node.consensus(Consensus::Fetched { to, from, entries }),
             Input::SnapshotTaken(meta) => self.snapshots.on_taken(node, meta),
             Input::SnapshotNotTaken(last) => self.snapshots.on_not_taken(node, last),
-            Input::SnapshotWithoutRoom(last) => self.snapshots.on_without_room(node, last),
+            Input::SnapshotDiskFull(last) => self.snapshots.on_disk_full(node, last),
             Input::BackupEncoded(encoded) => self.snapshots.on_backup_encoded(node, encoded),
             Input::Measured(measured) => self.measuring.on_measured(node, &measured),
             Input::Checksums(page) => self.checksums.on_computed(node, page),
@@ -185,7 +185,7 @@ impl Engine {
             Input::Seeds(seeds) => self.forming.on_seeds(node, seeds),
             Input::Limits(limits) => node.options.limits = limits,
             Input::Scrubbed(bytes) => scrub::on_scrubbed(node, bytes),
-            Input::Damaged(reading, damage) => self.on_damaged(reading, damage),
+            Input::Corrupt(reading, damage) => self.on_corruption(reading, damage),
             Input::RepairFinished(is_complete) => repair::on_finished(node, is_complete),
             Input::DiskFailed(why) => self.on_disk_failed(&why),
             Input::NotWritten(token, batch) => disk::on_not_written(node, token, batch),
@@ -201,7 +201,7 @@ impl Engine {
     }
 
     fn depart(&mut self, intent: Intent) {
-        self.node.disk.repair.hurry();
+        self.node.disk.repair.end_pause();
         self.autopilot.depart(&mut self.node, &mut self.members, intent);
     }
 
@@ -307,10 +307,10 @@ impl Engine {
 
     /// Stored data is corrupt. To the follower or client that needs it, the data is gone, as after a
     /// compaction.
-    fn on_damaged(&mut self, reading: Reading, damage: String) {
+    fn on_corruption(&mut self, reading: Reading, damage: String) {
         use atomix_raft::Input as Consensus;
         let node = &mut self.node;
-        repair::on_damaged(node, reading, damage);
+        repair::on_corruption(node, reading, damage);
         match reading {
             Reading::Entries { to, from } => node.consensus(Consensus::Fetched { to, from, entries: None }),
             Reading::Chunk { to, last, offset } => {
@@ -318,7 +318,7 @@ impl Engine {
             }
             Reading::Backup { link, offset, .. } => backups::on_backup_read(node, link, offset, None),
             Reading::Received(last) => self.snapshots.on_unreadable(node, last),
-            Reading::Scrub => node.disk.scrub.on_damaged(node.now),
+            Reading::Scrub => node.disk.scrub.on_corruption(node.now),
             Reading::Nothing => {}
         }
     }

@@ -22,7 +22,7 @@ use crate::node::links::LinkStage;
 /// Maximum number of frames that wait. They are rare: those of operators, of joining servers, and of comparisons.
 const MAX_FRAMES: usize = 1_024;
 /// Maximum bytes of these frames.
-const MOST_BYTES: usize = 16 << 20;
+const MAX_BYTES: usize = 16 << 20;
 /// Maximum number of attempts to attach that are remembered.
 const MAX_ATTEMPTS: usize = 1 << 17;
 
@@ -79,7 +79,7 @@ pub(super) fn needs_state(input: &Input) -> bool {
         | Input::Space(_) => false,
         Input::SnapshotTaken(_)
         | Input::SnapshotNotTaken(_)
-        | Input::SnapshotWithoutRoom(_)
+        | Input::SnapshotDiskFull(_)
         | Input::BackupEncoded(_)
         | Input::BackupRead { .. }
         | Input::Measured(_)
@@ -88,7 +88,7 @@ pub(super) fn needs_state(input: &Input) -> bool {
         | Input::SnapshotLoaded(..)
         | Input::Restored(..)
         | Input::Scrubbed(_)
-        | Input::Damaged(..)
+        | Input::Corrupt(..)
         | Input::RepairFinished(_) => true,
     }
 }
@@ -119,7 +119,7 @@ impl Engine {
     /// repeat what matters. Any other link is closed.
     pub(super) fn postpone_frame(&mut self, id: LinkId, frame: &Bytes) {
         let postponed = &mut self.postponed;
-        if postponed.frames < MAX_FRAMES && postponed.bytes + frame.len() <= MOST_BYTES {
+        if postponed.frames < MAX_FRAMES && postponed.bytes + frame.len() <= MAX_BYTES {
             postponed.frames += 1;
             postponed.bytes += frame.len();
             postponed.push(Input::Frames(id, vec![frame.clone()]));

@@ -78,7 +78,7 @@ impl Engine {
                     node.respond(id, ClientResponse::NotAnswered { ticket: header.ticket, reason });
                 }
                 Ok(_) if detached => {}
-                Ok(_) => node.turn_away(id, NO_SESSION),
+                Ok(_) => node.refuse_and_close(id, NO_SESSION),
                 Err(error) => node.reject(id, format!("a frame that can't be read: {error}")),
             }
             if !node.links.closed.is_empty() && node.links.link(id).is_none() {

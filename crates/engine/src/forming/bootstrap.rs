@@ -55,7 +55,7 @@ impl Forming {
                         become_member(node, configuration, recovered);
                         self.check_cluster(node);
                         self.resume_joining(node, interrupted);
-                        disk::report_damage(node);
+                        disk::report_corruption(node);
                         return;
                     }
                     // A directory holds no later configuration than the one that removed its server.

@@ -9,9 +9,9 @@ use super::{Forming, restored};
 use crate::node::Node;
 use crate::output::StopReason;
 
-/// Longest wait for the listed servers to report their cluster. It is well below the default session timeout,
+/// Maximum wait for the listed servers to report their cluster. It is well below the default session timeout,
 /// so that a restart costs clients no locks.
-const ASKING: Duration = Duration::from_secs(2);
+const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Forming {
     /// Starts the check, if the list names servers that the configuration does not. A server that is a
@@ -28,11 +28,11 @@ impl Forming {
         if !may_lack_seeds && node.options.bootstrap.iter().chain(&node.options.join).all(known) {
             return;
         }
-        self.check_until = Some(node.now + ASKING);
+        self.check_until = Some(node.now + CHECK_TIMEOUT);
         if node.is_majority_alone()
             && let Some(raft) = &mut node.raft
         {
-            raft.campaign_at(node.now + ASKING);
+            raft.campaign_at(node.now + CHECK_TIMEOUT);
         }
         self.await_listed_if_restored(node);
     }

@@ -17,9 +17,9 @@ use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
 
 /// Time after which a server forgets one with a higher address that has stopped asking.
-const ASKER_TIMEOUT: Duration = Duration::from_secs(3);
+const REQUESTER_TIMEOUT: Duration = Duration::from_secs(3);
 /// Maximum number of missing servers that a notice names.
-const SHOWN: usize = 8;
+const MAX_NAMED: usize = 8;
 
 /// Why an empty server forms no cluster.
 enum Obstacle<'a> {
@@ -40,7 +40,7 @@ impl Forming {
             // A server that has left the name of the seeds is gone for good.
             for gone in node.options.join.iter().filter(|seed| !seeds.contains(seed)) {
                 let advertised = node.peers.targets.get(gone).and_then(|target| target.advertised.as_ref());
-                self.askers.remove(advertised.unwrap_or(gone));
+                self.requesters.remove(advertised.unwrap_or(gone));
             }
             node.options.join = seeds;
             node.update_targets();
@@ -48,17 +48,17 @@ impl Forming {
         }
     }
 
-    /// Answers an empty server, which advertises `asker`.
-    pub(crate) fn on_discover(&mut self, node: &mut Node, id: LinkId, asker: Address) {
+    /// Answers an empty server, which advertises `requester`.
+    pub(crate) fn on_discover(&mut self, node: &mut Node, id: LinkId, requester: Address) {
         let (Some(settings), Membership::Empty { .. }) = (&node.options.autopilot, &node.membership) else {
             return;
         };
-        // The asker may form a cluster with this answer, so only one that is remembered gets it.
-        if self.askers.len() >= SEEDS && !self.askers.contains_key(&asker) {
+        // The requester may form a cluster with this answer, so only one that is remembered gets it.
+        if self.requesters.len() >= SEEDS && !self.requesters.contains_key(&requester) {
             return;
         }
-        let is_new = self.askers.insert(asker, node.now).is_none();
-        let known: BTreeSet<&Address> = node.options.join.iter().chain(self.askers.keys()).collect();
+        let is_new = self.requesters.insert(requester, node.now).is_none();
+        let known: BTreeSet<&Address> = node.options.join.iter().chain(self.requesters.keys()).collect();
         let discovery = Discovery {
             address: node.options.address.clone(),
             voters: settings.voters,
@@ -94,9 +94,10 @@ impl Forming {
         }
         self.discovered_at = node.now;
         let own = &node.options.address;
-        self.askers.retain(|asker, asked| asker < own || node.now.since(*asked) < ASKER_TIMEOUT);
+        self.requesters
+            .retain(|requester, asked| requester < own || node.now.since(*asked) < REQUESTER_TIMEOUT);
         let answers = node.peers.targets.values().filter_map(|target| target.discovered.as_ref());
-        let named = answers.flat_map(|(_, discovery)| &discovery.known).chain(self.askers.keys());
+        let named = answers.flat_map(|(_, discovery)| &discovery.known).chain(self.requesters.keys());
         let mut all = BTreeSet::new();
         all.extend(named);
         if !all.iter().copied().eq(&node.roster.discovered) {
@@ -158,7 +159,7 @@ pub(crate) fn why_waiting(node: &Node) -> String {
             "{address} knows that the cluster exists, but none of its members answers at the seeds, and a new cluster would lack its data"
         ),
         Err(Obstacle::Missing(missing)) => {
-            let (shown, others) = missing.split_at(missing.len().min(SHOWN));
+            let (shown, others) = missing.split_at(missing.len().min(MAX_NAMED));
             let others =
                 if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
             format!(

@@ -103,10 +103,10 @@ pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
     let entries = recovered.older.configurations().iter().chain(&recovered.entries);
     let entries = entries.filter(|entry| entry.kind == EntryKind::Configuration);
     let mut logged = entries.filter_map(|entry| codec::from_bytes::<Configuration>(&entry.payload).ok());
-    let is_damaged = recovered.repair_until.is_some() || !recovered.damage.is_empty();
+    let is_corrupt = recovered.repair_until.is_some() || !recovered.damage.is_empty();
     let snapshot_names_this = forgotten.is_some_and(|configuration| node.own_record(configuration).is_some());
     node.joins()
-        && !is_damaged
+        && !is_corrupt
         && !snapshot_names_this
         && recovered.configuration.as_ref().is_some_and(below)
         && logged.all(|configuration| below(&configuration))

@@ -33,10 +33,10 @@ pub(crate) struct Forming {
     /// Whether this restored server waits for all listed servers before it leads for the first time.
     awaits_listed: bool,
     /// The empty servers that have asked this empty one, and when each has last done so.
-    askers: BTreeMap<Address, LocalTime>,
+    requesters: BTreeMap<Address, LocalTime>,
     /// When this empty server has last looked at all answers.
     discovered_at: LocalTime,
-    /// The last leader that had no room for this server, and when it said so.
+    /// The last leader whose list of members was too full for this server, and when it said so.
     full_list: Option<(ServerId, LocalTime)>,
 }
 

@@ -35,17 +35,17 @@ impl Leader {
         if is_opening && node.rules().is_some() {
             return node.park(id, ClientRequest::Open(open));
         }
-        if !disk::has_room_for_session(node) {
+        if !disk::has_space_for_session(node) {
             node.stats.full_refused += 1;
-            return node.turn_away(id, "the disks of the servers are full");
+            return node.refuse_and_close(id, "the disks of the servers are full");
         }
         let principal = match limits::check_session(node, id, client) {
             Ok(principal) => principal,
             Err(limit) => return access::deny(node, id, Denial::Limit(limit)),
         };
         let least = node.options.session_timeouts.0;
-        let most = readers::longest_timeout(node, id);
-        let timeout_ms = open.timeout_ms.clamp(millis(least), millis(most));
+        let max = readers::max_timeout(node, id);
+        let timeout_ms = open.timeout_ms.clamp(millis(least), millis(max));
         let entry = SessionEntry::Open(Open { client, attempt, key, principal, timeout_ms });
         match node.propose(entry.encode(), None) {
             Ok(index) => {
@@ -56,7 +56,7 @@ impl Leader {
             Err(Refused::NotLeader { .. }) => node.respond(id, node.not_leader()),
             // The request is handled again as soon as the transfer of leadership has ended.
             Err(Refused::HandingOver) => node.park(id, ClientRequest::Open(open)),
-            Err(_) => node.turn_away(id, "busy"),
+            Err(_) => node.refuse_and_close(id, "busy"),
         }
     }
 
@@ -72,7 +72,8 @@ impl Leader {
         let Some((id, key)) = self.opening.remove(&(client, attempt)) else { return };
         match session {
             Some(session) => self.finish_opening(node, id, attempt, session, key),
-            None => node.turn_away(id, "too many sessions, or a later session of this client took its place"),
+            None => node
+                .refuse_and_close(id, "too many sessions, or a later session of this client took its place"),
         }
     }
 
@@ -90,7 +91,7 @@ impl Leader {
         }
         let Some(info) = node.table.session(session) else { return };
         if info.key != key {
-            return node.turn_away(id, "that attempt opened a session with another key");
+            return node.refuse_and_close(id, "that attempt opened a session with another key");
         }
         if !sessions::may_attach(node, id, session, &info) {
             return;
@@ -135,7 +136,7 @@ impl Leader {
         }
         sessions::tell_history(node, id);
         self.drop_queue(session);
-        self.duties.undescribed.entry(session).or_default();
+        self.housekeeping.undescribed.entry(session).or_default();
         let attachment = self.attachments.entry(session).or_default();
         attachment.logged = attachment.logged.max(info.last_sequence);
         attachment.since_gap = None;
@@ -176,7 +177,7 @@ impl Leader {
 
     /// Reports the end of a session to its client.
     pub(super) fn on_ended(&mut self, node: &mut Node, session: SessionId, reason: EndReason) {
-        self.duties.undescribed.remove(&session);
+        self.housekeeping.undescribed.remove(&session);
         self.drop_queue(session);
         let Some(id) = self.attachments.remove(&session).and_then(|attachment| attachment.link) else {
             return;

@@ -8,7 +8,7 @@ use atomix_protocol::{Index, LinkId, LocalTime, SessionId};
 use atomix_raft::Refused;
 
 use super::Leader;
-use super::duties::TIME_ENTRY_EVERY;
+use super::housekeeping::TIME_ENTRY_EVERY;
 use crate::disk;
 use crate::node::Node;
 use crate::node::traffic::Traffic;
@@ -24,7 +24,7 @@ fn description(node: &Node, id: LinkId, session: SessionId) -> Option<Descriptio
 
 /// Returns whether entries that serve only operators may be logged. They must not use up a disk's reserve.
 fn may_log(node: &Node) -> bool {
-    node.table.keeps_clients() && !disk::refuses_for_room(node)
+    node.table.keeps_clients() && !disk::refuses_for_full_disk(node)
 }
 
 impl Leader {
@@ -36,24 +36,24 @@ impl Leader {
             && let Some(description) = description(node, id, session)
             && let Ok(index) = node.propose(description.encode(), None)
         {
-            self.duties.undescribed.insert(session, index);
+            self.housekeeping.undescribed.insert(session, index);
         }
     }
 
     /// Logs the descriptions that attached sessions lack. They were opened before an upgrade, or a change of
     /// the leader has lost the entry.
     pub(super) fn describe_clients(&mut self, node: &mut Node) -> Result<(), Refused> {
-        if self.duties.undescribed.is_empty() || !may_log(node) {
+        if self.housekeeping.undescribed.is_empty() || !may_log(node) {
             return Ok(());
         }
         let (applied, _) = node.table.applied();
-        let due = self.duties.undescribed.iter().filter(|(_, index)| **index <= applied);
+        let due = self.housekeeping.undescribed.iter().filter(|(_, index)| **index <= applied);
         for session in Vec::from_iter(due.map(|(session, _)| *session)) {
             if let Some(description) = self.missing_description(node, session) {
                 let index = node.propose(description.encode(), None)?;
-                self.duties.undescribed.insert(session, index);
+                self.housekeeping.undescribed.insert(session, index);
             } else {
-                self.duties.undescribed.remove(&session);
+                self.housekeeping.undescribed.remove(&session);
             }
         }
         Ok(())
@@ -67,7 +67,7 @@ impl Leader {
     /// Returns when an idle cluster with sessions logs its time. After all servers have restarted, cluster
     /// time continues from the last entry. Without such entries, durations would lose the whole idle time.
     pub(super) fn next_idle_entry(&self, node: &Node) -> Option<LocalTime> {
-        (!node.table.is_empty() && may_log(node)).then(|| self.duties.last_entry + TIME_ENTRY_EVERY)
+        (!node.table.is_empty() && may_log(node)).then(|| self.housekeeping.last_entry + TIME_ENTRY_EVERY)
     }
 
     /// Returns the client of an open session. Until its description is in the log, its link gives one.

@@ -31,7 +31,7 @@ impl Leader {
             Ok(SessionEntry::Command(header, body)) if header.session == session => (header, Some(body)),
             Ok(SessionEntry::Skip(header)) if header.session == session => (header, None),
             _ => {
-                return node.turn_away(conditions.link, "not a command of this link's session");
+                return node.refuse_and_close(conditions.link, "not a command of this link's session");
             }
         };
         let acknowledged = (header.acknowledged_event, header.lowest_unanswered);
@@ -254,14 +254,14 @@ fn admit_command(
 
 /// Charges what passes on a full disk to its reserve.
 fn check_reserve(node: &mut Node, header: CommandHeader, body: Option<&Bytes>) -> Result<(), NotLogged> {
-    if !disk::has_room_for_command(node, header, body.map_or(0, Bytes::len)) {
+    if !disk::has_space_for_command(node, header, body.map_or(0, Bytes::len)) {
         node.stats.full_refused += 1;
         return Err(NotLogged::Full);
     }
     Ok(())
 }
 
-/// Refuses a command for which the disk or the quota has no room. One that frees something passes.
+/// Refuses a command for which the disk or the quota has no space. One that frees something passes.
 fn check_space(
     node: &mut Node,
     conditions: &Conditions,
@@ -269,8 +269,8 @@ fn check_space(
     command: &Bytes,
 ) -> Result<(), NotLogged> {
     let is_full = conditions.is_disk_full;
-    let is_crowded = disk::has_too_much_in_flight(node, command.len());
-    if !is_full && !is_crowded {
+    let is_backlogged = disk::has_too_much_in_flight(node, command.len());
+    if !is_full && !is_backlogged {
         return quotas::check(node, conditions.link, session, command);
     }
     let growth = Quota::Bytes.growth(node, session, command);
@@ -281,7 +281,7 @@ fn check_space(
     }
     quotas::check(node, conditions.link, session, command)?;
     let has_data = matches!(growth, Growth::Stores | Growth::Exchanges | Growth::Replaces);
-    if is_crowded && has_data { Err(NotLogged::Busy) } else { Ok(()) }
+    if is_backlogged && has_data { Err(NotLogged::Busy) } else { Ok(()) }
 }
 
 /// Returns why a command must not be logged, if it creates a resource of a kind without a level, or if the

@@ -11,7 +11,7 @@ use crate::digests::{DigestMap, bound};
 /// How long a leader waits for the hashes of the other voters before it decides without them.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum number of differences with one follower that a leader looks at in one comparison.
-const LOOKS: usize = 1_000;
+const MAX_DIFFERENCES: usize = 1_000;
 /// How often copies of one resource are replaced within [`SPAN`]. After that the resource stops.
 const REPLACEMENTS: usize = 3;
 const SPAN: Duration = Duration::from_secs(600);
@@ -112,7 +112,7 @@ impl DivergenceDetector {
         }
         let differing = self.others.values().filter(|follower| is_compared(follower));
         let keys: BTreeSet<DigestKey> =
-            differing.flat_map(|follower| follower.differ.iter().take(LOOKS)).copied().collect();
+            differing.flat_map(|follower| follower.differ.iter().take(MAX_DIFFERENCES)).copied().collect();
         if keys.is_empty() {
             self.found = None;
             return None;
@@ -258,7 +258,7 @@ impl DivergenceDetector {
 
     /// Has the state of a follower replaced that the comparison of all resources has found wrong. Its next
     /// report voids that, if it has another state or program by then.
-    pub(crate) fn condemn(&mut self, server: ServerId, program: u64, since: Index) {
+    pub(crate) fn mark_diverged(&mut self, server: ServerId, program: u64, since: Index) {
         let follower = self.others.entry(server).or_default();
         if (follower.program, follower.since) != (program, since) {
             *follower = FollowerDigests { program, since, ..FollowerDigests::default() };

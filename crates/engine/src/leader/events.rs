@@ -152,7 +152,7 @@ impl Leader {
         let noted = self.acknowledgements.entry(session).or_default();
         *noted = (noted.0.max(event), noted.1.max(lowest_unanswered));
         let attachment =
-            self.attachments.get_mut(&session).filter(|_| !self.duties.giving_up.contains(&session));
+            self.attachments.get_mut(&session).filter(|_| !self.housekeeping.giving_up.contains(&session));
         if attachment.and_then(|attachment| attachment.owed.take_if(|owed| *owed <= event)).is_some() {
             self.liveness.await_events(node.now, session, None, Index::ZERO);
         }
@@ -176,7 +176,7 @@ impl Leader {
     /// Tells the record of contacts which atomic events a session owes. Its keep-alives wait for these.
     pub(super) fn await_events(&mut self, node: &Node, session: SessionId) {
         let info = node.table.session(session).filter(|info| !info.given_up);
-        let Some(info) = info.filter(|_| !self.duties.giving_up.contains(&session)) else {
+        let Some(info) = info.filter(|_| !self.housekeeping.giving_up.contains(&session)) else {
             return self.withhold(node, session);
         };
         let first = self.deliveries.first_atomic(&node.table, session);
@@ -210,15 +210,15 @@ impl Leader {
             }
         }
         // Timers must not publish events faster than this client takes them.
-        if self.duties.time_entry.is_some() {
+        if self.housekeeping.time_entry.is_some() {
             let unacknowledged = node.table.backlog(session, self.deliveries.last_acknowledged(session));
-            self.duties.pace.note_outbox(unacknowledged.bytes);
+            self.housekeeping.pace.note_outbox(unacknowledged.bytes);
         }
         if node.is_established()
-            && !self.duties.giving_up.contains(&session)
+            && !self.housekeeping.giving_up.contains(&session)
             && self.deliveries.overflowing(&node.table, session)
         {
-            self.duties.overflowing.insert(session);
+            self.housekeeping.overflowing.insert(session);
         }
     }
 
@@ -226,7 +226,7 @@ impl Leader {
     /// more, so it expires. No reply waits for its acknowledgements.
     pub(super) fn on_given_up(&mut self, node: &mut Node, session: SessionId) {
         node.stats.overflows += u64::from(node.machine.expulsion(session).is_none());
-        self.duties.giving_up.remove(&session);
+        self.housekeeping.giving_up.remove(&session);
         self.withhold(node, session);
         if let Some(id) = self.link_of(session)
             && !expulsions::tell(node, id, session)
@@ -240,42 +240,43 @@ impl Leader {
     pub(super) fn forget_session(&mut self, node: &mut Node, session: SessionId) {
         self.liveness.ended(session);
         self.deliveries.ended(session);
-        self.duties.overflowing.remove(&session);
-        self.duties.giving_up.remove(&session);
+        self.housekeeping.overflowing.remove(&session);
+        self.housekeeping.giving_up.remove(&session);
         self.release(node, session, Index(u64::MAX));
     }
 
     /// Logs that sessions with full outboxes are given up. The entry counts only in the term of the decision.
     pub(super) fn give_up_overflowing(&mut self, node: &mut Node) -> Result<(), Refused> {
-        while let Some(&session) = self.duties.overflowing.first() {
+        while let Some(&session) = self.housekeeping.overflowing.first() {
             // The session may have acknowledged events since then.
             if self.deliveries.overflowing(&node.table, session) {
                 self.propose_in_term(
                     node,
                     &SessionEntry::Overflow(Overflow { session, decided_in: self.term }),
                 )?;
-                self.duties.giving_up.insert(session);
+                self.housekeeping.giving_up.insert(session);
             }
-            self.duties.overflowing.pop_first();
+            self.housekeeping.overflowing.pop_first();
         }
         Ok(())
     }
 
     /// Logs acknowledgements when a session has many that are not in the log.
     pub(super) fn fold_if_wanted(&mut self, node: &mut Node) -> Result<(), Refused> {
-        if self.duties.fold.is_none() && self.deliveries.wants_fold(&node.table) {
+        if self.housekeeping.fold.is_none() && self.deliveries.wants_fold(&node.table) {
             self.fold(node)?;
         }
         Ok(())
     }
 
     fn fold(&mut self, node: &mut Node) -> Result<(), Refused> {
-        if !node.is_established() || self.duties.fold.is_some() {
+        if !node.is_established() || self.housekeeping.fold.is_some() {
             return Ok(());
         }
         let acknowledged = self.deliveries.fold(&node.table);
         if !acknowledged.is_empty() {
-            self.duties.fold = Some(self.propose_in_term(node, &SessionEntry::Acknowledge(acknowledged))?);
+            self.housekeeping.fold =
+                Some(self.propose_in_term(node, &SessionEntry::Acknowledge(acknowledged))?);
         }
         Ok(())
     }
@@ -287,6 +288,6 @@ impl Leader {
         if first && self.fold(node).is_err() {
             return false;
         }
-        self.duties.fold.is_some()
+        self.housekeeping.fold.is_some()
     }
 }

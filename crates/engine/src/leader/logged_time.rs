@@ -16,7 +16,7 @@ pub(crate) const MAX_AGE: Duration = Duration::from_secs(1);
 /// Age at which the leader logs its time again. The entry has the rest of [`MAX_AGE`] to commit.
 const REFRESH_AGE: Duration = Duration::from_millis(500);
 /// How long after a read the leader goes on logging its time. Followers report their reads once a second.
-const READERS_STAY: Duration = Duration::from_secs(2);
+const READER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What a leader knows of the demand for a fresh time.
 #[derive(Debug, Default)]
@@ -36,12 +36,12 @@ pub(crate) fn age(node: &Node) -> Duration {
 impl Leader {
     /// Notes that a client reads, here or at a follower.
     pub(crate) fn expect_readers(&mut self, now: LocalTime) {
-        let readers = &mut self.duties.readers;
+        let readers = &mut self.housekeeping.readers;
         // After a pause it is worth waiting again, unless the last entry for readers is still not applied.
-        if readers.until <= now && self.duties.time_entry.is_none() {
+        if readers.until <= now && self.housekeeping.time_entry.is_none() {
             readers.stale_since = None;
         }
-        readers.until = now + READERS_STAY;
+        readers.until = now + READER_TIMEOUT;
     }
 
     /// Returns whether a read that could be answered now must wait for an entry with a fresh time.
@@ -50,18 +50,18 @@ impl Leader {
     /// takes longer is too old itself.
     pub(crate) fn delays_reads(&mut self, node: &Node) -> bool {
         self.expect_readers(node.now);
-        let stale_since = &mut self.duties.readers.stale_since;
+        let stale_since = &mut self.housekeeping.readers.stale_since;
         if age(node) <= MAX_AGE {
             *stale_since = None;
             return false;
         }
-        node.now < *stale_since.get_or_insert(node.now) + MAX_AGE && !disk::refuses_for_room(node)
+        node.now < *stale_since.get_or_insert(node.now) + MAX_AGE && !disk::refuses_for_full_disk(node)
     }
 
     /// Returns when the readers need the next entry. It must not use up the reserve of a full disk.
     pub(super) fn next_entry_for_readers(&self, node: &Node) -> Option<LocalTime> {
-        let until = Some(self.duties.readers.until).filter(|until| node.now < *until)?;
+        let until = Some(self.housekeeping.readers.until).filter(|until| node.now < *until)?;
         let due = node.now + REFRESH_AGE.saturating_sub(age(node));
-        (due < until && !disk::refuses_for_room(node)).then_some(due)
+        (due < until && !disk::refuses_for_full_disk(node)).then_some(due)
     }
 }

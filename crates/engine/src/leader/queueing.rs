@@ -108,8 +108,8 @@ impl Queueing {
     ) -> bool {
         let of_operation = operation.map(|it| self.costs.get(&it).copied().unwrap_or(UNKNOWN_COST));
         let cost = typical.max(of_operation.unwrap_or_default()).as_nanos();
-        let most = WORK_AHEAD.as_nanos() + self.commit_time.as_nanos() * 2;
-        let fits = |ahead: u64| cost.saturating_mul(ahead.into()) <= most;
+        let max = WORK_AHEAD.as_nanos() + self.commit_time.as_nanos() * 2;
+        let fits = |ahead: u64| cost.saturating_mul(ahead.into()) <= max;
         // Usually a whole window fits, which saves a search in the table.
         fits(node.options.window)
             || node

@@ -52,8 +52,8 @@ fn only_reads(node: &Node, client: &str, scope: Scope<'_>) -> bool {
     access::rules_for(node, client).is_some_and(|rules| rules.only_reads(client, scope))
 }
 
-/// Returns the longest timeout with which the client at a link may open a session.
-pub(super) fn longest_timeout(node: &Node, id: LinkId) -> Duration {
+/// Returns the maximum timeout with which the client at a link may open a session.
+pub(super) fn max_timeout(node: &Node, id: LinkId) -> Duration {
     let longest = node.options.session_timeouts.1;
     if only_reads(node, access::name_at(node, id), Scope::Cluster) {
         longest.min(reader_timeout(node))
@@ -150,12 +150,14 @@ impl Leader {
         {
             let late: Vec<SessionId> = self.deliveries.holding(&node.table, index).collect();
             for &session in &late {
-                if !self.duties.giving_up.contains(&session) && self.owes_as_reader(node, session, index) {
+                if !self.housekeeping.giving_up.contains(&session)
+                    && self.owes_as_reader(node, session, index)
+                {
                     self.propose_in_term(
                         node,
                         &SessionEntry::Overflow(Overflow { session, decided_in: self.term }),
                     )?;
-                    self.duties.giving_up.insert(session);
+                    self.housekeeping.giving_up.insert(session);
                 }
             }
             self.awaited.0.pop_front();

@@ -161,13 +161,13 @@ impl Leader {
         for stop in stops {
             let resource = stop.resource;
             let since = stop.since;
-            if self.duties.stops.contains(&(resource, since)) {
+            if self.housekeeping.stops.contains(&(resource, since)) {
                 continue;
             }
             let path = node.machine.traced().and_then(|traced| traced.path_of(resource)).unwrap_or_default();
             let reason = stop.reason.clone();
             self.propose_in_term(node, &SessionEntry::Stop(Stop { decided_in: self.term, ..stop }))?;
-            self.duties.stops.insert((resource, since));
+            self.housekeeping.stops.insert((resource, since));
             node.notice(Notice::Stopped { path, reason });
         }
         Ok(())

@@ -48,7 +48,7 @@ impl Upgrade {
 
 impl Leader {
     pub(crate) fn on_upgrade_request(&mut self, node: &Node, link: LinkId, action: UpgradeAction) {
-        let requests = &mut self.duties.upgrade.requests;
+        let requests = &mut self.housekeeping.upgrade.requests;
         requests.retain(|(other, _)| *other != link && node.links.link(*other).is_some());
         requests.push_back((link, action));
     }
@@ -59,19 +59,19 @@ impl Leader {
         if !node.is_established() && self.since > Index(1) {
             return Ok(());
         }
-        while self.duties.upgrade.entry <= node.table.applied().0 {
+        while self.housekeeping.upgrade.entry <= node.table.applied().0 {
             self.report(node);
             let (_, time) = node.table.applied();
             let is_over = node.levels.hold.and_then(|hold| hold.end()).is_some_and(|end| end <= time);
             let situation = Some((node.levels.changes, is_over));
-            if let Some(&(link, action)) = self.duties.upgrade.requests.front() {
+            if let Some(&(link, action)) = self.housekeeping.upgrade.requests.front() {
                 self.carry_out(node, link, action)?;
-                self.duties.upgrade.requests.pop_front();
-                self.duties.upgrade.served = Some(link);
-            } else if self.duties.upgrade.decided_for != situation {
+                self.housekeeping.upgrade.requests.pop_front();
+                self.housekeeping.upgrade.served = Some(link);
+            } else if self.housekeeping.upgrade.decided_for != situation {
                 let comparison = compare(node);
                 self.decide(node, &comparison, is_over)?;
-                self.duties.upgrade.decided_for = situation;
+                self.housekeeping.upgrade.decided_for = situation;
                 // A live process answers a probe.
                 comparison.doubtful.into_iter().for_each(|link| node.challenge(link));
             } else {
@@ -88,8 +88,9 @@ impl Leader {
 
     /// Tells the log file and the operator what the applied entries have done.
     fn report(&mut self, node: &mut Node) {
-        let notice = self.duties.upgrade.notice.take();
-        if let Some(link) = self.duties.upgrade.served.take().filter(|link| node.links.link(*link).is_some())
+        let notice = self.housekeeping.upgrade.notice.take();
+        if let Some(link) =
+            self.housekeeping.upgrade.served.take().filter(|link| node.links.link(*link).is_some())
         {
             let Comparison { pending, waiting_for, setting, .. } = compare(node);
             let mut status = UpgradeStatus::default();
@@ -177,7 +178,7 @@ impl Leader {
         upgrade: Option<u64>,
     ) -> Result<(), Refused> {
         self.log_hold(node, millis, upgrade)?;
-        self.duties.upgrade.notice = Some(Notice::UpgradeHeld(millis.map(Duration::from_millis)));
+        self.housekeeping.upgrade.notice = Some(Notice::UpgradeHeld(millis.map(Duration::from_millis)));
         Ok(())
     }
 
@@ -204,7 +205,7 @@ impl Leader {
         let Some(hold) = hold else { return Ok(()) };
         self.log_level(node, hold.name(), ENDED)?;
         if comparison.common.is_empty() {
-            self.duties.upgrade.notice = Some(Notice::HoldEnded);
+            self.housekeeping.upgrade.notice = Some(Notice::HoldEnded);
         }
         Ok(())
     }
@@ -215,14 +216,14 @@ impl Leader {
         }
         if has_levels(node) && !comparison.common.is_empty() {
             let names = comparison.common.iter().map(|level| level.kind.clone());
-            self.duties.upgrade.notice = Some(Notice::UpgradeFinished(names.collect()));
+            self.housekeeping.upgrade.notice = Some(Notice::UpgradeFinished(names.collect()));
         }
         Ok(())
     }
 
     fn log_level(&mut self, node: &mut Node, kind: String, level: u16) -> Result<(), Refused> {
         let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level, decided_in: self.term });
-        self.duties.upgrade.entry = self.propose_in_term(node, &entry)?;
+        self.housekeeping.upgrade.entry = self.propose_in_term(node, &entry)?;
         Ok(())
     }
 }

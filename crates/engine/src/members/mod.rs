@@ -19,7 +19,7 @@ use crate::node::Node;
 use crate::node::membership::{Membership, NonMember};
 use crate::output::Notice;
 
-/// How long a removed server may still connect, to learn of its removal: a multiple of the longest election
+/// How long a removed server may still connect, to learn of its removal: a multiple of the maximum election
 /// timeout.
 const GRACE: u32 = 10;
 

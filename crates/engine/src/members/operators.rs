@@ -12,8 +12,8 @@ use crate::audit;
 use crate::node::Node;
 
 /// Maximum number of waiting requests of operators on one link.
-const WAITING: usize = 16;
-/// Longest wait of a server that is to be shut down for the next leader: a multiple of the longest election
+const MAX_WAITING: usize = 16;
+/// Maximum wait of a server that is to be shut down for the next leader: a multiple of the maximum election
 /// timeout.
 const SHUTDOWN_WAIT: u32 = 2;
 
@@ -21,7 +21,7 @@ impl Members {
     /// Handles a request of an operator.
     pub(crate) fn on_manage(&mut self, node: &mut Node, id: LinkId, manage: Manage) {
         let Manage { ticket, action } = manage;
-        let busy = self.waiting_on(id) >= WAITING;
+        let busy = self.waiting_on(id) >= MAX_WAITING;
         let outcome = match action {
             ManageAction::Plan(_) | ManageAction::Change(_) if busy => {
                 ManageOutcome::ChangeRefused(ChangeRefused::Busy)

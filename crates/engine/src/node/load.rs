@@ -20,8 +20,8 @@ use super::traffic::Traffic;
 const ROUND: Duration = Duration::from_secs(1);
 /// Number of samples in a round after which the distance between two samples doubles.
 const SAMPLES_PER_DISTANCE: u32 = 16;
-/// Maximum number of clients, and most resources, in a report.
-const REPORTED: usize = 16;
+/// Maximum number of clients, and of resources, in a report.
+const MAX_REPORTED: usize = 16;
 
 #[derive(Debug, Default)]
 pub(crate) struct Sampler {
@@ -82,7 +82,7 @@ fn busiest<'a, T>(all: impl Iterator<Item = (T, &'a Traffic)>, now: LocalTime) -
     let rates = all.map(|(subject, traffic)| (subject, traffic.rate(now).round() as u64));
     let mut rates = Vec::from_iter(rates.filter(|(_, rate)| *rate > 0));
     rates.sort_by_key(|(_, rate)| Reverse(*rate));
-    rates.truncate(REPORTED);
+    rates.truncate(MAX_REPORTED);
     rates
 }
 

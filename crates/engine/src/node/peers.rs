@@ -12,7 +12,7 @@ use crate::options::Options;
 
 /// First pause before dialling again.
 const BACKOFF: Duration = Duration::from_millis(10);
-/// Longest pause before dialling again.
+/// Maximum pause before dialling again.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 /// After a link that was open for this long, the pause is short again.
 const STABLE: Duration = Duration::from_secs(1);

@@ -94,7 +94,7 @@ impl Node {
     }
 
     /// Refuses a request that no correct client sends, and closes the link.
-    pub(crate) fn turn_away(&mut self, id: LinkId, detail: &str) {
+    pub(crate) fn refuse_and_close(&mut self, id: LinkId, detail: &str) {
         self.respond(id, ClientResponse::Refused { detail: detail.into() });
         self.reject(id, detail.into());
     }

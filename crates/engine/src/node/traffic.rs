@@ -9,7 +9,7 @@ use super::links::ClientLink;
 
 /// Length of a period. A rate covers the present period and the one before.
 const PERIOD: Duration = Duration::from_secs(5);
-/// Shortest time over which a rate is taken. Otherwise the first request of a client would seem a flood.
+/// Minimum time over which a rate is taken. Otherwise the first request of a client would seem a flood.
 const SHORTEST: Duration = Duration::from_secs(1);
 /// Minimum time between two reports of a link that only reads.
 const REPORT_EVERY: Duration = Duration::from_secs(1);

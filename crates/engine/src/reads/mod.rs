@@ -53,7 +53,7 @@ impl Reads {
         let Read { link, header, ref query, .. } = read;
         let Some(client) = node.links.client(link) else { return };
         if query.len() > node.options.command_bytes {
-            return node.turn_away(link, "the query is too large");
+            return node.refuse_and_close(link, "the query is too large");
         }
         if client.reads >= READS
             || !limits::has_share(client.read_bytes, self.waiting.bytes + read.size(), READ_BYTES)

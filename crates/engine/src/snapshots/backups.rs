@@ -1,4 +1,4 @@
-//! Backups: a client reads a published snapshot in parts. If the disk has no room for one, or keeps
+//! Backups: a client reads a published snapshot in parts. If the disk has no space for one, or keeps
 //! corrupting it, the client reads it from memory.
 
 use core::time::Duration;
@@ -15,9 +15,9 @@ use crate::node::Node;
 use crate::output::Output;
 
 /// How long a request for a snapshot counts. A client that still waits repeats it well within this time.
-const WAITS: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a snapshot stays after its last use by a backup.
-const KEPT: Duration = Duration::from_secs(30);
+const RETENTION: Duration = Duration::from_secs(30);
 
 /// The backups that clients read.
 #[derive(Debug, Default)]
@@ -25,13 +25,13 @@ pub(super) struct Backups {
     /// When a client has last begun one, or asked for a part.
     last_read: Option<LocalTime>,
     is_encoding: bool,
-    /// A snapshot for which the disk had no room, and the time at which it is dropped.
+    /// A snapshot for which the disk had no space, and the time at which it is dropped.
     in_memory: Option<(SnapshotMeta, Bytes, LocalTime)>,
 }
 
 impl Backups {
     pub(super) fn is_read(&self, now: LocalTime) -> bool {
-        self.last_read.is_some_and(|at| now < at + WAITS)
+        self.last_read.is_some_and(|at| now < at + REQUEST_TIMEOUT)
     }
 
     pub(super) fn expire(&mut self, now: LocalTime) {
@@ -39,7 +39,7 @@ impl Backups {
     }
 
     pub(super) fn deadlines(&self) -> [Option<LocalTime>; 2] {
-        [self.last_read.map(|at| at + WAITS), self.in_memory.as_ref().map(|(_, _, until)| *until)]
+        [self.last_read.map(|at| at + REQUEST_TIMEOUT), self.in_memory.as_ref().map(|(_, _, until)| *until)]
     }
 
     /// Has the state written into memory, if it has reached `index`. Memory holds one snapshot at a time.
@@ -56,24 +56,24 @@ impl Backups {
     }
 
     /// Returns a part of the snapshot that ends at `last`, if that one is in memory.
-    fn read(&mut self, now: LocalTime, last: EntryId, offset: u64, most: usize) -> Option<Bytes> {
+    fn read(&mut self, now: LocalTime, last: EntryId, offset: u64, max: usize) -> Option<Bytes> {
         let (_, bytes, until) = self.in_memory.as_mut().filter(|(meta, ..)| meta.last == last)?;
-        *until = now + KEPT;
+        *until = now + RETENTION;
         let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
-        Some(bytes.slice(start..start + most.min(bytes.len() - start)))
+        Some(bytes.slice(start..start + max.min(bytes.len() - start)))
     }
 }
 
 impl Snapshots {
     fn note_read(&mut self, now: LocalTime) {
         self.backups.last_read = Some(now);
-        self.reclaiming.on_read(now + KEPT);
+        self.reclaiming.on_read(now + RETENTION);
     }
 
     /// The state is written into memory, unless it can't be encoded.
     pub(crate) fn on_backup_encoded(&mut self, node: &Node, encoded: Option<(SnapshotMeta, Bytes)>) {
         self.backups.is_encoding = false;
-        self.backups.in_memory = encoded.map(|(meta, bytes)| (meta, bytes, node.now + KEPT));
+        self.backups.in_memory = encoded.map(|(meta, bytes)| (meta, bytes, node.now + RETENTION));
     }
 
     /// Handles a request for the description of a snapshot, or for a part of it.
@@ -85,7 +85,7 @@ impl Snapshots {
         asked: BackupRequest,
     ) {
         if node.raft.is_none() {
-            return node.turn_away(link, "this server has no state: name another member");
+            return node.refuse_and_close(link, "this server has no state: name another member");
         }
         // A server that is cut off, or has just started, may not know the rule that forbids this backup.
         let is_current = node.is_current();
@@ -110,7 +110,7 @@ impl Snapshots {
                 } else if disk_has_none {
                     self.backups.encode(node, index);
                 } else {
-                    self.wanted = Some((index, node.now + WAITS));
+                    self.wanted = Some((index, node.now + REQUEST_TIMEOUT));
                     self.begin(node, leader);
                 }
                 node.respond(link, ClientResponse::Backup(answer, Bytes::new()));

@@ -21,7 +21,7 @@ use crate::restore::{LoadedState, RetiredState, StateLoader};
 
 /// On a full disk a snapshot is due when the log has grown by this share of the usual limit.
 const FULL_SHARE: u64 = 8;
-/// Pause after a snapshot that found no room. It had taken all free space, which the log may need.
+/// Pause after a snapshot that found no space. It had taken all free space, which the log may need.
 const RETRY_PAUSE: Duration = Duration::from_secs(5);
 
 /// The snapshot that is being taken or installed. One at a time.
@@ -58,7 +58,7 @@ pub(crate) struct Snapshots {
     failed: u64,
     /// Whether acknowledgements were logged for the snapshot that is due.
     folded: bool,
-    /// If the last snapshot found no room, the time of the next attempt.
+    /// If the last snapshot found no space, the time of the next attempt.
     retry_at: Option<LocalTime>,
     reclaiming: Reclaiming,
     backups: Backups,
@@ -100,7 +100,7 @@ impl Snapshots {
     }
 
     /// Starts a snapshot if the log since the last one has outgrown that one. On a full disk it is due
-    /// sooner, and the size of the state does not count, since only a shorter log makes room.
+    /// sooner, and the size of the state does not count, since only a shorter log frees space.
     pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         if node.is_lent() {
             return;
@@ -135,7 +135,7 @@ impl Snapshots {
             return;
         }
         let first = !core::mem::replace(&mut self.folded, true);
-        // Logging acknowledgements first could block the snapshot for ever. It may need room that only the
+        // Logging acknowledgements first could block the snapshot for ever. It may need space that only the
         // snapshot makes, or the commit of a follower that waits for this snapshot.
         if !node.disk.full
             && !replaces
@@ -191,8 +191,8 @@ impl Snapshots {
         }
     }
 
-    /// The own snapshot found no room. The next attempt takes the state as it is then, which may be smaller.
-    pub(crate) fn on_without_room(&mut self, node: &mut Node, last: EntryId) {
+    /// The own snapshot found no space. The next attempt takes the state as it is then, which may be smaller.
+    pub(crate) fn on_disk_full(&mut self, node: &mut Node, last: EntryId) {
         if matches!(self.work, Work::Taking(taking) if taking == last) {
             self.work = Work::Nothing;
             self.reclaiming.on_given_up(node);

@@ -15,9 +15,9 @@ use crate::storage::Taken;
 
 /// How long the state must stay smaller. A queue that fills and drains needs no snapshot each time.
 const SHRUNK_FOR: Duration = Duration::from_secs(3);
-/// Shortest pause after a reclaiming snapshot, before the lack of space makes another one due.
+/// Minimum pause after a reclaiming snapshot, before the lack of space makes another one due.
 const PAUSE: Duration = Duration::from_secs(1);
-/// Longest wait for the entries of the ended segment. They may be committed only after there is room.
+/// Maximum wait for the entries of the ended segment. They may be committed only after there is space.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The state has shrunk when it has lost this share of its largest size.
 const SHRUNK_SHARE: u64 = 4;
@@ -116,14 +116,14 @@ impl Reclaiming {
         let least = node.options.snapshot_log_bytes / TIGHT_SHARE;
         let runs_out = space.is_tight && log_bytes > space.headroom.max(least);
         // On a volume that other files have filled, each attempt would take the last free bytes. For a
-        // small snapshot, storage takes room from the log.
+        // small snapshot, storage takes space from the log.
         let state = sizes::state_bytes(node);
         let may_fit = space.free >= state / 2 || state <= least;
         has_shrunk || (may_fit && (runs_out || node.disk.needs_snapshot))
     }
 
     /// Returns whether a snapshot may end the transfer of the newest one, which has `size` bytes. A follower
-    /// without room for that one would otherwise keep the leader from writing a smaller one.
+    /// without space for that one would otherwise keep the leader from writing a smaller one.
     pub(super) fn may_end_transfer(&self, node: &Node, size: u64) -> bool {
         self.shrunk_since.is_some() && (node.disk.full || sizes::state_bytes(node) <= size / 2)
     }

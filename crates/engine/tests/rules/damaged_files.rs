@@ -66,7 +66,7 @@ fn found(world: &World, server: usize) -> usize {
     world.servers[server]
         .notices
         .iter()
-        .filter(|notice| matches!(notice, Notice::FilesDamaged { .. }))
+        .filter(|notice| matches!(notice, Notice::FilesCorrupt { .. }))
         .count()
 }
 

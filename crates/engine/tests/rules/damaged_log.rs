@@ -44,7 +44,7 @@ fn d4_a_server_with_a_damaged_log_says_so_and_votes_when_it_is_whole_again() {
             "no vote: part of the log was corrupted; repaired through 2 of {until}; no leader is known"
         );
         assert!(status.notice.starts_with(&notice), "{}", status.notice);
-        let told = Notice::Damaged { damage: vec![DAMAGE.into()], repair_until: Some(until) };
+        let told = Notice::Corrupt { damage: vec![DAMAGE.into()], repair_until: Some(until) };
         assert!(world.servers[server].notices.contains(&told));
         assert_eq!(world.write(client, "g"), "7");
         world.until("its readiness", |world| world.status(server).is_ready());

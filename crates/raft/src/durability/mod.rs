@@ -216,7 +216,7 @@ impl Durability {
     /// is not outstanding.
     ///
     /// Term and vote are written again at once without the entries, since they need little space. Entries
-    /// wait for [`Durability::try_again`].
+    /// wait for [`Durability::allow_retry`].
     pub(crate) fn refuse(&mut self, token: u64) -> bool {
         let Some(in_flight) = self.in_flight.take_if(|in_flight| in_flight.token == token) else {
             return false;
@@ -247,7 +247,7 @@ impl Durability {
     }
 
     /// Allows another attempt to write what a full disk refused.
-    pub(crate) fn try_again(&mut self) {
+    pub(crate) fn allow_retry(&mut self) {
         self.refused = Parts::default();
     }
 

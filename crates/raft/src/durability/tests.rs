@@ -152,7 +152,7 @@ fn entries_without_room_wait_and_term_and_vote_do_not() {
     assert_eq!(rig.write(), Some((None, Vec::new())), "a vote is written without the entries");
     rig.refuse();
     assert_eq!(rig.write(), None, "the disk has no space for the vote either");
-    rig.durability.try_again();
+    rig.durability.allow_retry();
     rig.append(2);
     assert_eq!(rig.write(), Some((None, [(1, 1), (2, 2)].to_vec())));
     assert_eq!(rig.complete(), 2);
@@ -174,7 +174,7 @@ fn what_was_cut_under_a_refused_write_was_never_there() {
         rig.truncate(cut);
         rig.refuse();
         rig.append(3);
-        rig.durability.try_again();
+        rig.durability.allow_retry();
         assert_eq!(rig.write(), Some(expected), "cut after {cut}");
         assert_eq!(rig.complete(), rig.log.last().index.0);
     }
@@ -195,7 +195,7 @@ fn a_truncation_that_was_refused_is_asked_for_again() {
             rig.append(3);
         }
         rig.refuse();
-        rig.durability.try_again();
+        rig.durability.allow_retry();
         assert_eq!(rig.write(), Some(expected));
     }
 }
@@ -209,7 +209,7 @@ fn a_snapshot_stands_for_what_was_refused() {
     rig.durability.covered(EntryId::new(Term(1), Index(3)));
     rig.refuse();
     assert_eq!(rig.durability.index(), Index(3));
-    rig.durability.try_again();
+    rig.durability.allow_retry();
     assert_eq!(rig.write(), Some((Some(3), vec![(4, 1)])));
     assert_eq!(rig.complete(), 4);
     // The snapshot replaces the log.
@@ -221,7 +221,7 @@ fn a_snapshot_stands_for_what_was_refused() {
     rig.durability.reset(id);
     rig.refuse();
     rig.append(2);
-    rig.durability.try_again();
+    rig.durability.allow_retry();
     assert_eq!(rig.write(), Some((Some(9), vec![(10, 2)])));
     assert_eq!(rig.complete(), 10);
 }

@@ -11,11 +11,11 @@ use crate::progress::{Progress, Removal};
 use crate::quorum;
 use crate::server::Server;
 
-/// Longest time for which a removed server is informed of its removal, in multiples of the longest election
+/// Maximum time for which a removed server is informed of its removal, in multiples of the maximum election
 /// timeout.
 ///
 /// A server that is down for longer finds out when no member answers it.
-const INFORM: u32 = 10;
+const REMOVAL_TIMEOUT: u32 = 10;
 /// Number of heartbeats between two Configure messages to a reserve member, which make up for lost ones.
 const RESERVE_HEARTBEATS: u32 = 20;
 
@@ -110,7 +110,7 @@ impl LeaderContext<'_> {
                 removal.informed_by = Some(next);
             }
             let knows = removal.informed_by.is_some_and(|round| answered >= round);
-            let is_given_up = self.now.since(removal.since) >= longest * INFORM;
+            let is_given_up = self.now.since(removal.since) >= longest * REMOVAL_TIMEOUT;
             !knows && !is_given_up
         });
         let due = self.leader.heartbeats.is_multiple_of(RESERVE_HEARTBEATS);

@@ -23,7 +23,7 @@ use crate::{Output, quorum};
 use read_index::Reads;
 use transfer::Transfer;
 
-/// Age of a write at which its disk counts as hung, in multiples of the longest election timeout.
+/// Age of a write at which its disk counts as hung, in multiples of the maximum election timeout.
 const HUNG: u32 = 8;
 /// On a slow disk, the write must also have waited this many times as long as the one before.
 const HUNG_WRITES: u32 = 4;
@@ -146,7 +146,7 @@ impl Leader {
         quorum::reached(server.log.configuration(), value)
     }
 
-    /// Whether a server has answered this leader within the shortest election timeout. The leader itself
+    /// Whether a server has answered this leader within the minimum election timeout. The leader itself
     /// always has.
     pub(crate) fn answers(&self, server: &Server, now: LocalTime, id: ServerId) -> bool {
         let recent = |contact| now.since(contact) < server.config.election_timeout.0;
@@ -176,7 +176,7 @@ impl Leader {
 
     /// Whether a disk that is full or nearly full keeps a quorum of voters from storing commands.
     ///
-    /// A voter that has not answered yet counts as one with free space until it is silent for the longest
+    /// A voter that has not answered yet counts as one with free space until it is silent for the maximum
     /// election timeout. Otherwise a new leader would refuse commands because the server with the full disk
     /// answered first.
     pub(crate) fn lacks_room(&self, server: &Server, now: LocalTime) -> bool {
@@ -233,7 +233,7 @@ impl LeaderContext<'_> {
         if self.advance_change() {
             return true;
         }
-        self.yield_for_room();
+        self.yield_for_disk_space();
         false
     }
 }

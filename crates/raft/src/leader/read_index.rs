@@ -88,7 +88,7 @@ impl Leader {
         self.reached(server, now, |p| p.contact)
     }
 
-    /// Whether no quorum has answered for the shortest election timeout. The leader then steps down
+    /// Whether no quorum has answered for the minimum election timeout. The leader then steps down
     /// (check-quorum, §6.2).
     pub(super) fn has_lost_quorum(&self, server: &Server, now: LocalTime) -> bool {
         let timeout = server.config.election_timeout.0;

@@ -12,10 +12,10 @@ use crate::leader::{Leader, LeaderContext};
 use crate::progress::Progress;
 use crate::server::Server;
 
-/// Longest silence of a follower before a transfer to it ends, in multiples of the longest election timeout.
-const SILENCE: u32 = 10;
-/// Longest time without progress of a follower that answers, in multiples of the longest silence.
-const STUCK: u32 = 10;
+/// Maximum silence of a follower before a transfer to it ends, in multiples of the maximum election timeout.
+const MAX_SILENCE: u32 = 10;
+/// Maximum time without progress of a follower that answers, in multiples of the maximum silence.
+const MAX_STALL: u32 = 10;
 
 impl Leader {
     fn sender_to(&mut self, to: ServerId) -> Option<&mut SnapshotSender> {
@@ -90,17 +90,17 @@ impl LeaderContext<'_> {
     /// A transfer ends if its follower stays silent or makes no progress. Otherwise the log behind that
     /// snapshot could never be compacted.
     pub(super) fn resend_chunks(&mut self) {
-        let longest = self.server.config.election_timeout.1 * SILENCE;
+        let max_silence = self.server.config.election_timeout.1 * MAX_SILENCE;
         let first = self.server.log.first_in_memory();
         let mut late = Vec::new();
         for (to, progress) in &mut self.leader.progress {
-            let silent = self.now.since(progress.contact) > longest;
+            let silent = self.now.since(progress.contact) > max_silence;
             // Acknowledged entries count here, not sent ones: a follower whose memory is full drops some.
             if silent || progress.match_index().next() >= first {
                 progress.caught_up();
             }
             if let Some(sender) = progress.sender() {
-                if silent || sender.is_stuck(self.now, longest * STUCK) {
+                if silent || sender.is_stuck(self.now, max_silence * MAX_STALL) {
                     progress.give_up_snapshot();
                 } else if sender.retry <= self.now {
                     late.push(*to);

@@ -14,11 +14,11 @@ use atomix_protocol::{Index, LocalTime, MemberKind, ServerId};
 use crate::leader::{HUNG, Leader, LeaderContext};
 use crate::{Output, quorum};
 
-/// Shortest leadership before a hand-over to a higher priority, in multiples of the longest election timeout.
+/// Minimum leadership before a hand-over to a higher priority, in multiples of the maximum election timeout.
 ///
 /// It keeps an unstable cluster from also moving leadership around.
 const SETTLED: u32 = 5;
-/// Pause between two hand-overs for priority or for disk space, in multiples of the longest election timeout.
+/// Pause between two hand-overs for priority or for disk space, in multiples of the maximum election timeout.
 const PAUSE: u32 = 20;
 /// A disk is better than the leader's if it is this many times as fast. On equal disks, one write may take
 /// several times as long as another: it may begin a segment, or wait behind a snapshot and a compaction.
@@ -92,7 +92,7 @@ impl LeaderContext<'_> {
         Ok(best.id)
     }
 
-    /// Returns the other voters that answered within the shortest election timeout and whose log is whole.
+    /// Returns the other voters that answered within the minimum election timeout and whose log is whole.
     fn successors(&self) -> impl Iterator<Item = Successor> {
         let members = self.server.log.configuration().members.iter();
         members.filter(|m| m.kind == MemberKind::Voter && m.id != self.server.id).filter_map(move |m| {
@@ -109,7 +109,7 @@ impl LeaderContext<'_> {
         })
     }
 
-    /// Returns how long a successor may take to be elected: the longest election timeout, and more if its
+    /// Returns how long a successor may take to be elected: the maximum election timeout, and more if its
     /// disk is slow.
     fn transfer_time(&self, to: ServerId) -> Duration {
         let longest = self.server.config.election_timeout.1;
@@ -216,14 +216,15 @@ impl LeaderContext<'_> {
     ///
     /// The pause before the next such hand-over holds across terms. Otherwise disks that fill up in turn
     /// would keep moving the leadership.
-    pub(super) fn yield_for_room(&mut self) {
+    pub(super) fn yield_for_disk_space(&mut self) {
         let is_pausing = self.now < self.server.yield_full_at;
         let has_committed_no_op = self.server.commit_index >= self.leader.first;
         if self.server.room || is_pausing || !has_committed_no_op || !self.may_yield() {
             return;
         }
-        let roomy = self.successors().filter(|other| other.room && other.durable >= self.server.commit_index);
-        let Some(best) = roomy.max_by_key(Successor::for_long) else { return };
+        let with_space =
+            self.successors().filter(|other| other.room && other.durable >= self.server.commit_index);
+        let Some(best) = with_space.max_by_key(Successor::for_long) else { return };
         self.server.yield_full_at = self.now + self.server.config.election_timeout.1 * PAUSE;
         self.server.stats.full_hand_over += 1;
         self.begin_transfer(best.id, ElectionCause::FullDisk, false);

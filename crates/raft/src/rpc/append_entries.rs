@@ -50,7 +50,7 @@ impl Server {
 
     /// Makes the promise that the leader requests; the acknowledgement of the round confirms it.
     ///
-    /// A promise longer than the shortest election timeout is declined, since the next process on this disk
+    /// A promise longer than the minimum election timeout is declined, since the next process on this disk
     /// would not keep it. The follower then still confirms the round, which is enough for the leader to know
     /// that it leads.
     fn make_promise(&mut self, now: LocalTime, leader: ServerId, round: Round, millis: u32) {

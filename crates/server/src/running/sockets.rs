@@ -20,7 +20,7 @@ use crate::{ServerError, ServerOptions};
 const ENOUGH_CORES: usize = 4;
 /// Maximum number of threads by default. The loop can't prepare frames for more.
 const MAX_THREADS: usize = 8;
-/// Longest wait for the end of the threads.
+/// Maximum wait for the end of the threads.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
 pub(super) struct Sockets {

@@ -25,12 +25,12 @@ use crate::driver::Driver;
 use crate::worker::{no_thread, panic_message};
 use crate::{ServerError, ServerOptions};
 
-/// Longest interval between two looks of the standby thread. With short heartbeats it is a quarter of one.
-const LOOK: Duration = Duration::from_millis(10);
+/// Maximum interval between two looks of the standby thread. With short heartbeats it is a quarter of one.
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Interval at which the main thread asks for the driver, after its call has returned.
-const ASK_AGAIN: Duration = Duration::from_millis(1);
+const RETRY_INTERVAL: Duration = Duration::from_millis(1);
 /// Looks without a new call after which the standby thread sleeps. Waking it costs a system call.
-const IDLE_LOOKS: u32 = 100;
+const IDLE_POLLS: u32 = 100;
 
 /// The threads, before they have a driver. They end if this is dropped.
 pub(crate) struct Threads {
@@ -99,7 +99,7 @@ impl Threads {
     }
 
     pub(super) fn run(self, driver: Driver, heartbeat: Duration) {
-        _ = self.start.send((driver, LOOK.min(heartbeat / 4)));
+        _ = self.start.send((driver, POLL_INTERVAL.min(heartbeat / 4)));
     }
 }
 
@@ -166,7 +166,7 @@ impl Shared {
             }
             // If this thread gets no processor for a while, the standby thread takes over once more.
             self.returned.notify_one();
-            guard = self.running.try_lock_for(ASK_AGAIN);
+            guard = self.running.try_lock_for(RETRY_INTERVAL);
         }
     }
 
@@ -176,10 +176,10 @@ impl Shared {
         loop {
             self.is_asleep.store(true, SeqCst);
             // A call that has begun before the flag was set has sent no message.
-            let look = if self.calls.load(SeqCst) == seen { woken.recv().ok() } else { Some(LOOK) };
+            let look = if self.calls.load(SeqCst) == seen { woken.recv().ok() } else { Some(POLL_INTERVAL) };
             let Some(look) = look else { return };
             let mut idle = 0;
-            while idle < IDLE_LOOKS {
+            while idle < IDLE_POLLS {
                 let calls = self.calls.load(SeqCst);
                 if std::mem::replace(&mut seen, calls) != calls {
                     idle = 0;

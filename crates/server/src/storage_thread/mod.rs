@@ -1,8 +1,9 @@
 //! The storage thread. It recovers the state, then writes batches, publishes snapshots and compacts the log,
 //! in the order of its jobs.
 //!
-//! A full disk is the only error that does not end it. Then a write that finds no room is returned to the
-//! engine, and a snapshot waits to be published. The thread checks once a second whether there is room again.
+//! A full disk is the only error that does not end it. Then a write that finds no space is returned to the
+//! engine, and a snapshot waits to be published. The thread checks once a second whether there is space
+//! again.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,11 +24,11 @@ use crate::opening::Opening;
 use crate::worker::{Done, Due, Worker};
 
 /// Interval between two checks for free space, and between two attempts of an operation that found none.
-const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two reports of the space while it is tight, and the thread has jobs.
 const TIGHT_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between two looks for missing files.
-const DAMAGE_INTERVAL: Duration = Duration::from_millis(500);
+const CORRUPTION_INTERVAL: Duration = Duration::from_millis(500);
 
 /// A job for the storage thread.
 pub(crate) enum Job {
@@ -39,10 +40,10 @@ pub(crate) enum Job {
     BeginRepair,
     FinishRepair,
     /// Looks for missing files now. The sender is dropped after the report.
-    FindDamage(oneshot::Sender<()>),
+    FindCorruption(oneshot::Sender<()>),
     /// Sets the data aside, and opens the empty storage.
     SetAside(Opening),
-    /// Tells a new engine whether there is room.
+    /// Tells a new engine whether there is space.
     ReportRoom,
     /// Sets the histogram of later writes. Its label is known only once the server listens.
     Measure(Histogram),
@@ -70,14 +71,14 @@ struct StorageLoop {
     host: Arc<dyn Host>,
     storage: Box<dyn Storage>,
     done: UnboundedSender<Done>,
-    /// Snapshots that wait to be published, because there was no room.
+    /// Snapshots that wait to be published, because there was no space.
     waiting: VecDeque<SnapshotMeta>,
-    /// Index up to which the log may be compacted, if there was no room for the compaction.
+    /// Index up to which the log may be compacted, if there was no space for the compaction.
     compactable: Option<Index>,
-    /// Whether a write found no room since the last check. Then the disk counts as full, even if
+    /// Whether a write found no space since the last check. Then the disk counts as full, even if
     /// [`Storage::has_room`] returns true.
     refused: bool,
-    /// Whether there was room, as last reported to the engine.
+    /// Whether there was space, as last reported to the engine.
     room: bool,
     /// Time of the last check.
     last_check: LocalTime,
@@ -119,19 +120,19 @@ impl StorageLoop {
             self.report_space();
         }
         if self.host.now() >= self.next_look {
-            self.find_damage();
+            self.find_corruption();
         }
-        // While there is room, check after every job: one second of writes could use up the reserve.
-        if self.room || self.host.now() >= self.last_check + ROOM_INTERVAL {
-            self.check_room()?;
+        // While there is space, check after every job: one second of writes could use up the reserve.
+        if self.room || self.host.now() >= self.last_check + SPACE_INTERVAL {
+            self.check_space()?;
         }
-        Ok(Some(self.last_check + ROOM_INTERVAL))
+        Ok(Some(self.last_check + SPACE_INTERVAL))
     }
 
-    fn find_damage(&mut self) {
-        self.next_look = self.host.now() + DAMAGE_INTERVAL;
+    fn find_corruption(&mut self) {
+        self.next_look = self.host.now() + CORRUPTION_INTERVAL;
         if let Some(damage) = self.storage.find_damage() {
-            self.report(Input::Damaged(Reading::Nothing, damage));
+            self.report(Input::Corrupt(Reading::Nothing, damage));
         }
     }
 
@@ -166,14 +167,14 @@ impl StorageLoop {
             Job::Space(SpaceTask::Reclaim) => {
                 self.storage.reclaim()?;
                 self.report_space();
-                self.check_room()?;
+                self.check_space()?;
             }
             Job::BeginRepair => self.storage.begin_repair()?,
             Job::FinishRepair => {
                 let is_complete = self.storage.finish_repair()?;
                 self.report(Input::RepairFinished(is_complete));
             }
-            Job::FindDamage(_waiter) => self.find_damage(),
+            Job::FindCorruption(_waiter) => self.find_corruption(),
             Job::Measure(syncs) => self.syncs = syncs,
             Job::SetAside(opening) => {
                 self.waiting.clear();
@@ -196,7 +197,7 @@ impl StorageLoop {
             Job::Compact(through) => {
                 self.compactable = Some(through);
                 self.compact()?;
-                // The compaction may have made room for a snapshot that waits.
+                // The compaction may have freed space for a snapshot that waits.
                 self.publish()?;
             }
         }
@@ -213,7 +214,7 @@ impl StorageLoop {
         Ok(())
     }
 
-    /// Publishes waiting snapshots in order, as far as there is room.
+    /// Publishes waiting snapshots in order, as far as there is space.
     fn publish(&mut self) -> Result<(), StorageError> {
         while let Some(meta) = self.waiting.front() {
             match self.storage.publish(meta) {
@@ -229,9 +230,9 @@ impl StorageLoop {
         Ok(())
     }
 
-    /// Repeats operations that found no room, checks for room, and reports a change. After a refused write it
-    /// always reports, because the engine then repeats the write.
-    fn check_room(&mut self) -> Result<(), StorageError> {
+    /// Repeats operations that found no space, checks for space, and reports a change. After a refused write
+    /// it always reports, because the engine then repeats the write.
+    fn check_space(&mut self) -> Result<(), StorageError> {
         self.compact()?;
         self.publish()?;
         let room = self.storage.has_room()?;
@@ -248,7 +249,7 @@ impl StorageLoop {
     fn report_space(&mut self) {
         let space = self.storage.space();
         let is_tight = space.is_some_and(|space| space.is_tight);
-        self.next_space = self.host.now() + if is_tight { TIGHT_INTERVAL } else { ROOM_INTERVAL / 2 };
+        self.next_space = self.host.now() + if is_tight { TIGHT_INTERVAL } else { SPACE_INTERVAL / 2 };
         if let Some(space) = space {
             self.report(Input::Space(space));
         }

@@ -40,18 +40,18 @@ impl StateMachine for Nothing {
     }
 }
 
-/// A storage in memory that has room only after `until` checks, or after a compaction.
+/// A storage in memory that has space only after `until` checks, or after a compaction.
 struct Full {
     storage: MemoryStorage,
     looks: u32,
     until: u32,
-    /// Whether publishing a snapshot needs room too.
+    /// Whether publishing a snapshot needs space too.
     snapshots: bool,
     done: Arc<Mutex<Vec<&'static str>>>,
 }
 
 impl Full {
-    fn is_roomy(&self) -> bool {
+    fn has_space(&self) -> bool {
         self.looks >= self.until || self.done.lock().contains(&"compact")
     }
 }
@@ -62,13 +62,13 @@ impl Storage for Full {
     }
 
     fn write(&mut self, _: &WriteBatch) -> Result<(), StorageError> {
-        let room = self.is_roomy();
+        let room = self.has_space();
         self.done.lock().push(if room { "write" } else { "full" });
         if room { Ok(()) } else { Err(StorageError::Full("of a test".into())) }
     }
 
     fn publish(&mut self, _: &SnapshotMeta) -> Result<(), StorageError> {
-        let room = !self.snapshots || self.is_roomy();
+        let room = !self.snapshots || self.has_space();
         self.done.lock().push(if room { "publish" } else { "no publish" });
         if room { Ok(()) } else { Err(StorageError::Full("of a test".into())) }
     }
@@ -80,7 +80,7 @@ impl Storage for Full {
 
     fn has_room(&mut self) -> Result<bool, StorageError> {
         self.looks += 1;
-        Ok(self.is_roomy())
+        Ok(self.has_space())
     }
 
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError> {

@@ -27,7 +27,7 @@ pub const HTTPS: [&str; 2] = ["http-cert", "http-key"];
 const ETCD_TLS: [&str; 4] = ["etcd-cert", "etcd-key", "etcd-client-ca", "etcd-default-client"];
 /// Maximum number of servers that form a cluster.
 const VOTERS: usize = 7;
-/// Shortest session timeout that a server grants.
+/// Minimum session timeout that a server grants.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 
 /// Settings with which a server can start.
@@ -248,7 +248,7 @@ impl Layers {
                 return Err(self.refuse(&[name], &problem));
             }
         }
-        let (name, rule, most) = match lease {
+        let (name, rule, max) = match lease {
             _ if heartbeat.is_zero() => {
                 return Err(self.refuse(&["heartbeat"], "the heartbeat is zero: choose at least 1ms"));
             }
@@ -256,8 +256,8 @@ impl Layers {
             Some(lease) if lease > shortest => ("lease", "at most", shortest),
             _ => return Ok(()),
         };
-        let advice = format!("choose at most {}ms, or a longer `election-timeout`", most.as_millis());
-        let problem = format!("the {name} must be {rule} the shortest election timeout: {advice}");
+        let advice = format!("choose at most {}ms, or a longer `election-timeout`", max.as_millis());
+        let problem = format!("the {name} must be {rule} the minimum election timeout: {advice}");
         Err(self.refuse(&[name, "election-timeout"], &problem))
     }
 

@@ -81,7 +81,7 @@ pub struct Flags {
     pub election_timeout: (Duration, Duration),
     /// Length of a leader's lease, in which it answers linearizable reads without a round to a majority. Safe
     /// only while no clock is more than 5 % fast or slow, and no host pauses this virtual machine. At most
-    /// the shortest election timeout [default: no lease]
+    /// the minimum election timeout [default: no lease]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub lease: Option<Duration>,
     /// Maximum session timeout of clients. After a restore from a copy, the cluster grants no lock for this
@@ -200,15 +200,19 @@ pub struct Flags {
 
 fn limit_flag(each: &Limit) -> Arg {
     let meaning = match each {
-        Limit::AllConnections => "Most connections of this server, from all clients and servers together",
-        Limit::Connections => "Most connections of one client to this server",
-        Limit::Sessions => "Most open sessions of one client",
-        Limit::Resources => "Most resources below the prefix of the rule by which a client creates them",
-        Limit::Handles => "Most resources that one session has open",
-        Limit::BytesInFlight => {
-            "Most bytes of one client's requests that wait for their answers at this server"
+        Limit::AllConnections => {
+            "Maximum number of connections of this server, from all clients and servers together"
         }
-        Limit::LogRate => "Most bytes per second that one client adds to the log",
+        Limit::Connections => "Maximum number of connections of one client to this server",
+        Limit::Sessions => "Maximum number of open sessions of one client",
+        Limit::Resources => {
+            "Maximum number of resources below the prefix of the rule by which a client creates them"
+        }
+        Limit::Handles => "Maximum number of resources that one session has open",
+        Limit::BytesInFlight => {
+            "Maximum bytes of one client's requests that wait for their answers at this server"
+        }
+        Limit::LogRate => "Maximum bytes per second that one client adds to the log",
         Limit::StateBytes => {
             "Quota for all resources together: once they have this size, commands that may add data are refused"
         }
@@ -218,17 +222,16 @@ fn limit_flag(each: &Limit) -> Arg {
         _ => "A limit of clients",
     };
     let is_size = each.name().contains("bytes") || each.is_quota();
-    let most = each.default_value();
-    let (default, unit) =
-        if is_size && most.is_multiple_of(1 << 20) { (most >> 20, "MiB") } else { (most, "") };
+    let max = each.default_value();
+    let (default, unit) = if is_size && max.is_multiple_of(1 << 20) { (max >> 20, "MiB") } else { (max, "") };
     let condition = if *each == Limit::AllConnections { "" } else { " with TLS or rules" };
-    let default = if most == u64::MAX { "none".into() } else { format!("{default}{unit}{condition}") };
+    let default = if max == u64::MAX { "none".into() } else { format!("{default}{unit}{condition}") };
     Arg::new(each.name())
         .long(each.name())
         .value_name(if is_size { "BYTES" } else { "NUMBER" })
         .value_parser(move |text: &str| {
             // A later layer can lift a quota with the word that stands for its default.
-            let is_lifted = most == u64::MAX && text.trim().eq_ignore_ascii_case("none");
+            let is_lifted = max == u64::MAX && text.trim().eq_ignore_ascii_case("none");
             if is_lifted { Ok(u64::MAX) } else { limit(text, is_size) }
         })
         .help(format!("{meaning} [default: {default}]"))

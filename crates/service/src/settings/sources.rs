@@ -10,7 +10,7 @@ use atomix::host::files::{self, Need};
 
 use crate::error::{Result, invalid};
 
-/// Longest file.
+/// Maximum size of a file.
 const FILE_BYTES: u64 = 1 << 20;
 
 /// Reads a text in UTF-8 or UTF-16, without its byte order mark, and with `\n` at the ends of its lines.

@@ -85,8 +85,8 @@ pub fn size(text: &str) -> Result<u64, String> {
 /// Parses a limit, which is a size or a plain number.
 pub fn limit(text: &str, is_size: bool) -> Result<u64, String> {
     let no_number = |_| format!("`{text}` is not a whole number such as 1000");
-    let most = if is_size { size(text)? } else { text.parse().map_err(no_number)? };
-    if most == 0 { Err("a limit of zero allows nothing: raise it".into()) } else { Ok(most) }
+    let max = if is_size { size(text)? } else { text.parse().map_err(no_number)? };
+    if max == 0 { Err("a limit of zero allows nothing: raise it".into()) } else { Ok(max) }
 }
 
 /// Parses an address for etcd's clients. etcd's own flags take URLs.
@@ -99,7 +99,7 @@ pub fn etcd_address(text: &str) -> Result<String, String> {
     address(text)
 }
 
-/// Reads the size of the longest command.
+/// Reads the maximum command size.
 pub fn command_size(text: &str) -> Result<usize, String> {
     use atomix::resource::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN};
     let bytes = usize::try_from(size(text)?).ok();

@@ -12,7 +12,7 @@ use super::sources::{from_environment, variable};
 
 const PREFIX: &str = "ATOMIX";
 /// Maximum number of characters of a name that a warning shows.
-const SHOWN: usize = 100;
+const MAX_SHOWN: usize = 100;
 /// Maximum number of warnings of one process.
 const WARNINGS: usize = 20;
 
@@ -90,7 +90,7 @@ pub fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) ->
     let settings = Vec::from_iter(settings.map(|name| name.to_uppercase().replace('-', "_")));
     let is_setting = settings.iter().any(|setting| setting == rest);
     let is_shared = OF_CLIENTS.contains(&rest);
-    let shown = shortened(name, SHOWN, 0);
+    let shown = shortened(name, MAX_SHOWN, 0);
     if name == variable(rest) && (is_setting || is_shared || OTHERS.contains(&rest)) {
         let is_ignored = reader == Reader::Dev && is_setting && !is_shared && rest != "LOG";
         return is_ignored

@@ -5,7 +5,7 @@ use atomix_protocol::{Effect, HasEffect, Index};
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::client::recovery::HeldUp;
+use crate::client::recovery::BlockingGuards;
 
 /// Result of a command that took effect, or of a query that was answered. The state machine's reply may
 /// itself be a refusal.
@@ -39,7 +39,7 @@ pub enum NotDone {
         "too many calls wait at this client, or the server is busy; make fewer calls at once, or raise `waiting_bytes`"
     )]
     Busy,
-    /// The servers' disks are full. Until there is room again, servers accept only commands that free
+    /// The servers' disks are full. Until there is space again, servers accept only commands that free
     /// something.
     #[error("the servers' disks are full")]
     Full,
@@ -61,9 +61,9 @@ pub enum NotDone {
     /// session, or does so only after the program has dropped the guards of this one.
     ///
     /// While guards hold up the recovery of a client in this process, the text names them.
-    #[error("the session has ended{}", HeldUp)]
+    #[error("the session has ended{}", BlockingGuards)]
     SessionEnded,
-    /// The time limit passed for a query, or for a command that was still waiting for its turn.
+    /// The timeout passed for a query, or for a command that was still waiting for its turn.
     #[error("timed out")]
     TimedOut,
     /// The session ended before the command was sent, and the client is opening the next one. A retry may

@@ -35,11 +35,11 @@ pub trait Session: Send + Sync + 'static {
     /// call the session.
     fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion;
 
-    /// Submits a command from `Drop`. It uses room reserved for such commands, and has no completion.
+    /// Submits a command from `Drop`. It uses capacity reserved for such commands, and has no completion.
     fn submit_detached(&self, command: Bytes);
 
     /// Submits a command that the library sends by itself, and whose reply it needs. The command waits for
-    /// room, however much else waits. Otherwise as [`Session::submit`].
+    /// its turn, however much else waits. Otherwise as [`Session::submit`].
     fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
         self.submit(command, numbered)
     }
@@ -101,7 +101,7 @@ pub trait Session: Send + Sync + 'static {
     /// Waits until the session's clock reaches `deadline`.
     async fn sleep_until(&self, deadline: LocalTime);
 
-    /// Returns the most bytes of a command or query, so that encoders can stop there. By default they don't
+    /// Returns the maximum size of a command or query, so that encoders can stop there. By default they don't
     /// stop.
     fn command_bytes(&self) -> usize {
         usize::MAX
@@ -116,7 +116,7 @@ pub trait Session: Send + Sync + 'static {
     #[doc(hidden)]
     fn begin_closing(&self) {}
 
-    /// Returns the time limit of commands and queries. `None` without a limit.
+    /// Returns the timeout of commands and queries. `None` without a limit.
     #[doc(hidden)]
     fn operation_timeout(&self) -> Option<Duration> {
         None

@@ -33,7 +33,7 @@ const FOLDED: usize = 4_096;
 #[derive(Debug)]
 pub struct Deliveries {
     /// Maximum number of unacknowledged events of a session. A session with more is given up.
-    most: Backlog,
+    max: Backlog,
     /// The sessions that were in contact in this term.
     sessions: BTreeMap<SessionId, Delivery>,
     /// Sessions that may have acknowledged events or replies that the log has not trimmed. All sessions with
@@ -79,12 +79,12 @@ pub struct EventFrame {
 }
 
 impl Deliveries {
-    /// Creates an empty record, as on a server that is not the leader. A session with more than `most`
+    /// Creates an empty record, as on a server that is not the leader. A session with more than `max`
     /// unacknowledged events is [`overflowing`](Self::overflowing).
     #[must_use]
-    pub fn new(most: Backlog) -> Self {
+    pub fn new(max: Backlog) -> Self {
         Deliveries {
-            most,
+            max,
             sessions: BTreeMap::new(),
             untrimmed: BTreeSet::new(),
             worth_logging: BTreeSet::new(),
@@ -95,7 +95,7 @@ impl Deliveries {
 
     /// Clears the record, because this server is no longer the leader.
     pub fn deposed(&mut self) {
-        *self = Deliveries::new(self.most);
+        *self = Deliveries::new(self.max);
     }
 
     /// Notes that a session has a link and that its client has the events up to `last_event`. Later events
@@ -153,7 +153,7 @@ impl Deliveries {
         if untrimmed.events > 0 || delivery.has_replies(&info) {
             self.untrimmed.insert(session);
         }
-        if is_worth_logging(untrimmed, self.most) {
+        if is_worth_logging(untrimmed, self.max) {
             self.worth_logging.insert(session);
         }
         acknowledges_more
@@ -206,17 +206,17 @@ impl Deliveries {
     /// Returns whether a session has too many unacknowledged events and has not been given up yet.
     #[must_use]
     pub fn overflowing(&self, table: &Table, session: SessionId) -> bool {
-        let (backlog, most) = match self.sessions.get(&session) {
-            Some(delivery) => (table.backlog(session, delivery.acknowledged), self.most),
+        let (backlog, max) = match self.sessions.get(&session) {
+            Some(delivery) => (table.backlog(session, delivery.acknowledged), self.max),
             // The client may have sent acknowledgements to an earlier leader that did not log them. So the
             // bound is half as large again.
             None => {
-                let Backlog { events, bytes } = self.most;
-                let most = Backlog { events: events + events / 2, bytes: bytes + bytes / 2 };
-                (table.backlog(session, Index::ZERO), most)
+                let Backlog { events, bytes } = self.max;
+                let max = Backlog { events: events + events / 2, bytes: bytes + bytes / 2 };
+                (table.backlog(session, Index::ZERO), max)
             }
         };
-        backlog.events > most.events || backlog.bytes > most.bytes
+        backlog.events > max.events || backlog.bytes > max.bytes
     }
 
     /// Returns whether sessions have acknowledged enough outside the log for an Acknowledge entry.
@@ -225,7 +225,7 @@ impl Deliveries {
             return true;
         }
         while let Some(session) = self.worth_logging.first().copied() {
-            if is_worth_logging(untrimmed(table, session, self.last_acknowledged(session)), self.most) {
+            if is_worth_logging(untrimmed(table, session, self.last_acknowledged(session)), self.max) {
                 return true;
             }
             self.worth_logging.remove(&session);
@@ -327,9 +327,9 @@ fn untrimmed(table: &Table, session: SessionId, acknowledged: Index) -> Backlog 
     Backlog { events: all.events - left.events, bytes: all.bytes - left.bytes }
 }
 
-fn is_worth_logging(untrimmed: Backlog, most: Backlog) -> bool {
+fn is_worth_logging(untrimmed: Backlog, max: Backlog) -> bool {
     // The room for events that clients may miss does not grow with the bound, and untrimmed events take from
     // it.
-    untrimmed.events > most.events.min(limits::OUTBOX_EVENTS) / FOLD_PART
-        || untrimmed.bytes > most.bytes.min(limits::OUTBOX_BYTES) / FOLD_PART
+    untrimmed.events > max.events.min(limits::OUTBOX_EVENTS) / FOLD_PART
+        || untrimmed.bytes > max.bytes.min(limits::OUTBOX_BYTES) / FOLD_PART
 }

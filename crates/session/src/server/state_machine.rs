@@ -517,7 +517,8 @@ impl<'a> Context<'a> {
         diverted
     }
 
-    /// Publishes an event that slow clients may miss. Returns the receivers whose session has no room for it.
+    /// Publishes an event that slow clients may miss. Returns the receivers whose session's outbox is too
+    /// full for it.
     ///
     /// All replicas decide alike, because they count acknowledgements in the log only.
     pub fn publish_optional(
@@ -541,16 +542,17 @@ impl<'a> Context<'a> {
     /// Returns the receivers of an optional event whose session has room for it, and the others.
     fn split_by_room(&mut self, event: &Publication) -> (Receivers, Receivers) {
         let events = &self.published.events;
-        let crowded = self.tally.sessions_above(limits::ROOM_ENTRY_BYTES, events, event);
+        let over_limit = self.tally.sessions_above(limits::ROOM_ENTRY_BYTES, events, event);
         // Outboxes don't change within an entry, and a transaction has the same receivers again and again.
-        if crowded.is_empty() && self.tally.with_room.is_some_and(|earlier| events[earlier].to == event.to) {
+        if over_limit.is_empty() && self.tally.with_room.is_some_and(|earlier| events[earlier].to == event.to)
+        {
             return (event.to.clone(), Vec::new());
         }
         event.to.iter().partition(|(session, _)| {
             let backlog = self.backlog(*session);
             backlog.events < limits::ROOM_EVENTS
                 && backlog.bytes < limits::ROOM_BYTES
-                && !crowded.contains(session)
+                && !over_limit.contains(session)
         })
     }
 

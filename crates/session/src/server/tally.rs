@@ -35,33 +35,33 @@ impl Tally {
         self.bodies
     }
 
-    /// Returns the receivers of `next` that would have more than `most` bytes of events with it.
+    /// Returns the receivers of `next` that would have more than `max` bytes of events with it.
     pub(crate) fn sessions_above(
         &mut self,
-        most: u64,
+        max: u64,
         events: &[Publication],
         next: &Publication,
     ) -> BTreeSet<SessionId> {
         // `bodies` also brings `charges` up to date.
         let bodies = self.bodies(events);
         let total = bodies + self.charges + next.body.len() as u64 + charges(next);
-        if total <= most {
+        if total <= max {
             // Even a session that gets all events has room.
             return BTreeSet::new();
         }
         self.count_by_session(events);
         let is_above =
-            |(session, bytes): &(SessionId, u64)| self.by_session.get(session).unwrap_or(&0) + bytes > most;
+            |(session, bytes): &(SessionId, u64)| self.by_session.get(session).unwrap_or(&0) + bytes > max;
         shares(next).into_iter().filter(is_above).map(|(session, _)| session).collect()
     }
 
-    /// Returns whether a session has more than `most` bytes of events.
-    pub(crate) fn is_any_above(&mut self, most: u64, events: &[Publication]) -> bool {
-        if self.bodies(events) + self.charges <= most {
+    /// Returns whether a session has more than `max` bytes of events.
+    pub(crate) fn is_any_above(&mut self, max: u64, events: &[Publication]) -> bool {
+        if self.bodies(events) + self.charges <= max {
             return false;
         }
         self.count_by_session(events);
-        self.by_session.values().any(|bytes| *bytes > most)
+        self.by_session.values().any(|bytes| *bytes > max)
     }
 
     fn count_by_session(&mut self, events: &[Publication]) {
@@ -72,13 +72,13 @@ impl Tally {
     }
 }
 
-/// Returns the most that an event counts for in one session, beside its body.
+/// Returns the maximum that an event counts for in one session, beside its body.
 fn charges(event: &Publication) -> u64 {
-    let most = match event.to.is_sorted_by_key(|(session, _)| session) {
+    let max = match event.to.is_sorted_by_key(|(session, _)| session) {
         true => event.to.chunk_by(|a, b| a.0 == b.0).map(<[_]>::len).max().unwrap_or(0),
         false => event.to.len(),
     };
-    CHARGE * (1 + most as u64)
+    CHARGE * (1 + max as u64)
 }
 
 /// Returns the bytes that an event takes in the frame of each session. The instances of a session share the

@@ -12,9 +12,9 @@ use crate::network::ALL;
 use crate::shared::{MILLISECOND, NEVER, SECOND, State, Time, state};
 use crate::{Source, World};
 
-/// Most by which a clock may run fast or slow while guards keep their promise.
+/// Maximum rate by which a clock may run fast or slow while guards keep their promise.
 const CLOCK_DRIFT: f64 = 0.05;
-/// Longest time for which a crash waits for a write to interrupt.
+/// Maximum time for which a crash waits for a write to interrupt.
 const WRITE_TIMEOUT: Time = 300 * MILLISECOND;
 /// Time between two looks whether a session has expired.
 const SESSION_POLL: Time = 50 * MILLISECOND;
@@ -42,7 +42,7 @@ pub(crate) struct PendingCrash {
 }
 
 /// A pause that waits for a call.
-pub(crate) struct Trap {
+pub(crate) struct PendingPause {
     /// The caller, or the machine that it calls. `None` stands for any machine.
     machine: Option<usize>,
     /// Number of calls that pass first.
@@ -86,10 +86,10 @@ impl World {
             Fault::PauseAtCall => {
                 let mut state = state();
                 let time = until - state.now;
-                state.traps.push(match drawn_until {
+                state.pending_pauses.push(match drawn_until {
                     // The holder of a lock makes the calls, and the seed can't know which machine that is.
-                    Some(latest) => Trap { machine: None, passing: detail % 4, time, latest },
-                    None => Trap { machine: Some(machine), passing: 0, time, latest: NEVER },
+                    Some(latest) => PendingPause { machine: None, passing: detail % 4, time, latest },
+                    None => PendingPause { machine: Some(machine), passing: 0, time, latest: NEVER },
                 });
             }
             Fault::Crash => self.crash(machine, false, until, drawn_until.is_some() && detail & 1 == 0),
@@ -142,9 +142,9 @@ impl World {
             locked.machines[machine].pending_crash.get_or_insert(PendingCrash { loses_power, until });
         pending_crash.loses_power |= loses_power;
         pending_crash.until = pending_crash.until.max(until);
-        let life = locked.life(machine);
+        let pid = locked.pid(machine);
         let crash = move |world: &mut World| {
-            if state().is_alive(life) {
+            if state().is_alive(pid) {
                 state().carry_out_crash(machine, None);
                 world.drop_process(machine);
             }
@@ -192,7 +192,7 @@ impl State {
             self.mark("crash between write and sync");
         }
         self.announce(machine, &format!("{what}{when}, and is down"), until);
-        self.end_life(machine, loses_power);
+        self.end_process(machine, loses_power);
         self.plan_restart(machine, until);
     }
 
@@ -215,23 +215,25 @@ impl State {
         });
     }
 
-    /// Lets a trap catch a call. Returns the time at which the call leaves its machine.
+    /// Starts the pause that waits for this call, if any. Returns the time at which the call leaves its
+    /// machine.
     ///
     /// The scheduler can't stop a task in the middle of a poll. For the machine that is called, a request
     /// that leaves late is the same.
     pub(crate) fn before_call(&mut self, caller: usize, called: usize) -> Time {
         let now = self.now;
-        self.traps.retain(|trap| now < trap.latest);
-        let concerns =
-            |trap: &Trap| trap.machine.is_none_or(|machine| machine == caller || machine == called);
-        if let Some(at) = self.traps.iter().position(concerns) {
-            if self.traps[at].passing > 0 {
-                self.traps[at].passing -= 1;
+        self.pending_pauses.retain(|pending| now < pending.latest);
+        let concerns = |pending: &PendingPause| {
+            pending.machine.is_none_or(|machine| machine == caller || machine == called)
+        };
+        if let Some(at) = self.pending_pauses.iter().position(concerns) {
+            if self.pending_pauses[at].passing > 0 {
+                self.pending_pauses[at].passing -= 1;
             } else {
-                let trap = self.traps.remove(at);
+                let pending = self.pending_pauses.remove(at);
                 let when = format!(", just before its call of {} leaves", self.machines[called].name);
                 self.mark("pause between check and effect");
-                self.pause(caller, trap.latest.min(now + trap.time), "is paused", &when);
+                self.pause(caller, pending.latest.min(now + pending.time), "is paused", &when);
             }
         }
         self.departure(caller)
@@ -253,7 +255,7 @@ impl State {
     fn fill_disk(&mut self, machine: usize, room: usize, until: Time) {
         self.announce(machine, "its disk is full", until);
         let quota = self.machines[machine].disk.fill(room);
-        self.at(until, move |_| state().machines[machine].disk.make_room(quota));
+        self.at(until, move |_| state().machines[machine].disk.remove_quota(quota));
     }
 
     /// Isolates a machine, or cuts it off from the machines and in the directions that the fault's detail
@@ -309,7 +311,7 @@ impl State {
 
     fn reconnect(&mut self, machine: usize, ways: &[(usize, usize)]) {
         self.say(Some(machine), Source::World, "its partition ends".into());
-        self.mend(ways);
+        self.heal(ways);
     }
 
     /// Nothing but its timeout ends a session against the client's will. Otherwise the cluster would break

@@ -37,7 +37,7 @@ impl World {
             }
             Fault::LoseDisk if state().stays(machine) && may_lose() => {
                 state().say(Some(machine), Source::Fault, "crashes, and loses its disk".into());
-                state().end_life(machine, false);
+                state().end_process(machine, false);
                 self.drop_process(machine);
                 let mut state = state();
                 state.lose_disk(machine);

@@ -10,16 +10,16 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use self::effects::Injection;
-pub(crate) use self::effects::{PendingCrash, Trap};
+pub(crate) use self::effects::{PendingCrash, PendingPause};
 use crate::World;
 use crate::shared::{MILLISECOND, SECOND, micros, state};
 use crate::world::Kind;
 
-/// Longest time between two drawn faults.
+/// Maximum time between two drawn faults.
 const GAP: u64 = 5 * SECOND;
 /// Limits of the duration of a drawn fault. The longest is more than two default session timeouts.
-const LONGEST: [u64; 4] = [100 * MILLISECOND, 2 * SECOND, 12 * SECOND, 12 * SECOND];
-/// Longest time for which a drawn fault waits for the end of a session.
+const MAX_DURATIONS: [u64; 4] = [100 * MILLISECOND, 2 * SECOND, 12 * SECOND, 12 * SECOND];
+/// Maximum time for which a drawn fault waits for the end of a session.
 const EXPIRY: u64 = 12 * SECOND;
 
 /// What can happen to a machine, for a time.
@@ -49,11 +49,11 @@ pub enum Fault {
     Partition,
     /// All connections of the machine break at once. Bytes on their way are lost.
     ResetConnections,
-    /// The clock runs 5 % fast or slow, which is the most that guards allow.
+    /// The clock runs 5 % fast or slow, which is the maximum that guards allow.
     Drift,
     /// Each job of a server's disk takes up to a second.
     SlowDisk,
-    /// A server's disk has no room for new files.
+    /// A server's disk has no space for new files.
     FullDisk,
     /// The machine is cut off from the servers until one of its sessions has expired. It still reaches all
     /// other machines.
@@ -187,7 +187,7 @@ impl World {
             (state.now, state.leader)
         };
         let machine = leader.filter(|leader| prefers_leader && victims.contains(leader)).unwrap_or(victim);
-        let longest = *LONGEST.choose(random)?;
+        let longest = *MAX_DURATIONS.choose(random)?;
         let time = random.random_range(longest / 10..longest);
         // A session may never expire, if the cut takes the majority away.
         let until = end.min(now + if fault == Fault::EndSession { EXPIRY } else { time });

@@ -9,7 +9,7 @@ use crate::World;
 use crate::shared::{micros, state};
 use crate::world::Kind;
 
-/// Longest wait for the cluster in the methods that let time pass.
+/// Maximum wait for the cluster in the methods that let time pass.
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl World {

@@ -81,7 +81,7 @@ impl State {
     }
 
     /// Undoes [`State::cut`]. A way stays cut while another fault cuts it.
-    pub(crate) fn mend(&mut self, ways: &[(usize, usize)]) {
+    pub(crate) fn heal(&mut self, ways: &[(usize, usize)]) {
         for way in ways {
             let cuts = &mut self.network.cuts;
             cuts.iter().position(|other| other == way).map(|at| cuts.swap_remove(at));

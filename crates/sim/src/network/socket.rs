@@ -8,7 +8,7 @@ use std::task::{Context, Poll, Waker};
 use bytes::Bytes;
 
 use super::{Body, Packet, contains};
-use crate::shared::{Event, Life, SECOND, State, Time, state};
+use crate::shared::{Event, ProcessId, SECOND, State, Time, state};
 
 /// Bytes that a socket may send before the other end reads them.
 pub(super) const WINDOW: usize = 256 << 10;
@@ -20,7 +20,7 @@ const KEEP_ALIVE: Time = 30 * SECOND;
 const FIRST_FREE_PORT: u16 = 49_152;
 
 pub(super) struct Socket {
-    life: Life,
+    pid: ProcessId,
     phase: Phase,
     /// Pieces that have arrived, and that the process has not read.
     inbox: VecDeque<Bytes>,
@@ -56,16 +56,16 @@ pub(crate) enum Segment {
 
 /// The connections that wait for a listener.
 pub(super) struct Backlog {
-    life: Life,
+    pid: ProcessId,
     sockets: VecDeque<usize>,
     acceptor: Option<Waker>,
 }
 
 impl Socket {
-    fn new(life: Life, phase: Phase) -> Self {
+    fn new(pid: ProcessId, phase: Phase) -> Self {
         let inbox = VecDeque::new();
         Socket {
-            life,
+            pid,
             phase,
             inbox,
             has_end: false,
@@ -87,7 +87,7 @@ impl Socket {
 impl State {
     /// Sends a segment, which leaves the machine at this time.
     fn send_at(&mut self, leaves: Time, socket: usize, segment: Segment) {
-        let [from, to] = [socket, socket ^ 1].map(|end| self.network.sockets[end].life.machine);
+        let [from, to] = [socket, socket ^ 1].map(|end| self.network.sockets[end].pid.machine);
         let bytes =
             if let Segment::Data(pieces) = &segment { pieces.iter().map(Bytes::len).sum() } else { 0 };
         let earliest = leaves + self.latency(from);
@@ -124,10 +124,10 @@ impl State {
 
     fn accept(&mut self, socket: usize, port: u16) {
         let end = &mut self.network.sockets[socket];
-        let Some(backlog) = self.network.listeners.get_mut(&(end.life.machine, port)) else {
+        let Some(backlog) = self.network.listeners.get_mut(&(end.pid.machine, port)) else {
             return self.send(socket, Segment::Reset);
         };
-        *end = Socket::new(backlog.life, Phase::Open);
+        *end = Socket::new(backlog.pid, Phase::Open);
         backlog.sockets.push_back(socket);
         if let Some(acceptor) = backlog.acceptor.take() {
             acceptor.wake();
@@ -140,7 +140,7 @@ impl State {
         let end = &mut self.network.sockets[socket];
         let phase = std::mem::replace(&mut end.phase, Phase::Closed);
         let had_read_all = std::mem::take(&mut end.inbox).is_empty();
-        let machine = end.life.machine;
+        let machine = end.pid.machine;
         if phase != Phase::Open {
             return;
         }
@@ -154,10 +154,10 @@ impl State {
     }
 
     /// Releases the sockets and the listeners of a process that has ended.
-    pub(crate) fn close_sockets(&mut self, life: Life) {
-        self.network.listeners.retain(|_, backlog| backlog.life != life);
+    pub(crate) fn close_sockets(&mut self, pid: ProcessId) {
+        self.network.listeners.retain(|_, backlog| backlog.pid != pid);
         for socket in 0..self.network.sockets.len() {
-            if self.network.sockets[socket].life == life {
+            if self.network.sockets[socket].pid == pid {
                 self.close(socket);
             }
         }
@@ -166,7 +166,7 @@ impl State {
     /// Breaks all connections that use one of these ways. Bytes on their way are lost.
     pub(crate) fn reset_connections(&mut self, ways: &[(usize, usize)]) {
         for pair in self.network.sockets.as_chunks_mut::<2>().0 {
-            let [first, second] = pair.each_ref().map(|end| end.life.machine);
+            let [first, second] = pair.each_ref().map(|end| end.pid.machine);
             let is_hit = contains(ways, first, second) || contains(ways, second, first);
             for end in pair.iter_mut().filter(|end| is_hit && end.phase == Phase::Open) {
                 end.phase = Phase::Reset;
@@ -177,13 +177,13 @@ impl State {
 
     /// Returns the machine and the port of an address. The usual names of loopback stand for the caller's
     /// machine.
-    fn resolve(&self, life: Life, address: &str) -> io::Result<(usize, u16)> {
+    fn resolve(&self, pid: ProcessId, address: &str) -> io::Result<(usize, u16)> {
         let invalid = |problem: String| io::Error::new(ErrorKind::InvalidInput, problem);
         let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
         let (host, port) =
             parts.ok_or_else(|| invalid("write a machine and a port, such as `alice:80`".into()))?;
         if ["localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"].contains(&host) {
-            return Ok((life.machine, port));
+            return Ok((pid.machine, port));
         }
         Ok((self.find(host).ok_or_else(|| invalid(format!("the simulation has no machine `{host}`")))?, port))
     }
@@ -194,16 +194,16 @@ impl State {
 pub(super) struct End(usize);
 
 impl End {
-    pub(super) async fn connect(life: Life, address: &str) -> io::Result<End> {
+    pub(super) async fn connect(pid: ProcessId, address: &str) -> io::Result<End> {
         let end = {
             let mut state = state();
-            let (machine, port) = state.resolve(life, address)?;
+            let (machine, port) = state.resolve(pid, address)?;
             let socket = state.network.sockets.len();
-            let far = state.life(machine);
+            let far = state.pid(machine);
             state
                 .network
                 .sockets
-                .extend([Socket::new(life, Phase::Connecting), Socket::new(far, Phase::Closed)]);
+                .extend([Socket::new(pid, Phase::Connecting), Socket::new(far, Phase::Closed)]);
             state.send(socket, Segment::Open { port });
             End(socket)
         };
@@ -226,10 +226,10 @@ impl End {
     /// Returns the name of the machine at the other end.
     pub(super) fn remote(&self) -> String {
         let state = state();
-        state.machines[state.network.sockets[self.0 ^ 1].life.machine].name.clone()
+        state.machines[state.network.sockets[self.0 ^ 1].pid.machine].name.clone()
     }
 
-    /// Waits for room in the window, and sends the pieces that `take` returns for that room.
+    /// Waits while the window is full, and sends the pieces that `take` returns for its free bytes.
     ///
     /// If `is_effect` holds, a [pause at a call](crate::Fault::PauseAtCall) can fall before the pieces leave.
     pub(super) fn poll_send(
@@ -249,7 +249,7 @@ impl End {
             return Poll::Pending;
         }
         let pieces = take(WINDOW - socket.unread);
-        let [from, to] = [self.0, self.0 ^ 1].map(|end| state.network.sockets[end].life.machine);
+        let [from, to] = [self.0, self.0 ^ 1].map(|end| state.network.sockets[end].pid.machine);
         // Only the end that has connected makes calls. The other end answers them.
         let leaves = if is_effect && self.0.is_multiple_of(2) {
             state.before_call(from, to)
@@ -280,12 +280,12 @@ impl End {
             return Poll::Pending;
         }
         let taken = take(&mut socket.inbox);
-        let machine = socket.life.machine;
+        let machine = socket.pid.machine;
         let sender = &mut state.network.sockets[self.0 ^ 1];
         sender.unread -= taken;
         if let Some(writer) = sender.writer.take() {
             writer.wake();
-            let woken = Event::Wake(sender.life.machine);
+            let woken = Event::Wake(sender.pid.machine);
             let due = state.now + state.latency(machine);
             state.plan(due, woken);
         }
@@ -297,7 +297,7 @@ impl End {
         let mut state = state();
         let socket = &mut state.network.sockets[self.0];
         if socket.phase == Phase::Open && !std::mem::replace(&mut socket.is_shut, true) {
-            let leaves = state.departure(state.network.sockets[self.0].life.machine);
+            let leaves = state.departure(state.network.sockets[self.0].pid.machine);
             state.send_at(leaves, self.0, Segment::End);
         }
     }
@@ -312,15 +312,15 @@ impl Drop for End {
 /// A process's handle of a port. Dropping it releases the port.
 #[derive(Debug)]
 pub(super) struct Port {
-    life: Life,
+    pid: ProcessId,
     number: u16,
 }
 
 impl Port {
-    pub(super) fn bind(life: Life, address: &str) -> io::Result<Port> {
+    pub(super) fn bind(pid: ProcessId, address: &str) -> io::Result<Port> {
         let mut state = state();
-        let (machine, asked) = state.resolve(life, address)?;
-        if machine != life.machine {
+        let (machine, asked) = state.resolve(pid, address)?;
+        if machine != pid.machine {
             return Err(io::Error::new(
                 ErrorKind::AddrNotAvailable,
                 "the address belongs to another machine",
@@ -330,21 +330,21 @@ impl Port {
         let mut candidates = if asked == 0 { FIRST_FREE_PORT..=u16::MAX } else { asked..=asked };
         let number =
             candidates.find(|port| !listeners.contains_key(&(machine, *port))).ok_or(ErrorKind::AddrInUse)?;
-        listeners.insert((machine, number), Backlog { life, sockets: VecDeque::new(), acceptor: None });
-        Ok(Port { life, number })
+        listeners.insert((machine, number), Backlog { pid, sockets: VecDeque::new(), acceptor: None });
+        Ok(Port { pid, number })
     }
 
     /// Returns the address at which other machines reach the port.
     pub(super) fn address(&self) -> String {
-        format!("{}:{}", state().machines[self.life.machine].name, self.number)
+        format!("{}:{}", state().machines[self.pid.machine].name, self.number)
     }
 
     pub(super) async fn accept(&mut self) -> End {
         poll_fn(|context| {
             let mut state = state();
             // After the end of the process, the port has no backlog.
-            let backlog = state.network.listeners.get_mut(&(self.life.machine, self.number));
-            let Some(backlog) = backlog.filter(|backlog| backlog.life == self.life) else {
+            let backlog = state.network.listeners.get_mut(&(self.pid.machine, self.number));
+            let Some(backlog) = backlog.filter(|backlog| backlog.pid == self.pid) else {
                 return Poll::Pending;
             };
             backlog.acceptor = Some(context.waker().clone());
@@ -357,8 +357,8 @@ impl Port {
 impl Drop for Port {
     fn drop(&mut self) {
         let mut state = state();
-        if state.is_alive(self.life) {
-            let backlog = state.network.listeners.remove(&(self.life.machine, self.number));
+        if state.is_alive(self.pid) {
+            let backlog = state.network.listeners.remove(&(self.pid.machine, self.number));
             if let Some(backlog) = backlog {
                 for socket in backlog.sockets {
                     state.close(socket);

@@ -35,7 +35,7 @@ impl Process {
     /// # Errors
     /// If the address is malformed, belongs to another machine, or is in use.
     pub fn bind(&self, address: &str) -> io::Result<Listener> {
-        Port::bind(self.life, address).map(Listener)
+        Port::bind(self.pid, address).map(Listener)
     }
 
     /// Connects to a [`Listener`]. The address is the name of its machine, a colon and its port.
@@ -43,7 +43,7 @@ impl Process {
     /// # Errors
     /// If the address is malformed, or no process listens there. During a partition the call waits.
     pub async fn dial(&self, address: &str) -> io::Result<Stream> {
-        End::connect(self.life, address).await.map(Stream)
+        End::connect(self.pid, address).await.map(Stream)
     }
 }
 

@@ -11,15 +11,15 @@ use rand::RngExt;
 
 use super::socket::{End, Port};
 use crate::Process;
-use crate::shared::{Life, state};
+use crate::shared::{ProcessId, state};
 
-/// Longest frame, as over TCP.
+/// Maximum frame size, as over TCP.
 const FRAME_BYTES: usize = 4 << 20;
 
 /// The name that stands for all servers. No machine can have it.
 pub(crate) const SEEDS: &str = "*servers:8701";
 
-pub(crate) struct Frames(pub(crate) Life);
+pub(crate) struct Frames(pub(crate) ProcessId);
 
 #[async_trait]
 impl Transport for Frames {
@@ -48,7 +48,7 @@ impl Transport for Frames {
     }
 
     async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
-        Ok(if address == SEEDS { Process { life: self.0 }.servers() } else { vec![address.into()] })
+        Ok(if address == SEEDS { Process { pid: self.0 }.servers() } else { vec![address.into()] })
     }
 
     fn frame_bytes(&self) -> usize {

@@ -37,7 +37,7 @@ pub(super) enum Outcome {
 
 /// What a parent tells its child.
 #[derive(Serialize, Deserialize)]
-struct Orders {
+struct ChildArgs {
     earlier: Vec<Outcome>,
     /// Place of the call that has started the simulation.
     place: String,
@@ -46,16 +46,17 @@ struct Orders {
     is_replay: bool,
 }
 
-/// The orders of this process, if it is a child.
-static ORDERS: LazyLock<Option<Orders>> =
-    LazyLock::new(|| {
-        env::var_os(CHILD)?;
-        let mut bytes = Vec::new();
-        let orders = io::stdin().read_to_end(&mut bytes).ok().and_then(|_| postcard::from_bytes(&bytes).ok());
-        Some(orders.unwrap_or_else(|| {
+/// The arguments of this process, if it is a child.
+static CHILD_ARGS: LazyLock<Option<ChildArgs>> = LazyLock::new(|| {
+    env::var_os(CHILD)?;
+    let mut bytes = Vec::new();
+    let child_args = io::stdin().read_to_end(&mut bytes).ok().and_then(|_| postcard::from_bytes(&bytes).ok());
+    Some(
+        child_args.unwrap_or_else(|| {
             panic!("{CHILD} is the simulator's own variable: remove it from the environment")
-        }))
-    });
+        }),
+    )
+});
 
 thread_local! {
     /// The outcomes of the simulations that this test function has run.
@@ -76,12 +77,12 @@ pub(super) fn outcome(
         thread.expect("a simulation must start on the test's own thread, whose name is that of the test");
     let earlier = EARLIER.with_borrow(Vec::clone);
     let place = Location::caller().to_string();
-    let outcome = match &*ORDERS {
+    let outcome = match &*CHILD_ARGS {
         None => search(&Runner { test: Some(thread).filter(|name| name != "main"), earlier, place }),
-        Some(orders) => match orders.earlier.get(earlier.len()) {
+        Some(child_args) => match child_args.earlier.get(earlier.len()) {
             Some(outcome) => outcome.clone(),
-            None if orders.place != place => panic!("{OTHER_SIMULATIONS}"),
-            None => ending::run(&orders.case, settings, orders.is_replay, scenario, report),
+            None if child_args.place != place => panic!("{OTHER_SIMULATIONS}"),
+            None => ending::run(&child_args.case, settings, child_args.is_replay, scenario, report),
         },
     };
     EARLIER.with_borrow_mut(|earlier| earlier.push(outcome.clone()));
@@ -90,7 +91,7 @@ pub(super) fn outcome(
 
 /// Whether this process runs one seed for its parent.
 pub(super) fn is_child() -> bool {
-    ORDERS.is_some()
+    CHILD_ARGS.is_some()
 }
 
 fn report(run: &Run) {
@@ -174,13 +175,13 @@ impl Runner {
             None => command.args(env::args_os().skip(1)),
         };
         command.env(CHILD, "1").stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped());
-        let orders = postcard::to_allocvec(&(&self.earlier, &self.place, case, is_replay))
+        let child_args = postcard::to_allocvec(&(&self.earlier, &self.place, case, is_replay))
             .expect("orders are plain data");
         let mut child = command.spawn()?;
         let stdin = child.stdin.take();
         thread::scope(|scope| {
             // The child may print much before it reads. If it never reads, its output tells why.
-            scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(&orders)));
+            scope.spawn(move || stdin.map(|mut stdin| stdin.write_all(&child_args)));
             child.wait_with_output()
         })
     }

@@ -23,8 +23,8 @@ use crate::{Failure, Run, Source, World, events};
 pub(super) const BEGUN: &str = "\0atomix-sim begins\0\n";
 /// Stack of the thread that runs all tasks. The main thread of a real program has as much.
 const STACK_BYTES: usize = 8 << 20;
-/// Number of looks at the progress within the patience. A machine that suspends the test uses up only one.
-const LOOKS: u32 = 10;
+/// Number of looks at the progress within the timeout. A machine that suspends the test uses up only one.
+const POLLS: u32 = 10;
 
 /// The test's thread, which waits for the end of the run.
 static WATCHER: OnceLock<thread::Thread> = OnceLock::new();
@@ -72,7 +72,7 @@ pub(super) fn run(
     thread::scope(|scope| {
         let builder = thread::Builder::new().name("simulation".into()).stack_size(STACK_BYTES);
         builder.spawn_scoped::<_, ()>(scope, simulate).expect("a thread starts");
-        report(watch(settings.patience));
+        report(watch(settings.stall_timeout));
         process::exit(0)
     })
 }
@@ -117,13 +117,13 @@ impl Drop for PanicHook {
     }
 }
 
-/// Waits for the end of the run. Ends it if it makes no step within the patience.
-fn watch(patience: Duration) -> &'static Run {
+/// Waits for the end of the run. Ends it if it makes no step within the timeout.
+fn watch(stall_timeout: Duration) -> &'static Run {
     let mut steps = 0;
     let mut looks = 0;
     let parent = parent_id();
     loop {
-        thread::park_timeout(patience / LOOKS);
+        thread::park_timeout(stall_timeout / POLLS);
         if let Some(run) = ENDED.get() {
             return run;
         }
@@ -132,21 +132,21 @@ fn watch(patience: Duration) -> &'static Run {
         }
         let mut state = state();
         looks = if mem::replace(&mut steps, state.steps) == state.steps { looks + 1 } else { 0 };
-        if looks >= LOOKS {
-            let message = stall(&state, patience);
+        if looks >= POLLS {
+            let message = stall(&state, stall_timeout);
             return ENDED.get_or_init(|| state.end_run(Some(Failure { message, place: None })));
         }
     }
 }
 
-fn stall(state: &State, patience: Duration) -> String {
+fn stall(state: &State, stall_timeout: Duration) -> String {
     let who = match (state.current, state.journal.spans.last()) {
-        (Some(life), Some(span)) => format!("the task `{span}` of `{}`", state.machines[life.machine].name),
-        (Some(life), None) => format!("a task of `{}`", state.machines[life.machine].name),
+        (Some(pid), Some(span)) => format!("the task `{span}` of `{}`", state.machines[pid.machine].name),
+        (Some(pid), None) => format!("a task of `{}`", state.machines[pid.machine].name),
         (None, _) => "the scenario".into(),
     };
     format!(
-        "{who} {STALL} for {patience:?} of real time. Simulated time passes only while all tasks wait: await a timer or a channel \
+        "{who} {STALL} for {stall_timeout:?} of real time. Simulated time passes only while all tasks wait: await a timer or a channel \
          instead of polling or blocking, also in `spawn_blocking`"
     )
 }
@@ -171,7 +171,7 @@ fn on_panic(panic: &PanicHookInfo<'_>) {
         return;
     }
     if state.journal.tolerated.iter().any(|text| failure.message.contains(text)) {
-        let machine = state.current.map(|life| life.machine);
+        let machine = state.current.map(|pid| pid.machine);
         return state.say(machine, Source::Program, format!("panics: {}", failure.message));
     }
     drop(state);
@@ -236,7 +236,7 @@ pub(super) fn without_timeline(seed: u64, failure: Failure) -> Run {
 impl State {
     fn end_run(&mut self, failure: Option<Failure>) -> Run {
         if let Some(failure) = &failure {
-            self.say(self.current.map(|life| life.machine), Source::Failure, failure.to_string());
+            self.say(self.current.map(|pid| pid.machine), Source::Failure, failure.to_string());
         }
         let journal = mem::take(&mut self.journal);
         let time = Duration::from_micros(self.now);

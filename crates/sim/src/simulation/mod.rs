@@ -53,7 +53,7 @@ pub struct Simulation {
 #[derive(Clone, Debug)]
 pub(crate) struct Settings {
     pub(crate) tick: Duration,
-    pub(crate) patience: Duration,
+    pub(crate) stall_timeout: Duration,
     pub(crate) level: Level,
     pub(crate) allows_threads: bool,
 }
@@ -64,7 +64,7 @@ impl Simulation {
     pub fn seeds(seeds: impl IntoIterator<Item = u64>) -> Self {
         let settings = Settings {
             tick: Duration::from_millis(10),
-            patience: Duration::from_secs(20),
+            stall_timeout: Duration::from_secs(20),
             level: Level::INFO,
             allows_threads: false,
         };
@@ -87,9 +87,11 @@ impl Simulation {
         self
     }
 
-    /// Sets the real time after which a task that spins or blocks fails the run. The default is 20 seconds.
+    /// Sets the timeout, in real time, after which a task that spins or blocks fails the run. The default is
+    /// 20 seconds.
+    #[doc(alias = "timeout")]
     pub fn patience(mut self, patience: Duration) -> Self {
-        self.settings.patience = patience;
+        self.settings.stall_timeout = patience;
         self
     }
 

@@ -74,7 +74,7 @@ pub(super) fn check(runner: &Runner, seeds: &[u64]) -> Result<Summary, String> {
 /// Returns the report of a run that has failed.
 fn explain(runner: &Runner, failed: Run) -> Result<String, String> {
     let whole = Case::whole(failed.seed);
-    // Each further run of a stall would take the whole patience. A process that has died has not told its
+    // Each further run of a stall would take the whole timeout. A process that has died has not told its
     // faults.
     let stalls = |failure: &Failure| failure.place.is_none() && failure.message.contains(ending::STALL);
     if failed.failure.as_ref().is_some_and(stalls) || failed.faults == 0 && failed.time.is_zero() {

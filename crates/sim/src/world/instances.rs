@@ -9,7 +9,7 @@ use crate::{Process, Result, Source};
 
 /// Time after which an instance that was asked to stop is killed.
 const GRACE_PERIOD: Time = 30 * SECOND;
-/// Shortest time between two drawn losses of data. An answer of the first victim may still be on its way.
+/// Minimum time between two drawn losses of data. An answer of the first victim may still be on its way.
 const LOSS_GAP: Time = 2 * SECOND;
 
 /// What follows when a process that was asked to stop has ended.
@@ -98,7 +98,7 @@ impl World {
             let mut state = state();
             state.journal.has_faults = true;
             state.machines[machine].after_stop = Some(AfterStop::Removal);
-            state.end_life(machine, true);
+            state.end_process(machine, true);
         }
         self.drop_process(machine);
         self.follow_stop(machine);
@@ -120,15 +120,15 @@ impl World {
         locked.journal.has_faults = true;
         locked.say(Some(machine), Source::World, "is asked to stop".into());
         locked.machines[machine].after_stop = Some(after);
-        let (life, now, signal) = (locked.life(machine), locked.now, locked.machines[machine].stop.clone());
+        let (pid, now, signal) = (locked.pid(machine), locked.now, locked.machines[machine].stop.clone());
         locked.at(now + GRACE_PERIOD, move |world| {
-            if state().is_alive(life) {
+            if state().is_alive(pid) {
                 state().say(
                     Some(machine),
                     Source::World,
                     "is killed, because it has not stopped in time".into(),
                 );
-                state().end_life(machine, false);
+                state().end_process(machine, false);
                 world.drop_process(machine);
                 world.follow_stop(machine);
             }
@@ -209,7 +209,7 @@ impl Process {
 
     /// Waits until this process is asked to stop, as by `SIGTERM`.
     pub async fn stopping(&self) {
-        let mut signal = state().machines[self.life.machine].stop.subscribe();
+        let mut signal = state().machines[self.pid.machine].stop.subscribe();
         if signal.wait_for(|is_asked| *is_asked).await.is_err() {
             pending().await
         }

@@ -210,7 +210,7 @@ impl World {
         let known = state().find(name);
         match known.filter(|machine| self.slots[*machine].kind == Kind::Visitor) {
             Some(machine) => {
-                state().end_life(machine, false);
+                state().end_process(machine, false);
                 self.drop_process(machine);
                 self.slots[machine].program = Some(boxed(program));
                 self.start(machine);

@@ -14,13 +14,13 @@ use super::{Kind, World};
 use crate::disk::{self, Change};
 use crate::network::{Body, Packet};
 use crate::runtime::Runtime;
-use crate::shared::{Event, Life, MILLISECOND, SECOND, Time, micros, state};
+use crate::shared::{Event, MILLISECOND, ProcessId, SECOND, Time, micros, state};
 use crate::simulation::ending;
 use crate::{Process, Result, Source, heap, os};
 
 /// A process that has not ended.
 pub(crate) struct LiveProcess {
-    life: Life,
+    pid: ProcessId,
     runtime: Rc<Runtime>,
     next_tick: Time,
 }
@@ -57,24 +57,24 @@ impl World {
         match body {
             Body::Segment(socket, segment) => state().arrive(socket, segment),
             Body::Call(call) => {
-                let life = state().life(to);
-                self.as_process(life, |_| call());
+                let pid = state().pid(to);
+                self.as_process(pid, |_| call());
             }
         }
         self.run_process(to);
     }
 
     /// Runs code as that of a process, and passes the reading of its clock.
-    fn as_process<R>(&self, life: Life, run: impl FnOnce(Time) -> R) -> R {
+    fn as_process<R>(&self, pid: ProcessId, run: impl FnOnce(Time) -> R) -> R {
         let (shown, wall_offset) = {
             let mut state = state();
-            state.current = Some(life);
-            let machine = &state.machines[life.machine];
+            state.current = Some(pid);
+            let machine = &state.machines[pid.machine];
             (machine.clock.read(state.now), self.wall_offset(&machine.name))
         };
         os::set_clock(shown);
         os::set_wall_offset(wall_offset);
-        heap::set_owner(Some(life.machine));
+        heap::set_owner(Some(pid.machine));
         // The test may have set a subscriber of its own.
         let result = tracing::dispatcher::with_default(&self.timeline, || run(shown));
         heap::set_owner(None);
@@ -94,20 +94,20 @@ impl World {
         let Some(program) = slot.program.clone().filter(|_| slot.running.is_none()) else { return };
         let earlier_signal = std::mem::take(&mut state().machines[machine].stop);
         drop(earlier_signal);
-        let (life, seed, next_tick) = {
+        let (pid, seed, next_tick) = {
             let state = &mut *state();
             state.machines[machine].has_power = true;
             state.release();
-            let life = state.life(machine);
-            if life.number > 0 && slot.kind != Kind::Visitor {
+            let pid = state.pid(machine);
+            if pid.number > 0 && slot.kind != Kind::Visitor {
                 state.say(Some(machine), Source::World, "starts again".into());
             }
             let devices = &mut state.machines[machine].devices;
-            (life, devices.random(), state.now + devices.random_range(0..MILLISECOND))
+            (pid, devices.random(), state.now + devices.random_range(0..MILLISECOND))
         };
-        let main = program(Process { life });
-        let runtime = Rc::new(self.as_process(life, |shown| Runtime::new(seed, shown, main)));
-        self.slots[machine].running = Some(LiveProcess { life, runtime, next_tick });
+        let main = program(Process { pid });
+        let runtime = Rc::new(self.as_process(pid, |shown| Runtime::new(seed, shown, main)));
+        self.slots[machine].running = Some(LiveProcess { pid, runtime, next_tick });
     }
 
     /// Starts a machine's program again, if its time has come. A further crash may have put it off.
@@ -143,7 +143,7 @@ impl World {
         self.slots[machine].has_run = true;
         let Some(running) = &self.slots[machine].running else { return };
         let parts = state().running_parts(machine);
-        let returned = self.as_process(running.life, |shown| {
+        let returned = self.as_process(running.pid, |shown| {
             // Formatting and dropping an error run code of the program.
             running.runtime.run(shown, parts).map(|result| result.map_err(|error| error.to_string()))
         });
@@ -170,7 +170,7 @@ impl World {
             Ok(()) if self.slots[machine].kind == Kind::Visitor => {}
             Ok(()) => locked.say(Some(machine), Source::World, "ends".into()),
             Err(error) if !locked.journal.has_faults => {
-                locked.current = Some(locked.life(machine));
+                locked.current = Some(locked.pid(machine));
                 drop(locked);
                 ending::fail(format!("the program returns an error before the first fault: {error}"));
             }
@@ -184,66 +184,66 @@ impl World {
         drop(locked);
         // Unlike a kill, a return runs the destructors. That of a client closes its session.
         self.drop_process(machine);
-        state().end_life(machine, false);
+        state().end_process(machine, false);
         self.follow_stop(machine);
     }
 
     fn step_thread(&mut self, thread: usize) {
-        let (life, mut work) = {
+        let (pid, mut work) = {
             let mut state = state();
             let now = state.now;
-            let life = state.threads[thread].life;
+            let pid = state.threads[thread].pid;
             if state.threads[thread].due.take_if(|due| *due == now).is_none() {
                 return;
             }
-            if let Some(until) = state.machines[life.machine].paused_until.filter(|until| now < *until) {
+            if let Some(until) = state.machines[pid.machine].paused_until.filter(|until| now < *until) {
                 return state.plan_thread(thread, until);
             }
             let Some(work) = state.threads[thread].work.take() else { return };
             state.note(thread as u64, &[]);
-            (life, work)
+            (pid, work)
         };
-        let step = self.step_work(life, &mut *work);
-        if !state().is_alive(life) {
-            self.as_process(life, |_| drop(work));
-            return self.drop_process(life.machine);
+        let step = self.step_work(pid, &mut *work);
+        if !state().is_alive(pid) {
+            self.as_process(pid, |_| drop(work));
+            return self.drop_process(pid.machine);
         }
         if step == Step::End {
-            self.as_process(life, |_| drop(work));
-            return self.run_process(life.machine);
+            self.as_process(pid, |_| drop(work));
+            return self.run_process(pid.machine);
         }
         let mut state = state();
         state.threads[thread].work = Some(work);
         match step {
             Step::Wait(None) => {}
             Step::Wait(Some(time)) => {
-                let rate = state.machines[life.machine].clock.rate;
+                let rate = state.machines[pid.machine].clock.rate;
                 let due = state.now + micros(time.min(Duration::from_secs(1 << 30)).div_f64(rate)) + 1;
                 state.plan_thread(thread, due);
             }
             Step::Again | Step::End => {
                 state.wake_thread(thread);
                 drop(state);
-                self.run_process(life.machine);
+                self.run_process(pid.machine);
             }
         }
     }
 
     /// Does one step of blocking work. If the machine is about to crash, the crash can fall between two
     /// changes of the disk.
-    fn step_work(&self, life: Life, work: &mut dyn Blocking) -> Step {
-        let is_crash_pending = state().machines[life.machine].pending_crash.is_some();
-        let running = self.slots[life.machine].running.as_ref().filter(|_| is_crash_pending);
-        self.as_process(life, |shown| {
+    fn step_work(&self, pid: ProcessId, work: &mut dyn Blocking) -> Step {
+        let is_crash_pending = state().machines[pid.machine].pending_crash.is_some();
+        let running = self.slots[pid.machine].running.as_ref().filter(|_| is_crash_pending);
+        self.as_process(pid, |shown| {
             let Some(runtime) = running.map(|running| running.runtime.clone()) else { return work.step() };
             let interrupt = move |change: Change| {
                 let odds = if change == Change::Sync { 2 } else { 8 };
-                if state().is_alive(life) && state().machines[life.machine].devices.random_ratio(1, odds) {
+                if state().is_alive(pid) && state().machines[pid.machine].devices.random_ratio(1, odds) {
                     // The tasks of a real process run beside its disk. So what the job has reported so far
                     // gets out.
-                    let parts = state().running_parts(life.machine);
+                    let parts = state().running_parts(pid.machine);
                     drop(runtime.run(shown, parts));
-                    state().carry_out_crash(life.machine, Some(change));
+                    state().carry_out_crash(pid.machine, Some(change));
                 }
             };
             disk::observed(interrupt, || work.step())
@@ -253,13 +253,13 @@ impl World {
     /// Drops the tasks and the threads of a process, if one runs.
     pub(crate) fn drop_process(&mut self, machine: usize) {
         let Some(running) = self.slots[machine].running.take() else { return };
-        let life = running.life;
+        let pid = running.pid;
         let threads: Vec<_> = state()
             .threads
             .iter_mut()
-            .filter(|thread| thread.life == life)
+            .filter(|thread| thread.pid == pid)
             .map(|thread| thread.work.take())
             .collect();
-        self.as_process(life, |_| drop((running, threads)));
+        self.as_process(pid, |_| drop((running, threads)));
     }
 }

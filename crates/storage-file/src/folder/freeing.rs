@@ -9,7 +9,7 @@ use std::thread::{self, JoinHandle};
 
 /// A shorter file is freed about as fast as a thread starts.
 const MIN_FILE_BYTES: u64 = 4 << 20;
-/// With less free space, the storage may need the room at once.
+/// With less free space, the storage may need the space at once.
 const MIN_FREE_BYTES: u64 = 4 << 30;
 /// The same limit, as a multiple of the file's length.
 const MIN_FREE_FILES: u64 = 4;

@@ -129,7 +129,7 @@ impl UnfinishedDirectory {
     }
 
     fn undo(&mut self) -> io::Result<()> {
-        // The marker is missing if the last sync failed. Without room for it, the files must still go.
+        // The marker is missing if the last sync failed. Without space for it, the files must still go.
         let _ = self.mark();
         self.clear()?;
         if self.was_interrupted {

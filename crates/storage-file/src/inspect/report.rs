@@ -82,6 +82,7 @@ pub enum ManifestCopy {
     /// The file does not exist.
     Missing,
     /// Its checksums do not match.
+    #[doc(alias = "Corrupt")]
     Damaged,
     /// It belongs to another version of the format, or to another group.
     Foreign,
@@ -130,6 +131,7 @@ pub enum Part {
     /// It is part of the log.
     Log,
     /// It was part of the log, but the log is corrupt before it.
+    #[doc(alias = "BehindCorruption")]
     BehindDamage,
     /// It is no longer part of the log. It was corrupted, or entries before it are missing.
     GivenUp,
@@ -181,6 +183,7 @@ pub enum SnapshotState {
     /// Its checksums match.
     Whole,
     /// Its checksums do not match.
+    #[doc(alias = "Corrupt")]
     Damaged,
     /// It belongs to another version of the format, or to another group.
     Foreign,
@@ -242,7 +245,7 @@ impl Report {
 fn copy(copy: &Copy) -> ManifestCopy {
     match copy {
         Copy::Missing => ManifestCopy::Missing,
-        Copy::Damaged { .. } => ManifestCopy::Damaged,
+        Copy::Corrupt { .. } => ManifestCopy::Damaged,
         Copy::Foreign => ManifestCopy::Foreign,
         Copy::Whole(generation, _) => ManifestCopy::Whole(*generation),
     }

@@ -71,7 +71,7 @@ pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots
     let other = "the other copy is whole, and replaces it at the next start";
     for (copy, name) in copies.0.iter().zip(names::MANIFESTS).filter(|_| copies.newest().is_some()) {
         match copy {
-            Copy::Damaged { .. } => findings.push(Finding::of(name, "does not verify", other)),
+            Copy::Corrupt { .. } => findings.push(Finding::of(name, "does not verify", other)),
             Copy::Missing => findings.push(Finding::of(name, "is missing", other)),
             Copy::Foreign | Copy::Whole(..) => {}
         }
@@ -84,9 +84,9 @@ pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots
     let named = copies.newest().and_then(|(_, manifest)| manifest.snapshot);
     let lost = named.filter(|named| !listing.snapshots.iter().any(|(last, _)| last == named));
     findings.extend(lost.map(|last| Finding::of(names::snapshot(last), "is missing", instead.clone())));
-    let damaged = snapshots.damaged.iter();
+    let corrupt = snapshots.corrupt.iter();
     findings
-        .extend(damaged.map(|last| Finding::of(names::snapshot(*last), "does not verify", instead.clone())));
+        .extend(corrupt.map(|last| Finding::of(names::snapshot(*last), "does not verify", instead.clone())));
     findings
 }
 

@@ -157,13 +157,13 @@ impl Survey {
 
     /// Whether the log is corrupt. Then the segment at its end gets no more batches, and no later segment
     /// number is used again.
-    pub(crate) fn is_log_damaged(&self) -> bool {
-        self.verdict == Verdict::Abstain && self.facts.is_log_damaged()
+    pub(crate) fn is_log_corrupt(&self) -> bool {
+        self.verdict == Verdict::Abstain && self.facts.is_log_corrupt()
     }
 
     /// Whether the log restarts after the snapshot, because entries between them are missing.
     pub(crate) fn restarts(&self) -> bool {
-        self.is_log_damaged() && self.facts.fit == Fit::Gap
+        self.is_log_corrupt() && self.facts.fit == Fit::Gap
     }
 
     /// Whether the log is emptied because it conflicts with a snapshot that a leader sent. It then continues
@@ -189,7 +189,7 @@ impl Survey {
 
     /// Returns what is corrupt, for the status of a starting server. The status itself reports the progress
     /// of repairs.
-    pub(crate) fn damage(&self) -> Vec<String> {
+    pub(crate) fn corruption(&self) -> Vec<String> {
         let (harmless, log) = self.findings.split_at(self.undeciding);
         harmless.iter().map(ToString::to_string).chain(log.iter().map(Finding::found)).collect()
     }

@@ -129,7 +129,7 @@ impl Facts {
     }
 
     /// Whether the log itself is corrupt. Then nothing is written or erased at its end.
-    pub(crate) fn is_log_damaged(&self) -> bool {
+    pub(crate) fn is_log_corrupt(&self) -> bool {
         self.evidence != Evidence::Nothing || self.behind == Behind::Later || self.fit == Fit::Gap
     }
 }

@@ -11,7 +11,7 @@ use crate::RedbStorage;
 
 /// What a crash does to an unsynced operation.
 #[derive(Clone, Copy, Debug)]
-enum Fate {
+enum WriteOutcome {
     Kept,
     Dropped,
     /// Keeps the first sectors of a write.
@@ -29,16 +29,21 @@ struct Recording {
 
 impl Recording {
     /// Returns the device after the first `until` operations, with a fate for each one from `unsynced` on.
-    fn image(&self, operations: &[Operation], unsynced: usize, fate: impl Fn(usize) -> Fate) -> Device {
+    fn image(
+        &self,
+        operations: &[Operation],
+        unsynced: usize,
+        outcome: impl Fn(usize) -> WriteOutcome,
+    ) -> Device {
         let (mut file, mut named) = self.begin.clone();
         for (number, operation) in operations.iter().enumerate() {
-            let fate = if number < unsynced { Fate::Kept } else { fate(number) };
-            match (operation, fate) {
+            let outcome = if number < unsynced { WriteOutcome::Kept } else { outcome(number) };
+            match (operation, outcome) {
                 (Operation::Named, _) => named = true,
-                (Operation::Sync, _) | (Operation::Extend(_), Fate::Dropped) => {}
+                (Operation::Sync, _) | (Operation::Extend(_), WriteOutcome::Dropped) => {}
                 (Operation::Extend(length), _) => file.resize(*length, 0),
-                (Operation::Write(offset, bytes), fate) => {
-                    let kept = kept(bytes.len(), fate);
+                (Operation::Write(offset, bytes), outcome) => {
+                    let kept = kept(bytes.len(), outcome);
                     // Writes behind a lost extension of the file are lost too.
                     let end = (offset + kept.end).min(file.len());
                     if let Some(place) = file.get_mut(offset + kept.start..end) {
@@ -51,14 +56,14 @@ impl Recording {
     }
 }
 
-fn kept(length: usize, fate: Fate) -> Range<usize> {
+fn kept(length: usize, outcome: WriteOutcome) -> Range<usize> {
     let middle = (length / 2).next_multiple_of(SECTOR).min(length);
-    match fate {
-        Fate::Kept => 0..length,
-        Fate::Dropped => 0..0,
-        Fate::Torn => 0..middle,
-        Fate::TornBefore => middle..length,
-        Fate::Cut => 0..length / 3,
+    match outcome {
+        WriteOutcome::Kept => 0..length,
+        WriteOutcome::Dropped => 0..0,
+        WriteOutcome::Torn => 0..middle,
+        WriteOutcome::TornBefore => middle..length,
+        WriteOutcome::Cut => 0..length / 3,
     }
 }
 
@@ -83,19 +88,22 @@ impl Recorded for Recording {
             let done = &operations[..until];
             let synced = done.iter().rposition(|one| matches!(one, Operation::Sync | Operation::Named));
             let unsynced = synced.map_or(0, |at| at + 1);
-            let mut play = |fate: &dyn Fn(usize) -> Fate| state(place(self.image(done, unsynced, fate)));
-            play(&|_| Fate::Kept);
+            let mut play =
+                |outcome: &dyn Fn(usize) -> WriteOutcome| state(place(self.image(done, unsynced, outcome)));
+            play(&|_| WriteOutcome::Kept);
             if unsynced == until {
                 continue;
             }
-            play(&|_| Fate::Dropped);
+            play(&|_| WriteOutcome::Dropped);
             for one in unsynced..until {
-                let alone = |fate: Fate, others: Fate| move |at| if at == one { fate } else { others };
-                play(&alone(Fate::Dropped, Fate::Kept));
-                play(&alone(Fate::Kept, Fate::Dropped));
+                let alone = |outcome: WriteOutcome, others: WriteOutcome| {
+                    move |at| if at == one { outcome } else { others }
+                };
+                play(&alone(WriteOutcome::Dropped, WriteOutcome::Kept));
+                play(&alone(WriteOutcome::Kept, WriteOutcome::Dropped));
                 // The crash interrupts the last operation; earlier ones may be torn as well.
-                for fate in [Fate::Torn, Fate::TornBefore, Fate::Cut] {
-                    play(&alone(fate, Fate::Kept));
+                for outcome in [WriteOutcome::Torn, WriteOutcome::TornBefore, WriteOutcome::Cut] {
+                    play(&alone(outcome, WriteOutcome::Kept));
                 }
             }
         }

@@ -1,4 +1,4 @@
-//! A device in memory. It records every operation, may run out of room, and fails on request.
+//! A device in memory. It records every operation, may run out of space, and fails on request.
 
 use std::collections::BTreeSet;
 use std::io;

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use super::device::{Call, Device};
 use super::{batch, describe, entries, entry, id, identify, snapshot, start, try_start};
 
-/// Appends until there is no room. Returns the last written entry, and whether the storage had reported
+/// Appends until there is no space. Returns the last written entry, and whether the storage had reported
 /// before that the reserve is in use.
 fn fill(storage: &mut dyn Storage, first: u64) -> (u64, bool) {
     let mut warned = false;

@@ -12,7 +12,7 @@ use tokio::time::{Instant, timeout};
 
 use super::*;
 use crate::dials::DIALS;
-use crate::handshake::{HANDSHAKE_TIME, Handshake};
+use crate::handshake::{HANDSHAKE_TIMEOUT, Handshake};
 use crate::listener::{HANDSHAKES, HANDSHAKES_PER_HOST};
 use crate::records::{FRAME_BYTES, outgoing};
 
@@ -111,7 +111,7 @@ async fn silent_connections_do_not_keep_honest_ones_out() {
         silent.push(world.network.connect(ADDRESS).await.unwrap());
     }
     pair(&world.client(), &mut listener).await;
-    assert!(start.elapsed() < HANDSHAKE_TIME / 4, "on the paused clock");
+    assert!(start.elapsed() < HANDSHAKE_TIMEOUT / 4, "on the paused clock");
     let mut kept = 0;
     for connection in &mut silent {
         kept += usize::from(receive(connection).await.unwrap() != [&b"\xffbusy"[..]]);
@@ -136,7 +136,7 @@ async fn connections_that_stop_after_their_first_flight_make_room_too() {
         stopped.push(connection);
     }
     pair(&client, &mut listener).await;
-    assert!(start.elapsed() < HANDSHAKE_TIME / 2, "on the paused clock");
+    assert!(start.elapsed() < HANDSHAKE_TIMEOUT / 2, "on the paused clock");
 }
 
 #[tokio::test(start_paused = true)]
@@ -165,7 +165,7 @@ async fn clones_of_a_transport_dial_one_address_in_turns() {
     for expected in [DIALS, 10] {
         // The handshakes of the first turn fail, which makes room for the others.
         accepted.clear();
-        while let Ok(connection) = timeout(HANDSHAKE_TIME / 5, silent.accept()).await {
+        while let Ok(connection) = timeout(HANDSHAKE_TIMEOUT / 5, silent.accept()).await {
             accepted.push(connection.unwrap());
         }
         assert_eq!(accepted.len(), expected);

@@ -67,7 +67,7 @@ pub(super) struct Target {
     path: PathBuf,
     /// Description of the backup that was in the file when this run began.
     before: Option<SnapshotMeta>,
-    /// Longest wait for another run.
+    /// Maximum wait for another run.
     limit: Duration,
 }
 

@@ -142,9 +142,9 @@ fn a_few_members_keep_a_copy() {
 
 #[test]
 fn a_full_list_loses_the_member_that_is_gone_longest() {
-    let most = " R".repeat(limits::MEMBERS - 7);
-    check(3, &format!("V V V L L R:7 R:8{most}"), "-7");
-    check(3, &format!("V V V L L R:5 R{most}"), "");
+    let max = " R".repeat(limits::MEMBERS - 7);
+    check(3, &format!("V V V L L R:7 R:8{max}"), "-7");
+    check(3, &format!("V V V L L R:5 R{max}"), "");
 }
 
 #[test]

@@ -20,7 +20,7 @@ use crate::digests::OwnDigests;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// Longest pause before the first pass of a leader, and before the one that confirms a repair.
+/// Maximum pause before the first pass of a leader, and before the one that confirms a repair.
 const SHORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause between two passes lasts at least this many times as long as the work of one.
 const PASS_PAUSE_FACTOR: u32 = 100;
@@ -201,7 +201,7 @@ impl Leader {
                 let pause =
                     earlier.map_or(node.options.compare_interval.unwrap_or_default(), |(_, pause)| pause * 2);
                 self.comparison.repaired.insert(member, (node.now, pause.min(MAX_REPAIR_PAUSE)));
-                self.divergence.condemn(member, program, since);
+                self.divergence.mark_diverged(member, program, since);
                 digests.next = Some(node.now);
                 let soon = node.now + SHORT_INTERVAL.max(work * ROUND_PAUSE_FACTOR);
                 self.comparison.due = self.comparison.due.min(Some(soon));

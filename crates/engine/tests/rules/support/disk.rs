@@ -93,7 +93,7 @@ impl Disk {
     /// Does what the engine has asked, and returns the answers.
     pub(crate) fn carry_out(&mut self, output: Output) -> Vec<Input> {
         match output.reading().filter(|reading| self.is_damaged(*reading)) {
-            Some(reading) => vec![Input::Damaged(reading, DAMAGE.into())],
+            Some(reading) => vec![Input::Corrupt(reading, DAMAGE.into())],
             None => self.answer(output),
         }
     }
@@ -119,7 +119,7 @@ impl Disk {
             Output::TakeSnapshot(meta, source) => {
                 let (meta, bytes) = encode(meta, source);
                 if self.snapshot_room.is_some_and(|room| bytes.len() > room) {
-                    return vec![Input::SnapshotWithoutRoom(meta.last)];
+                    return vec![Input::SnapshotDiskFull(meta.last)];
                 }
                 self.finished.insert(meta.last, (meta.clone(), bytes));
                 vec![Input::SnapshotTaken(meta)]

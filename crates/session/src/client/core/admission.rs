@@ -12,7 +12,7 @@ use bytes::Bytes;
 use super::Core;
 use crate::client::outcome::NotDone;
 
-/// Longest time that commands wait for the client's log rate without progress. A rate that an operator has
+/// Maximum time that commands wait for the client's log rate without progress. A rate that an operator has
 /// set so low refuses calls.
 const THROTTLE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -46,15 +46,15 @@ impl Core {
         is_queued
     }
 
-    /// Refuses a call that the session can't take. With `is_sure_of_room`, the call needs none of the waiting
+    /// Refuses a call that the session can't take. With `is_admitted`, the call needs none of the waiting
     /// bytes.
-    pub(super) fn check_call(&self, body: &Bytes, is_sure_of_room: bool) -> Result<(), NotDone> {
+    pub(super) fn check_call(&self, body: &Bytes, is_admitted: bool) -> Result<(), NotDone> {
         let waiting = self.window.queued_bytes() + self.queries.queued_bytes();
         if self.state.is_final() || self.closing.is_some() {
             Err(NotDone::SessionEnded)
         } else if body.len() > self.options.command_bytes {
             Err(NotDone::TooLarge)
-        } else if is_sure_of_room || waiting + waiting_size(body.len()) <= self.waiting_bytes {
+        } else if is_admitted || waiting + waiting_size(body.len()) <= self.waiting_bytes {
             Ok(())
         } else {
             Err(NotDone::Busy)
@@ -87,7 +87,7 @@ impl Core {
         self.waiting_bytes == 0 || in_flight < limits::REQUEST_BYTES_IN_FLIGHT
     }
 
-    /// Puts a new command into flight, if there is room. Earlier queries leave before it.
+    /// Puts a new command into flight, unless the window is full. Earlier queries leave before it.
     pub(super) fn admit_command(&mut self, now: LocalTime) {
         if self.queries.has_pending() {
             self.send_calls(now);
@@ -95,7 +95,7 @@ impl Core {
         self.admit_calls(now);
     }
 
-    /// Puts waiting commands and queries into flight, as far as there is room.
+    /// Puts waiting commands and queries into flight, until the window is full.
     pub(super) fn admit_calls(&mut self, now: LocalTime) {
         let before = self.window.last_admitted();
         while let Some(is_reserved) = self.window.is_next_reserved()

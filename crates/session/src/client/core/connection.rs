@@ -1,4 +1,4 @@
-//! Links to servers: dialling, opening or attaching the session, time limits, and requests.
+//! Links to servers: dialling, opening or attaching the session, timeouts, and requests.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ use super::link::{Link, LinkStage};
 use super::{Core, Input, Output, Resend};
 use crate::client::session::SessionEnd;
 
-/// Pause before the read link is dialled again. It doubles up to the longest pause.
+/// Pause before the read link is dialled again. It doubles up to the maximum pause.
 const READER_PAUSE: Duration = Duration::from_millis(50);
 const MAX_READER_PAUSE: Duration = Duration::from_millis(3_200);
 
@@ -47,8 +47,8 @@ impl Core {
         if self.link.is_none() && self.dial_at.is_some_and(|at| at <= now) {
             self.dial_at = None;
             if let Some(server) = self.router.pick() {
-                let time_limit = self.router.dial_timeout(&server).min(self.options.connect_timeout);
-                self.link = Some(self.dial(server, now, time_limit));
+                let timeout = self.router.dial_timeout(&server).min(self.options.connect_timeout);
+                self.link = Some(self.dial(server, now, timeout));
             }
         }
         if self.wants_reader() && self.reader_at.is_some_and(|at| at <= now) {
@@ -57,27 +57,27 @@ impl Core {
                 self.reader = Some(self.dial(server, now, self.options.connect_timeout));
             }
         }
-        self.advance_scout(now);
+        self.advance_side_link(now);
     }
 
-    pub(super) fn dial(&mut self, server: Address, now: LocalTime, time_limit: Duration) -> Link {
+    pub(super) fn dial(&mut self, server: Address, now: LocalTime, timeout: Duration) -> Link {
         self.last_link += 1;
         let id = LinkId(self.last_link);
         self.outputs.push(Output::Dial(id, server.clone()));
-        Link::new(id, server, now, time_limit)
+        Link::new(id, server, now, timeout)
     }
 
     pub(super) fn on_dialed(&mut self, now: LocalTime, link: LinkId) {
         let Some(role) = self.role_of(link) else {
-            return self.on_scout_input(now, &Input::Dialed(link));
+            return self.on_side_link_input(now, &Input::Dialed(link));
         };
         if self.link_mut(role).is_some_and(|link| link.stage == LinkStage::Dialing) {
-            self.greet(now, role);
+            self.send_hello(now, role);
         }
     }
 
     /// Sends the client's handshake.
-    pub(super) fn greet(&mut self, now: LocalTime, role: LinkRole) {
+    pub(super) fn send_hello(&mut self, now: LocalTime, role: LinkRole) {
         let give_up = self.handshake_deadline(now, role);
         let Some(link) = self.link_mut(role) else { return };
         link.stage = LinkStage::Handshake;
@@ -109,13 +109,13 @@ impl Core {
                 self.count_closing_of_queries(now, link, self.closings.limit());
                 self.read_link_gone(now);
             }
-            None => self.on_scout_input(now, &Input::Closed(link)),
+            None => self.on_side_link_input(now, &Input::Closed(link)),
         }
     }
 
     pub(super) fn on_frame(&mut self, now: LocalTime, link: LinkId, bytes: &Bytes) {
         let Some(role) = self.role_of(link) else {
-            return self.on_scout_input(now, &Input::Frame(link, bytes.clone()));
+            return self.on_side_link_input(now, &Input::Frame(link, bytes.clone()));
         };
         if let Some(missing) = MissingRight::decode(bytes) {
             return self.on_missing_right(role, missing);
@@ -257,7 +257,7 @@ impl Core {
         link.stage = LinkStage::Bound;
         self.denied = None;
         self.cluster = self.cluster.or(link.cluster);
-        self.outputs.extend(self.scouts.replaced.take().map(Output::Close));
+        self.outputs.extend(self.side_links.replaced.take().map(Output::Close));
         self.keep_alive(now);
         self.send_commands(now, Sequence::ZERO, self.window.last_submitted());
     }
@@ -265,7 +265,7 @@ impl Core {
     /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from
     /// it.
     pub(super) fn keep_alive(&mut self, now: LocalTime) {
-        let Some(link) = self.bound_link().or(self.scouts.replaced) else { return };
+        let Some(link) = self.bound_link().or(self.side_links.replaced) else { return };
         let contact = self.contacts.begin(now, self.timeout);
         let lowest_unanswered = self.window.lowest_unanswered();
         let acknowledged_event = self.events.acknowledged();
@@ -344,7 +344,7 @@ impl Core {
             self.note_end(now, &link);
         }
         self.confirmation_time = None;
-        if self.scouts.replaced.is_none() {
+        if self.side_links.replaced.is_none() {
             self.contacts.pause();
         }
         self.events.pause();

@@ -87,10 +87,11 @@ impl Core {
     /// Ends the session, and every command and query with it.
     pub(super) fn finish(&mut self, end: SessionEnd) {
         self.abandon_calls();
-        for link in self.link.take().into_iter().chain(self.reader.take()).chain(self.scouts.link.take()) {
+        for link in self.link.take().into_iter().chain(self.reader.take()).chain(self.side_links.link.take())
+        {
             self.outputs.push(Output::Close(link.id));
         }
-        self.outputs.extend(self.scouts.replaced.take().map(Output::Close));
+        self.outputs.extend(self.side_links.replaced.take().map(Output::Close));
         self.end = Some(end);
         self.state = end.state();
         self.outputs.push(Output::State(self.state));

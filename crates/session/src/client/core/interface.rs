@@ -24,9 +24,9 @@ pub struct Options {
     pub servers: Vec<Address>,
     /// Requested session timeout (τ). The cluster may change it.
     pub session_timeout: Duration,
-    /// Time limit for a connection attempt.
+    /// Timeout for a connection attempt.
     pub connect_timeout: Duration,
-    /// Time limit for a handshake, and for opening or attaching the session.
+    /// Timeout for a handshake, and for opening or attaching the session.
     pub handshake_timeout: Duration,
     /// Maximum number of commands in flight.
     pub window: u64,

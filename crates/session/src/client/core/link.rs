@@ -46,7 +46,7 @@ pub(super) struct Link {
     pub(super) greeted: LocalTime,
     /// Time that the answer to that handshake took.
     pub(super) round_trip: Duration,
-    /// Time limit of the current stage, until the link is in use.
+    /// Timeout of the current stage, until the link is in use.
     pub(super) give_up: LocalTime,
     /// Since when a request has had no response of any kind.
     pub(super) silent_since: Option<LocalTime>,
@@ -59,8 +59,8 @@ pub(super) struct Link {
 }
 
 impl Link {
-    pub(super) fn new(id: LinkId, to: Address, dialed: LocalTime, time_limit: Duration) -> Self {
-        Link { id, to, dialed, give_up: dialed + time_limit, ..Link::default() }
+    pub(super) fn new(id: LinkId, to: Address, dialed: LocalTime, timeout: Duration) -> Self {
+        Link { id, to, dialed, give_up: dialed + timeout, ..Link::default() }
     }
 
     pub(super) fn is_bound(&self) -> bool {

@@ -26,7 +26,7 @@ mod router;
 mod sending;
 #[cfg(test)]
 mod tests;
-mod time_limits;
+mod timeouts;
 mod window;
 
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
 use self::link::Link;
 use self::queries::{Queries, Question};
-use self::relay::Scouts;
+use self::relay::SideLinks;
 use self::router::Router;
 use self::sending::ReaderUse;
 use self::window::Window;
@@ -71,7 +71,7 @@ pub struct Core {
     reader_at: Option<LocalTime>,
     reader_failures: u32,
     reader_use: ReaderUse,
-    scouts: Scouts,
+    side_links: SideLinks,
     /// See [`Core::set_outlived`].
     is_outlived: bool,
     /// The last link id used.
@@ -136,7 +136,7 @@ struct Resend {
 }
 
 /// Pause before commands are sent again to a busy server, or after a repeated gap. It doubles up to the
-/// longest pause.
+/// maximum pause.
 const RESEND_PAUSE: Duration = Duration::from_millis(5);
 const MAX_RESEND_PAUSE: Duration = Duration::from_millis(500);
 
@@ -154,7 +154,7 @@ impl Core {
             reader_at: Some(now),
             reader_failures: 0,
             reader_use: ReaderUse::default(),
-            scouts: Scouts::default(),
+            side_links: SideLinks::default(),
             is_outlived: false,
             last_link: 0,
             unresponsive_links: 0,
@@ -195,8 +195,8 @@ impl Core {
     /// is not done.
     ///
     /// # Errors
-    /// If the command finds no room to wait ([`Core::with_waiting_bytes`]), is too large, or the session has
-    /// ended. The command does not take effect.
+    /// If the queue of waiting calls is full ([`Core::with_waiting_bytes`]), the command is too large, or the
+    /// session has ended. The command does not take effect.
     pub fn submit(
         &mut self,
         now: LocalTime,
@@ -242,7 +242,7 @@ impl Core {
     /// as timed out.
     ///
     /// # Errors
-    /// If the query finds no room to wait, is too large, or the session has ended.
+    /// If the queue of waiting calls is full, the query is too large, or the session has ended.
     pub fn query(
         &mut self,
         now: LocalTime,
@@ -326,7 +326,7 @@ impl Core {
             deadline(&self.link, connection::LinkRole::Main),
             deadline(&self.reader, connection::LinkRole::Reader),
             self.dial_at,
-            self.scout_deadline(),
+            self.side_link_deadline(),
             self.reader_at.filter(|_| self.wants_reader()),
             self.window.first_deadline().map(|(at, _)| at),
             self.resend.due.map(|(at, _)| at),

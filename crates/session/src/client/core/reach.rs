@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use atomix_protocol::{Address, limits};
 
 /// Maximum number of addresses whose last attempt is remembered.
-const REMEMBERED: usize = 4 * limits::MEMBERS;
+const MAX_ADDRESSES: usize = 4 * limits::MEMBERS;
 
 /// Result of the last attempt at an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,7 +58,7 @@ impl Reach {
     }
 
     fn note(&mut self, server: &Address, attempt: Attempt) {
-        if self.attempts.len() >= REMEMBERED && !self.attempts.contains_key(server) {
+        if self.attempts.len() >= MAX_ADDRESSES && !self.attempts.contains_key(server) {
             self.attempts.pop_first();
         }
         self.attempts.insert(server.clone(), attempt);
@@ -129,7 +129,7 @@ impl Reach {
     }
 
     /// Returns whether a client that is outside dials this address for its main link.
-    pub(super) fn is_entrance(&self, server: &Address, reported: &[Address]) -> bool {
+    pub(super) fn is_entry_point(&self, server: &Address, reported: &[Address]) -> bool {
         !reported.contains(server) || self.has_answered(server) || self.gateway.as_ref() == Some(server)
     }
 

@@ -1,7 +1,7 @@
 //! Reaching the leader through another server, and finding the direct way again (S17).
 //!
-//! A *scout* is a link beside the main one. It tries the addresses that the main link passes over, so that a
-//! black hole delays nothing. If it finds a better way, it becomes the main link.
+//! A *side link* is a link beside the main one. It tries the addresses that the main link passes over, so
+//! that a black hole delays nothing. If it finds a better way, it becomes the main link.
 
 use std::time::Duration;
 
@@ -17,24 +17,24 @@ use super::handshake::{self, HandshakeOutcome};
 use super::link::{Link, LinkStage};
 use super::{Core, Input, Output};
 
-/// Pause between two scouts while the client searches for the leader.
+/// Pause between two side links while the client searches for the leader.
 const SEARCH_PAUSE: Duration = Duration::from_millis(250);
-/// Pause between two scouts while a relay works. It doubles up to the longest pause.
+/// Pause between two side links while a relay works. It doubles up to the maximum pause.
 const RELAYED_PAUSE: Duration = Duration::from_secs(1);
 const MAX_RELAYED_PAUSE: Duration = Duration::from_secs(30);
 
-/// The scouts of a session.
+/// The side links of a session.
 #[derive(Debug, Default)]
-pub(super) struct Scouts {
+pub(super) struct SideLinks {
     pub(super) link: Option<Link>,
-    /// Id of the latest scout, unless it has become the main link.
+    /// Id of the latest side link, unless it has become the main link.
     last: Option<LinkId>,
     /// Earliest time for the next one.
     next_at: LocalTime,
-    /// Scouts that have found no direct way to the leader while a relay worked.
+    /// Side links that have found no direct way to the leader while a relay worked.
     failures: u32,
-    /// The relayed link that a scout has replaced. It carries the keep-alives until the session is attached
-    /// again, because the leader attaches no link during a slow call.
+    /// The relayed link that a side link has replaced. It carries the keep-alives until the session is
+    /// attached again, because the leader attaches no link during a slow call.
     pub(super) replaced: Option<LinkId>,
 }
 
@@ -42,8 +42,9 @@ impl Core {
     /// Returns whether a link only looks for a direct way to the servers. Its failure is no reason why the
     /// client has no session.
     #[must_use]
+    #[doc(alias = "is_side_link")]
     pub fn is_scout(&self, link: LinkId) -> bool {
-        self.scouts.last == Some(link)
+        self.side_links.last == Some(link)
     }
 
     /// The server at the main link does not lead. The client asks it for a relay, or dials another one.
@@ -74,7 +75,7 @@ impl Core {
     /// Handles a frame of the server that the client has asked for a relay.
     pub(super) fn on_relay_answer(&mut self, now: LocalTime, bytes: &Bytes) {
         if RelayFrame::decode(bytes) == Some(RelayFrame::Granted) {
-            return self.greet(now, LinkRole::Main);
+            return self.send_hello(now, LinkRole::Main);
         }
         match Frame::decode(bytes) {
             Ok(Frame::Response(ClientResponse::Servers(servers))) => self.router.learn(servers),
@@ -92,7 +93,7 @@ impl Core {
         let Some(link) = &self.link else { return };
         self.router.found_at(&link.to, link.relays > 0);
         if link.relays == 0 {
-            self.scouts.failures = 0;
+            self.side_links.failures = 0;
         }
     }
 
@@ -103,7 +104,7 @@ impl Core {
         } else if link.relays > 0 && !link.confirmed {
             self.router.reach.relay_failed();
         }
-        self.scouts.next_at = self.scouts.next_at.min(now + SEARCH_PAUSE);
+        self.side_links.next_at = self.side_links.next_at.min(now + SEARCH_PAUSE);
     }
 
     /// Returns the main link, if it is relayed and works.
@@ -111,75 +112,77 @@ impl Core {
         self.link.as_ref().filter(|link| link.confirmed && link.relays > 0)
     }
 
-    /// Returns when the scout is given up, or when the next one is dialled.
-    pub(super) fn scout_deadline(&self) -> Option<LocalTime> {
-        if let Some(scout) = &self.scouts.link {
-            return Some(scout.give_up);
+    /// Returns when the side link is given up, or when the next one is dialled.
+    pub(super) fn side_link_deadline(&self) -> Option<LocalTime> {
+        if let Some(side_link) = &self.side_links.link {
+            return Some(side_link.give_up);
         }
         let is_wanted = match &self.link {
             Some(link) if link.confirmed => link.relays > 0,
             _ => self.router.is_outside(),
         };
-        is_wanted.then_some(self.scouts.next_at)
+        is_wanted.then_some(self.side_links.next_at)
     }
 
-    /// Gives the scout up, or dials the next one, if that is due.
-    pub(super) fn advance_scout(&mut self, now: LocalTime) {
-        let is_due = |core: &Core| core.scout_deadline().is_some_and(|at| at <= now);
+    /// Gives up the side link, or dials the next one, if that is due.
+    pub(super) fn advance_side_link(&mut self, now: LocalTime) {
+        let is_due = |core: &Core| core.side_link_deadline().is_some_and(|at| at <= now);
         if !is_due(self) {
             return;
         }
-        if let Some(scout) = self.scouts.link.take() {
-            self.end_scout(now, &scout, false);
+        if let Some(side_link) = self.side_links.link.take() {
+            self.end_side_link(now, &side_link, false);
             if !is_due(self) {
                 return;
             }
         }
-        let (leader, time_limit) = match self.relayed_link() {
+        let (leader, timeout) = match self.relayed_link() {
             // The relay may have led to a later leader than it had named.
-            Some(_) if self.scouts.failures % 4 == 3 => (None, self.options.connect_timeout),
+            Some(_) if self.side_links.failures % 4 == 3 => (None, self.options.connect_timeout),
             Some(link) => (link.leader.clone(), self.options.connect_timeout),
             None => (None, self.router.attempt_timeout().min(self.options.connect_timeout)),
         };
         let is_relayed = self.relayed_link().is_some();
-        let Some(server) = leader.or_else(|| self.router.pick_for_scout(is_relayed)) else {
-            self.scouts.next_at = now + RELAYED_PAUSE;
+        let Some(server) = leader.or_else(|| self.router.pick_for_side_link(is_relayed)) else {
+            self.side_links.next_at = now + RELAYED_PAUSE;
             return;
         };
-        let scout = self.dial(server, now, time_limit);
-        self.scouts.last = Some(scout.id);
-        self.scouts.link = Some(scout);
+        let side_link = self.dial(server, now, timeout);
+        self.side_links.last = Some(side_link.id);
+        self.side_links.link = Some(side_link);
     }
 
     /// Handles an input of a link that is neither the main link nor the read link.
-    pub(super) fn on_scout_input(&mut self, now: LocalTime, input: &Input) {
+    pub(super) fn on_side_link_input(&mut self, now: LocalTime, input: &Input) {
         let (Input::Dialed(id) | Input::Closed(id) | Input::Frame(id, _)) = *input else { return };
-        if self.scouts.replaced == Some(id) {
+        if self.side_links.replaced == Some(id) {
             return self.on_replaced_link_input(id, input);
         }
-        let Some(mut scout) = self.scouts.link.take_if(|scout| scout.id == id) else { return };
-        let expected = self.expected_cluster(&scout.to);
+        let Some(mut side_link) = self.side_links.link.take_if(|side_link| side_link.id == id) else {
+            return;
+        };
+        let expected = self.expected_cluster(&side_link.to);
         match input {
             Input::Dialed(_) => {
-                scout.stage = LinkStage::Handshake;
-                scout.greeted = now;
+                side_link.stage = LinkStage::Handshake;
+                side_link.greeted = now;
                 self.send(id, &handshake::hello(expected, self.options.attempt));
-                self.scouts.link = Some(scout);
+                self.side_links.link = Some(side_link);
             }
             Input::Frame(_, bytes)
                 if let Ok(frame) = Frame::decode(bytes)
                     && matches!(handshake::evaluate(&frame, expected), HandshakeOutcome::Accepted { .. }) =>
             {
-                self.on_scout_answered(now, scout, &frame);
+                self.on_side_link_answered(now, side_link, &frame);
             }
-            _ => self.end_scout(now, &scout, false),
+            _ => self.end_side_link(now, &side_link, false),
         }
     }
 
     /// Takes only confirmations from a replaced link. The leader repeats all else on the main link.
     fn on_replaced_link_input(&mut self, id: LinkId, input: &Input) {
         let Input::Frame(_, bytes) = input else {
-            self.scouts.replaced = None;
+            self.side_links.replaced = None;
             return self.contacts.pause();
         };
         match Frame::decode(bytes) {
@@ -191,46 +194,46 @@ impl Core {
         }
     }
 
-    /// Makes a scout the main link, if it has reached the server behind the relay, or has been faster than
-    /// the main link.
-    fn on_scout_answered(&mut self, now: LocalTime, mut scout: Link, frame: &Frame) {
+    /// Makes a side link the main link, if it has reached the server behind the relay, or has been faster
+    /// than the main link.
+    fn on_side_link_answered(&mut self, now: LocalTime, mut side_link: Link, frame: &Frame) {
         let Frame::Hello(hello) = frame else { return };
         let is_shortcut = self.relayed_link().is_some_and(|link| link.server == hello.server);
         let is_faster = self.link.as_ref().is_none_or(|link| !link.has_answered);
         if self.closing.is_some() || !(is_shortcut || is_faster) {
-            return self.end_scout(now, &scout, true);
+            return self.end_side_link(now, &side_link, true);
         }
         if let Some(link) = &mut self.link {
             // Its attempt has not failed.
             link.has_answered = true;
         }
         if is_shortcut {
-            self.scouts.replaced = self.bound_link();
+            self.side_links.replaced = self.bound_link();
             self.main_link_gone(now, now);
         } else {
             self.leave_until(now, LinkRole::Main, now);
         }
         self.dial_at = None;
-        self.scouts.last = None;
+        self.side_links.last = None;
         // The leader is the same, so the session is not suspended while it moves.
-        scout.confirmed = is_shortcut;
-        scout.round_trip = now.since(scout.greeted);
-        self.link = Some(scout);
+        side_link.confirmed = is_shortcut;
+        side_link.round_trip = now.since(side_link.greeted);
+        self.link = Some(side_link);
         self.on_handshake(now, LinkRole::Main, frame);
     }
 
-    fn end_scout(&mut self, now: LocalTime, scout: &Link, has_answered: bool) {
-        self.outputs.push(Output::Close(scout.id));
-        self.router.reach.probed(&scout.to, has_answered);
+    fn end_side_link(&mut self, now: LocalTime, side_link: &Link, has_answered: bool) {
+        self.outputs.push(Output::Close(side_link.id));
+        self.router.reach.probed(&side_link.to, has_answered);
         let pause = if self.relayed_link().is_some() {
-            let doublings = self.scouts.failures.min(8);
-            self.scouts.failures = self.scouts.failures.saturating_add(1);
+            let doublings = self.side_links.failures.min(8);
+            self.side_links.failures = self.side_links.failures.saturating_add(1);
             (RELAYED_PAUSE * (1 << doublings)).min(MAX_RELAYED_PAUSE)
         } else if self.router.has_untried() {
             Duration::ZERO
         } else {
             SEARCH_PAUSE
         };
-        self.scouts.next_at = now + pause;
+        self.side_links.next_at = now + pause;
     }
 }

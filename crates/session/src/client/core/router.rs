@@ -10,23 +10,23 @@ use rand::{Rng, SeedableRng};
 
 use super::reach::Reach;
 
-/// Longest pause before the first attempt after the link to a leader is lost. It spreads the attempts of many
+/// Maximum pause before the first attempt after the link to a leader is lost. It spreads the attempts of many
 /// clients.
 const SPREAD: Duration = Duration::from_millis(5);
 /// Pause before the second attempt. An election takes about 50 ms, so the first attempts follow each other
 /// every 10 to 20 ms.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// Longest pause between two attempts.
+/// Maximum pause between two attempts.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
-/// Initial time limit of an attempt. A frozen process still accepts connections, so only a time limit detects
+/// Initial timeout of an attempt. A frozen process still accepts connections, so only a timeout detects
 /// it.
-const ATTEMPT: Duration = Duration::from_millis(250);
-/// An attempt may take this many times as long as the slowest one before it, up to [`MAX_PATIENCE`]. After
-/// a change of leader, all clients connect at once. If they gave up, each would queue again, and cost its
-/// server another connection.
-const PATIENCE_FACTOR: u32 = 4;
-const MAX_PATIENCE: Duration = Duration::from_secs(2);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(250);
+/// An attempt may take this many times as long as the slowest one before it, up to [`MAX_ADAPTIVE_TIMEOUT`].
+/// After a change of leader, all clients connect at once. If they gave up, each would queue again, and cost
+/// its server another connection.
+const TIMEOUT_FACTOR: u32 = 4;
+const MAX_ADAPTIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Tries the known servers in turn, but first those that a server has named as leader. Pauses grow until a
 /// leader confirms a keep-alive.
@@ -51,7 +51,7 @@ pub(super) struct Router {
     avoided: Option<(Address, usize)>,
     /// Attempts since a leader last confirmed a keep-alive.
     failures: u32,
-    /// Longest time for which one of them has waited for a server that had accepted the connection.
+    /// Maximum time for which one of them has waited for a server that had accepted the connection.
     slowest: Duration,
     /// The leader whose closed link has started this search.
     lost_leader: Option<Address>,
@@ -60,8 +60,8 @@ pub(super) struct Router {
     /// Cluster of the last server that has accepted the client.
     cluster: Option<ClusterId>,
     pub(super) reach: Reach,
-    /// Position of the next reported server for a scout.
-    scout_turn: usize,
+    /// Position of the next reported server for a side link.
+    side_link_turn: usize,
     random: Xoshiro256PlusPlus,
 }
 
@@ -85,7 +85,7 @@ impl Router {
             foreign: BTreeSet::new(),
             cluster: None,
             reach: Reach::default(),
-            scout_turn: turn,
+            side_link_turn: turn,
             random,
         }
     }
@@ -132,9 +132,9 @@ impl Router {
             return Some(first);
         }
         if self.is_outside()
-            && let Some(next) = self.next_entrance()
+            && let Some(next) = self.next_entry_point()
         {
-            return if is_avoided(&next) { self.next_entrance() } else { Some(next) };
+            return if is_avoided(&next) { self.next_entry_point() } else { Some(next) };
         }
         let next = self.next_in_turn()?;
         if is_avoided(&next) { self.next_in_turn() } else { Some(next) }
@@ -148,22 +148,22 @@ impl Router {
     }
 
     /// Returns the next address in turn of those that may answer a client that is outside.
-    fn next_entrance(&mut self) -> Option<Address> {
+    fn next_entry_point(&mut self) -> Option<Address> {
         let count = self.servers.len();
         let mut places = (0..count).map(|step| (self.turn + step) % count);
-        let place = places.find(|place| self.reach.is_entrance(&self.servers[*place], self.reported()))?;
+        let place = places.find(|place| self.reach.is_entry_point(&self.servers[*place], self.reported()))?;
         self.turn = place + 1;
         Some(self.servers[place].clone())
     }
 
-    /// Returns the reported address that a scout tries next. Those that were never tried come first. Unless
-    /// the scout looks for the leader, it passes over those that have answered.
-    pub(super) fn pick_for_scout(&mut self, looks_for_leader: bool) -> Option<Address> {
+    /// Returns the reported address that a side link tries next. Those that were never tried come first.
+    /// Unless the side link looks for the leader, it passes over those that have answered.
+    pub(super) fn pick_for_side_link(&mut self, looks_for_leader: bool) -> Option<Address> {
         let count = self.reported;
-        let places = (0..count).map(|step| (self.scout_turn + step) % count);
+        let places = (0..count).map(|step| (self.side_link_turn + step) % count);
         let open = places.filter(|place| looks_for_leader || !self.reach.has_answered(&self.servers[*place]));
         let place = open.min_by_key(|place| self.reach.was_tried(&self.servers[*place]))?;
-        self.scout_turn = place + 1;
+        self.side_link_turn = place + 1;
         Some(self.servers[place].clone())
     }
 
@@ -209,15 +209,15 @@ impl Router {
     }
 
     /// Notes that the link to the leader has closed. That server has most likely ended, so the search begins at
-    /// any other one. Those are about to be busy, and get `patience` from the start.
-    pub(super) fn lose_leader(&mut self, leader: &Address, patience: Duration) {
+    /// any other one. Those are about to be busy, and get `adaptive_timeout` from the start.
+    pub(super) fn lose_leader(&mut self, leader: &Address, adaptive_timeout: Duration) {
         let others = self.reported.saturating_sub(1) as u64;
         if let Some(place) = self.reported().iter().position(|server| server == leader)
             && let Some(step) = self.random.next_u64().checked_rem(others)
         {
             self.turn = (place + 1 + step as usize) % self.reported;
             self.lost_leader = Some(leader.clone());
-            self.waited(patience / PATIENCE_FACTOR);
+            self.waited(adaptive_timeout / TIMEOUT_FACTOR);
         }
     }
 
@@ -270,16 +270,16 @@ impl Router {
     }
 
     /// Returns the time that a server may take because earlier attempts were slow.
-    pub(super) fn patience(&self) -> Duration {
-        self.slowest.saturating_mul(PATIENCE_FACTOR).min(MAX_PATIENCE)
+    pub(super) fn adaptive_timeout(&self) -> Duration {
+        self.slowest.saturating_mul(TIMEOUT_FACTOR).min(MAX_ADAPTIVE_TIMEOUT)
     }
 
-    /// Returns the time limit of each step of an attempt.
+    /// Returns the timeout of each step of an attempt.
     pub(super) fn attempt_timeout(&self) -> Duration {
-        self.least_timeout().max(self.patience())
+        self.least_timeout().max(self.adaptive_timeout())
     }
 
-    /// Returns the time limit of the first step. The machine of a lost leader may be gone.
+    /// Returns the timeout of the first step. The machine of a lost leader may be gone.
     pub(super) fn dial_timeout(&self, server: &Address) -> Duration {
         if self.lost_leader.as_ref() == Some(server) { self.least_timeout() } else { self.attempt_timeout() }
     }
@@ -287,7 +287,7 @@ impl Router {
     /// Returns a time that grows each time all servers have been tried.
     fn least_timeout(&self) -> Duration {
         let rounds = self.failures / u32::try_from(self.in_turn().max(1)).unwrap_or(u32::MAX);
-        ATTEMPT.saturating_mul(1 << rounds.min(6))
+        ATTEMPT_TIMEOUT.saturating_mul(1 << rounds.min(6))
     }
 
     fn pause(&mut self) -> Duration {
@@ -374,11 +374,14 @@ mod tests {
         router.learn(Servers { configuration: Index(1), addresses: router.servers().to_vec() });
         let mut first = BTreeSet::new();
         for _ in 0..50 {
-            router.lose_leader(&"b".into(), 4 * ATTEMPT);
+            router.lose_leader(&"b".into(), 4 * ATTEMPT_TIMEOUT);
             first.extend(router.pick());
         }
         assert_eq!(first, ["a", "c"].map(Address::from).into());
-        assert_eq!(["a", "b"].map(|server| router.dial_timeout(&server.into())), [4 * ATTEMPT, ATTEMPT]);
+        assert_eq!(
+            ["a", "b"].map(|server| router.dial_timeout(&server.into())),
+            [4 * ATTEMPT_TIMEOUT, ATTEMPT_TIMEOUT]
+        );
     }
 
     #[test]
@@ -416,7 +419,7 @@ mod tests {
     fn the_attempt_timeout_grows_with_each_round_in_vain() {
         let mut router = router();
         for expected in [1, 1, 1, 2, 2, 2, 4] {
-            assert_eq!(router.attempt_timeout(), ATTEMPT * expected);
+            assert_eq!(router.attempt_timeout(), ATTEMPT_TIMEOUT * expected);
             router.failed(LocalTime::ZERO);
         }
     }

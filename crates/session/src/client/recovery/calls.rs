@@ -1,4 +1,4 @@
-//! Calls that wait for the next session, within their time limit (S14).
+//! Calls that wait for the next session, within their timeout (S14).
 //!
 //! Only a call that the ended session has certainly not done goes on. The next session gets these calls in
 //! the order in which the program has made them, whether or not it polls their futures.

@@ -10,11 +10,11 @@ use tokio::sync::watch;
 use super::locked;
 
 /// Maximum number of guards that a text names.
-const NAMED: usize = 3;
+const MAX_NAMED: usize = 3;
 
 /// The guards of the clients in this process that wait for them. The error of a call is a released unit
 /// variant with no room for a name, so its text takes the names from here.
-static HOLDING_UP: Mutex<Vec<Weak<Guards>>> = Mutex::new(Vec::new());
+static BLOCKING_RECOVERY: Mutex<Vec<Weak<Guards>>> = Mutex::new(Vec::new());
 
 /// Where the program has taken a guard.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -74,18 +74,18 @@ impl Guards {
     /// Names the oldest guards. `None` if the program holds no guard.
     pub(super) fn names(&self) -> Option<String> {
         let held = locked(&self.held);
-        let mut names: Vec<_> = held.origins.values().take(NAMED).map(ToString::to_string).collect();
-        if held.origins.len() > NAMED {
-            names.push(format!("{} more", held.origins.len() - NAMED));
+        let mut names: Vec<_> = held.origins.values().take(MAX_NAMED).map(ToString::to_string).collect();
+        if held.origins.len() > MAX_NAMED {
+            names.push(format!("{} more", held.origins.len() - MAX_NAMED));
         }
         (!names.is_empty()).then(|| names.join(", and "))
     }
 
     /// Sets whether the client waits for these guards.
-    pub(super) fn set_holding_up(self: &Arc<Self>, holds_up: bool) {
-        let mut all = locked(&HOLDING_UP);
+    pub(super) fn set_blocking_recovery(self: &Arc<Self>, blocks_recovery: bool) {
+        let mut all = locked(&BLOCKING_RECOVERY);
         all.retain(|other| other.strong_count() > 0 && other.as_ptr() != Arc::as_ptr(self));
-        if holds_up {
+        if blocks_recovery {
             all.push(Arc::downgrade(self));
         }
     }
@@ -107,13 +107,13 @@ impl Drop for Guard {
 
 /// The end of an error's text, which names the guards that hold up a recovery in this process. Empty if there
 /// are none.
-pub(crate) struct HeldUp;
+pub(crate) struct BlockingGuards;
 
-impl fmt::Display for HeldUp {
+impl fmt::Display for BlockingGuards {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let clients: Vec<_> = locked(&HOLDING_UP).iter().filter_map(Weak::upgrade).collect();
+        let clients: Vec<_> = locked(&BLOCKING_RECOVERY).iter().filter_map(Weak::upgrade).collect();
         // The last one to be held up has most likely caused the error.
-        for names in clients.iter().rev().filter_map(|guards| guards.names()).take(NAMED) {
+        for names in clients.iter().rev().filter_map(|guards| guards.names()).take(MAX_NAMED) {
             write!(f, "; a client of this process recovers only after the program has dropped {names}")?;
         }
         Ok(())

@@ -22,8 +22,8 @@ use tokio::sync::watch;
 pub use self::calls::CallKind;
 use self::calls::Calls;
 pub(crate) use self::calls::RecoverableCall;
+pub(crate) use self::guards::BlockingGuards;
 use self::guards::Guards;
-pub(crate) use self::guards::HeldUp;
 pub use self::guards::{Guard, GuardOrigin};
 use crate::client::completion::Completion;
 use crate::client::core::admission::waiting_size;
@@ -238,7 +238,7 @@ impl RecoveringSession {
 
     /// Notes whether the recovery waits for guards. Meanwhile the errors of calls name them.
     pub fn set_held_up(&self, is_held_up: bool) {
-        self.guards.set_holding_up(is_held_up);
+        self.guards.set_blocking_recovery(is_held_up);
         self.is_overdue.store(false, Ordering::Release);
     }
 
@@ -264,7 +264,7 @@ impl RecoveringSession {
     /// Records that no later session follows.
     pub fn end(&self) {
         self.goes_on.send_replace(false);
-        self.guards.set_holding_up(false);
+        self.guards.set_blocking_recovery(false);
         self.refuse_calls();
     }
 
@@ -322,7 +322,7 @@ impl RecoveringSession {
         let goes_on = *self.goes_on.borrow();
         if is_held_up && goes_on {
             // A caller can learn of the end before the client's supervisor does.
-            self.guards.set_holding_up(true);
+            self.guards.set_blocking_recovery(true);
         }
         if goes_on && !is_held_up { NotDone::Recovering } else { NotDone::SessionEnded }
     }

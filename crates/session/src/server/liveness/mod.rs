@@ -9,7 +9,7 @@ use atomix_protocol::{Index, LocalTime, Round, SessionId};
 /// which delays their confirmation.
 const CONTACTS_WAITING: usize = 8;
 /// Each time so many sessions have returned to a new leader, all sessions get a full timeout again.
-const CROWD: u32 = 100;
+const RECONNECT_BATCH: u32 = 100;
 
 /// Decides when the leader proposes to expire a session, and which keep-alives are confirmed. Only a
 /// committed entry ends a session.
@@ -36,8 +36,8 @@ pub struct Liveness {
     unconfirmed: BTreeSet<(Round, SessionId)>,
     /// Number of sessions of earlier leaders that have had a contact with this one.
     returned: u32,
-    /// When that number last reached a multiple of [`CROWD`], on the clock without stalls.
-    crowded_at: LocalTime,
+    /// When that number last reached a multiple of [`RECONNECT_BATCH`], on the clock without stalls.
+    extended_at: LocalTime,
 }
 
 /// The leader's clock without the time in which its process stalled.
@@ -87,12 +87,12 @@ struct Withholding {
 impl SessionContacts {
     /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts
     /// don't count, it gets a full timeout from the moment at which they stopped counting. A client that may
-    /// still wait for its connection gets one from `crowded_at`, unless its session is lost anyway.
-    fn deadline(&self, crowded_at: LocalTime) -> LocalTime {
+    /// still wait for its connection gets one from `extended_at`, unless its session is lost anyway.
+    fn deadline(&self, extended_at: LocalTime) -> LocalTime {
         let silent_since = match self.withheld {
             Some(withheld) if withheld.seen => withheld.since.max(self.last_contact),
             Some(Withholding { events: None, .. }) => self.last_contact,
-            _ => self.last_contact.max(crowded_at),
+            _ => self.last_contact.max(extended_at),
         };
         silent_since + self.timeout
     }
@@ -139,7 +139,7 @@ impl Liveness {
             checks: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
             returned: 0,
-            crowded_at: LocalTime::ZERO,
+            extended_at: LocalTime::ZERO,
         }
     }
 
@@ -222,8 +222,8 @@ impl Liveness {
         });
         if has_returned {
             self.returned += 1;
-            if self.returned.is_multiple_of(CROWD) {
-                self.crowded_at = now;
+            if self.returned.is_multiple_of(RECONNECT_BATCH) {
+                self.extended_at = now;
             }
         }
     }
@@ -318,7 +318,7 @@ impl Liveness {
             let Some(record) = self.sessions.get_mut(&session) else {
                 continue;
             };
-            let deadline = record.deadline(self.crowded_at);
+            let deadline = record.deadline(self.extended_at);
             if deadline > now {
                 // The deadline has moved since this check was set.
                 record.check = Some(deadline);

@@ -6,7 +6,7 @@ use atomix_protocol::{Entry, EntryKind, Index};
 use imbl::OrdMap;
 
 /// Maximum number of leaderships kept. A client that is further behind counts as one of another history.
-const KEPT: usize = 1_024;
+const MAX_KEPT: usize = 1_024;
 
 /// Random numbers of the latest no-ops, by index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,7 +22,7 @@ impl Leaderships {
 
     fn insert(&mut self, leadership: Leadership) {
         self.0.insert(leadership.since, leadership.nonce);
-        if self.0.len() > KEPT
+        if self.0.len() > MAX_KEPT
             && let Some((oldest, _)) = self.0.get_min().copied()
         {
             self.0.remove(&oldest);
@@ -57,7 +57,7 @@ impl Leaderships {
 
     /// Restores the list from a snapshot. `None` if it is inconsistent.
     pub(super) fn read(list: Vec<Leadership>, applied: Index) -> Option<Self> {
-        let ascend = list.is_sorted_by(|a, b| a.since < b.since) && list.len() <= KEPT;
+        let ascend = list.is_sorted_by(|a, b| a.since < b.since) && list.len() <= MAX_KEPT;
         let reached = list.last().is_none_or(|last| last.since <= applied);
         (ascend && reached).then(|| Leaderships(list.into_iter().map(|it| (it.since, it.nonce)).collect()))
     }
@@ -104,9 +104,9 @@ mod tests {
 
     #[test]
     fn s12_only_so_many_are_kept() {
-        let list: Vec<(u64, u64)> = (1..=KEPT as u64 + 5).map(|since| (since, 7)).collect();
+        let list: Vec<(u64, u64)> = (1..=MAX_KEPT as u64 + 5).map(|since| (since, 7)).collect();
         let ours = history(&list);
-        assert_eq!((ours.0.len(), ours.iter().next()), (KEPT, Some(leadership(6, 7))));
+        assert_eq!((ours.0.len(), ours.iter().next()), (MAX_KEPT, Some(leadership(6, 7))));
         let seen = |since| Seen { index: Index(since), leadership: Some(leadership(since, 7)) };
         assert!(ours.contain(&seen(6)) && !ours.contain(&seen(5)));
     }

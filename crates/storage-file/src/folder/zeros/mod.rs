@@ -19,8 +19,9 @@ use super::Folder;
 const ZEROS: &[u8] = &[0; 256 << 10];
 /// Zeros between two syncs, so that a file created in the background does not delay the syncs of the log.
 const ZEROS_PER_SYNC: u64 = 4 << 20;
-/// Longest file whose zeros are written when it is needed. The first segment of a server has this length.
-const AT_ONCE: u64 = 8 << 20;
+/// Maximum size of a file whose zeros are written when it is needed. The first segment of a server has this
+/// length.
+const MAX_INLINE_BYTES: u64 = 8 << 20;
 
 /// The file that is created in the background.
 #[derive(Debug, Default)]
@@ -56,7 +57,7 @@ impl Zeros {
     pub(super) fn allocate(&mut self, folder: &Folder, name: &str, length: u64) -> io::Result<()> {
         if self.take_prepared(folder, name, length)? {
             Ok(())
-        } else if length > AT_ONCE {
+        } else if length > MAX_INLINE_BYTES {
             self.set_aside(folder, name, length)
         } else {
             folder.create(name, |file| fill(file, length)).map(drop)
@@ -125,7 +126,7 @@ impl Zeros {
 }
 
 impl Prepared {
-    /// Waits for the thread. Returns whether the file can be used. It can't if there was no room.
+    /// Waits for the thread. Returns whether the file can be used. It can't if there was no space.
     ///
     /// # Errors
     /// All other errors of the operating system. A failed sync is never repeated in the hope that it

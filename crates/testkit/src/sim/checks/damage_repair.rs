@@ -61,7 +61,7 @@ impl World {
                 }
                 Ok(())
             }
-            Input::Damaged(reading, what) => {
+            Input::Corrupt(reading, what) => {
                 damage.scrub.pass.take_if(|_| *reading == Reading::Scrub);
                 let is_harmed = damage.ever;
                 if let (Reading::Received(_), Some(raft)) = (reading, self.servers[server].raft()) {

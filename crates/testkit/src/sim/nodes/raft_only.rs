@@ -87,7 +87,7 @@ impl RaftOnly {
                 RaftInput::Room(room)
             }
             Common::Space(_) => return,
-            Common::SnapshotWithoutRoom(last) => {
+            Common::SnapshotDiskFull(last) => {
                 self.snapshots.without_room = self.snapshots.taking.take_if(|taking| *taking == last);
                 return;
             }

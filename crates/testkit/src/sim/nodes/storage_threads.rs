@@ -271,7 +271,7 @@ impl Threads {
             Task::Look => {
                 run.reports.extend(self.storage.space().map(Input::Space));
                 let damage = self.storage.find_damage().filter(|_| self.reports_damage);
-                run.reports.extend(damage.map(|damage| Input::Damaged(Reading::Nothing, damage)));
+                run.reports.extend(damage.map(|damage| Input::Corrupt(Reading::Nothing, damage)));
                 // The server repeats a refused write when it gets any such input.
                 let Shortage { is_full, refused, .. } = &mut self.shortage;
                 let room = self.storage.has_room()? && !*refused;
@@ -286,7 +286,7 @@ impl Threads {
                 let reading = output.reading().filter(|_| self.reports_damage);
                 match (reading, self.answer(output, &mut run.content)) {
                     (Some(reading), Err(StorageError::Corrupt(damage) | StorageError::Failed(damage))) => {
-                        run.reports.push(Input::Damaged(reading, damage));
+                        run.reports.push(Input::Corrupt(reading, damage));
                     }
                     (_, answer) => run.reports.extend(answer?),
                 }
@@ -318,7 +318,7 @@ impl Threads {
             Output::TakeSnapshot(mut meta, mut source) => {
                 let Some(bytes) = unless_full(self.take(&mut meta, &mut *source))? else {
                     unless_full(self.writer.begin(meta.last))?;
-                    return Ok(Some(Input::SnapshotWithoutRoom(meta.last)));
+                    return Ok(Some(Input::SnapshotDiskFull(meta.last)));
                 };
                 *content = Some(Content::Written(meta.last, bytes));
                 Input::SnapshotTaken(meta)

@@ -61,14 +61,14 @@ impl Rig {
     fn with_reader() -> Self {
         let mut rig = Rig::new(Some("follower".into()));
         rig.open();
-        rig.greet(READER);
+        rig.send_hello(READER);
         rig.respond(READER, attached());
         rig.drain();
         rig
     }
 
     fn open(&mut self) {
-        self.greet(MAIN);
+        self.send_hello(MAIN);
         self.respond(
             MAIN,
             ClientResponse::Opened(Opened { attempt: 4, session: SESSION, timeout_ms: TIMEOUT_MS }),
@@ -78,7 +78,7 @@ impl Rig {
         assert_eq!(self.core.state(), SessionState::Connected);
     }
 
-    fn greet(&mut self, link: LinkId) {
+    fn send_hello(&mut self, link: LinkId) {
         self.greet_after(link, Duration::ZERO);
     }
 
@@ -170,7 +170,7 @@ impl Rig {
                 _ => None,
             };
             if let Some(link) = self.drain().into_iter().find_map(dialed) {
-                self.greet(link);
+                self.send_hello(link);
                 let attach = |request| match request {
                     ClientRequest::Attach(Attach { last_event, .. }) => Some(last_event),
                     _ => None,
@@ -554,7 +554,7 @@ fn l2_closing_a_suspended_session_wakes_the_tasks_that_count_on_it() {
     }
     rig.drain();
     let link = LinkId(rig.core.last_link);
-    rig.greet(link);
+    rig.send_hello(link);
     rig.drain();
     assert!(rig.core.valid_until() > rig.now);
     rig.respond(link, attached());

@@ -5,17 +5,18 @@ use atomix_protocol::relay::RelayFrame;
 
 use super::*;
 
-const SCOUT: LinkId = LinkId(2);
+const SIDE_LINK: LinkId = LinkId(2);
 
 impl Rig {
-    /// Creates a relayed session whose scout has reached the leader, and waits for the answer to `Attach`.
+    /// Creates a relayed session whose side link has reached the leader, and waits for the answer to
+    /// `Attach`.
     fn moving() -> Self {
         let mut rig = Rig::new(None);
-        rig.greet(MAIN);
+        rig.send_hello(MAIN);
         rig.respond(MAIN, ClientResponse::NotLeader { leader: Some("leader".into()), term: Term(1) });
         rig.core.step(rig.now, Input::Frame(MAIN, RelayFrame::Granted.encode()));
         rig.open();
-        rig.greet(SCOUT);
+        rig.send_hello(SIDE_LINK);
         rig
     }
 
@@ -50,11 +51,11 @@ fn s17_a_session_stays_valid_while_the_leader_delays_its_move() {
 fn s17_the_relayed_link_ends_with_the_move_or_with_the_session() {
     let mut rig = Rig::moving();
     assert!(!rig.closes_relay());
-    rig.respond(SCOUT, attached());
+    rig.respond(SIDE_LINK, attached());
     assert!(rig.closes_relay());
 
     let mut rig = Rig::moving();
-    rig.respond(SCOUT, ClientResponse::Ended { session: SESSION, reason: EndReason::Expired });
+    rig.respond(SIDE_LINK, ClientResponse::Ended { session: SESSION, reason: EndReason::Expired });
     assert!(rig.closes_relay());
 }
 

@@ -12,10 +12,10 @@ use super::link::{Link, LinkStage};
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
 /// Upper bound of that time, until links have failed to respond.
 const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Replaces the longest time if the leader is near, plus four round trips. By then the servers have usually
+/// Replaces the maximum time if the leader is near, plus four round trips. By then the servers have usually
 /// replaced a frozen leader.
 const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
-/// A client that notices a time limit so much later is busy itself. It may not have read the answer yet.
+/// A client that notices a timeout so much later is busy itself. It may not have read the answer yet.
 const OWN_DELAY: Duration = Duration::from_millis(50);
 
 impl Core {
@@ -33,27 +33,27 @@ impl Core {
             (0, Some(time)) => usual.min(NEAR_TIMEOUT + time.min(link.round_trip) * 4),
             (links, _) => usual * (1 << links.min(3)),
         };
-        let slow = self.confirmation_time.map_or(self.router.patience(), |time| time * 2);
+        let slow = self.confirmation_time.map_or(self.router.adaptive_timeout(), |time| time * 2);
         limit.max(slow.max(self.busy_leader.1).min(self.timeout / 2))
     }
 
-    /// Keeps the patience of a slow search for a session timeout. The clients that find the leader later make it
-    /// slower still. If the first ones left it for that, they would all come again.
+    /// Keeps the timeout of a slow search for a session timeout. The clients that find the leader later make
+    /// it slower still. If the first ones left it for that, they would all come again.
     pub(super) fn note_busy_leader(&mut self, now: LocalTime) {
-        let patience = self.router.patience();
-        if !patience.is_zero() {
-            self.busy_leader = (now + self.timeout, patience);
+        let adaptive_timeout = self.router.adaptive_timeout();
+        if !adaptive_timeout.is_zero() {
+            self.busy_leader = (now + self.timeout, adaptive_timeout);
         } else if self.busy_leader.0 <= now {
             self.busy_leader.1 = Duration::ZERO;
         }
     }
 
     pub(super) fn handshake_deadline(&self, now: LocalTime, role: LinkRole) -> LocalTime {
-        let time_limit = match role {
+        let timeout = match role {
             LinkRole::Main => self.router.attempt_timeout().min(self.options.handshake_timeout),
             LinkRole::Reader => self.options.handshake_timeout,
         };
-        now + time_limit
+        now + timeout
     }
 
     /// Notes how long the main link has waited for a frame before it is in use.
@@ -65,7 +65,7 @@ impl Core {
         self.router.waited(now.since(link.dialed));
     }
 
-    /// Closes links that have exceeded their time limit.
+    /// Closes links that have exceeded their timeout.
     pub(super) fn give_up_links(&mut self, now: LocalTime) {
         let late =
             |link: &Link, response_timeout| link.deadline(response_timeout).is_some_and(|at| at <= now);
@@ -84,7 +84,7 @@ impl Core {
             self.unresponsive_links = self.unresponsive_links.saturating_add(1);
         } else if now.since(link.give_up) > OWN_DELAY && now < latest {
             self.router.waited(now.since(link.dialed));
-            link.give_up = latest.min(now + self.router.patience());
+            link.give_up = latest.min(now + self.router.adaptive_timeout());
             return;
         } else if link.stage != LinkStage::Dialing {
             // A machine that is gone accepts no connection, and says nothing about the load of the others.

@@ -27,7 +27,7 @@ pub(crate) enum Event {
 
 /// The events that one turn has taken so far.
 #[derive(Default)]
-pub(crate) struct Intake {
+pub(crate) struct TurnBudget {
     /// The event that woke the loop.
     first: Option<Event>,
     events: usize,
@@ -40,9 +40,9 @@ pub(crate) struct Intake {
     pub(crate) is_full: bool,
 }
 
-impl Intake {
+impl TurnBudget {
     pub(crate) fn new(first: Option<Event>) -> Self {
-        Intake { first, ..Intake::default() }
+        TurnBudget { first, ..TurnBudget::default() }
     }
 
     /// Returns the next event of this turn. The engine must have handled the previous one.

@@ -5,17 +5,17 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, Transport, TransportError};
 
-pub(super) struct Unproven(Arc<dyn Transport>);
+pub(super) struct AnonymousTransport(Arc<dyn Transport>);
 
-impl Unproven {
+impl AnonymousTransport {
     /// A transport shows no token to other clients, so that form of it has none.
     pub(super) fn of(transport: Arc<dyn Transport>) -> Self {
-        Unproven(transport.between_clients().unwrap_or(transport))
+        AnonymousTransport(transport.between_clients().unwrap_or(transport))
     }
 }
 
 #[async_trait]
-impl Transport for Unproven {
+impl Transport for AnonymousTransport {
     /// Refuses a connection that is authenticated, because the server may know it by the gateway's name.
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let connection = self.0.connect(address).await?;
@@ -30,7 +30,7 @@ impl Transport for Unproven {
     }
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
-        Err(super::entrance::no_listener(address))
+        Err(super::local_acceptor::no_listener(address))
     }
 
     fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {

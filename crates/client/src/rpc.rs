@@ -59,21 +59,21 @@ impl From<String> for Failure {
 
 /// A connection to one server.
 #[derive(Debug)]
-pub(crate) struct Dialogue {
+pub(crate) struct RpcConnection {
     connection: Connection,
     received: VecDeque<Bytes>,
     handshake_done: bool,
     offers_relay: bool,
 }
 
-impl Dialogue {
-    /// Connects, and waits for the server's handshake without a time limit.
+impl RpcConnection {
+    /// Connects, and waits for the server's handshake without a timeout.
     ///
     /// A frozen server still accepts connections. So a silent host name is dialled again, which reaches
     /// another of its servers. The first handshake wins.
     pub(crate) async fn open(transport: &dyn Transport, address: &Address) -> Result<(Self, Hello), Failure> {
         let mut spare = if is_name(address) { limits::VOTERS - 1 } else { 0 };
-        let mut attempts = vec![Box::pin(Self::greet(transport, address))];
+        let mut attempts = vec![Box::pin(Self::open_once(transport, address))];
         loop {
             let mut head_start = pin!(sleep(HEAD_START));
             let ended = poll_fn(|context| {
@@ -94,26 +94,30 @@ impl Dialogue {
             }
             if spare > 0 {
                 spare -= 1;
-                attempts.push(Box::pin(Self::greet(transport, address)));
+                attempts.push(Box::pin(Self::open_once(transport, address)));
             }
         }
     }
 
-    /// Connects once, and waits for the server's handshake without a time limit.
-    pub(crate) async fn greet(
+    /// Connects once, and waits for the server's handshake without a timeout.
+    pub(crate) async fn open_once(
         transport: &dyn Transport,
         address: &Address,
     ) -> Result<(Self, Hello), Failure> {
         let connection = transport.connect(address.as_str()).await.map_err(|error| error.to_string())?;
-        Self::greet_on(connection).await
+        Self::open_on(connection).await
     }
 
     /// Exchanges handshakes on a new connection.
-    pub(crate) async fn greet_on(connection: Connection) -> Result<(Self, Hello), Failure> {
-        let mut dialogue =
-            Dialogue { connection, received: VecDeque::new(), handshake_done: false, offers_relay: false };
-        let hello = dialogue.handshake().await?;
-        Ok((dialogue, hello))
+    pub(crate) async fn open_on(connection: Connection) -> Result<(Self, Hello), Failure> {
+        let mut rpc = RpcConnection {
+            connection,
+            received: VecDeque::new(),
+            handshake_done: false,
+            offers_relay: false,
+        };
+        let hello = rpc.handshake().await?;
+        Ok((rpc, hello))
     }
 
     pub(crate) async fn handshake(&mut self) -> Result<Hello, Failure> {

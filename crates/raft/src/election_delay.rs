@@ -18,16 +18,16 @@ use crate::server::Server;
 const VOTES: u32 = 2;
 /// Limit on that wait, in multiples of the time for the write before. One slow write makes no slow disk.
 const EARLIER_WRITES: u32 = 4;
-/// Limit on that wait, in multiples of the longest election timeout. The disks may have recovered meanwhile.
+/// Limit on that wait, in multiples of the maximum election timeout. The disks may have recovered meanwhile.
 const MAX_WAIT: u32 = 20;
 
 /// How a server waits for the election of its term.
 #[derive(Debug, Default)]
-pub(crate) struct Patience {
+pub(crate) struct ElectionDelay {
     /// End of the wait for the votes of others.
     until: LocalTime,
     /// The candidate asked for the next pre-vote while the vote for it was still being written.
-    has_impatient_candidate: bool,
+    has_candidate_retried: bool,
 }
 
 impl Server {
@@ -39,7 +39,7 @@ impl Server {
     pub(crate) fn awaits_election(&self, now: LocalTime) -> bool {
         let is_slow = self.durability.outstanding_for(now).is_some_and(|time| time > self.config.heartbeat);
         let writes_vote = is_slow && !self.is_vote_durable();
-        self.leader_view.leader.is_none() && (writes_vote || now < self.leader_view.patience.until)
+        self.leader_view.leader.is_none() && (writes_vote || now < self.leader_view.election_delay.until)
     }
 
     /// Records that a server asks for a pre-vote for a later term.
@@ -47,8 +47,8 @@ impl Server {
     /// If that server has this one's vote, it no longer waits for its own election.
     pub(crate) fn note_pre_vote(&mut self, from: ServerId) {
         if self.hard_state.voted_for == Some(from) {
-            let has_impatient_candidate = !self.is_vote_durable();
-            self.leader_view.patience = Patience { until: LocalTime::ZERO, has_impatient_candidate };
+            let has_candidate_retried = !self.is_vote_durable();
+            self.leader_view.election_delay = ElectionDelay { until: LocalTime::ZERO, has_candidate_retried };
         }
     }
 
@@ -57,7 +57,7 @@ impl Server {
         if took <= self.config.heartbeat || self.leader_view.leader.is_some() {
             return;
         }
-        if self.leader_view.patience.has_impatient_candidate {
+        if self.leader_view.election_delay.has_candidate_retried {
             // A candidate of an earlier version ignores late votes, and would campaign in vain for ever. So
             // this server campaigns before it. Any other candidate wins first, and its heartbeat ends that.
             return self.timers.hasten_election(now, &self.config, &mut self.rng);
@@ -65,6 +65,6 @@ impl Server {
         let longest = self.config.election_timeout.1;
         let wait = (took * VOTES).min(self.last_write * EARLIER_WRITES);
         // The random election timeouts go on meanwhile, and keep the servers apart afterwards.
-        self.leader_view.patience.until = now + wait.clamp(took.min(longest), longest * MAX_WAIT);
+        self.leader_view.election_delay.until = now + wait.clamp(took.min(longest), longest * MAX_WAIT);
     }
 }

@@ -1,5 +1,5 @@
-//! Duties of a leader beside commands: confirming contacts, expiring silent sessions, and logging the entries
-//! that it decides on.
+//! Housekeeping of a leader beside commands: confirming contacts, expiring silent sessions, and logging the
+//! entries that it decides on.
 
 use core::time::Duration;
 
@@ -11,7 +11,7 @@ use atomix_raft::Refused;
 use super::Leader;
 use crate::node::Node;
 
-/// Longest time between two entries while a timer of a resource is pending. Each entry carries the cluster
+/// Maximum time between two entries while a timer of a resource is pending. Each entry carries the cluster
 /// time.
 pub(super) const TIME_ENTRY_EVERY: Duration = Duration::from_secs(60);
 
@@ -58,12 +58,12 @@ impl Leader {
         // No contact counts before the no-op is applied, which takes long on slow disks. For sessions, that
         // time passes like a stall of this process.
         if node.is_established() {
-            self.duties.silent.extend(self.liveness.due(node.now));
+            self.housekeeping.silent.extend(self.liveness.due(node.now));
         }
-        if self.duties.retry_at.is_some_and(|at| at > node.now) {
+        if self.housekeeping.retry_at.is_some_and(|at| at > node.now) {
             return;
         }
-        self.duties.retry_at = match self.propose_due(node) {
+        self.housekeeping.retry_at = match self.propose_due(node) {
             Ok(()) => None,
             Err(_) => Some(node.now + node.options.raft.heartbeat),
         };
@@ -84,12 +84,12 @@ impl Leader {
     /// Logs the expiry of silent sessions. Only the committed entry ends a session, and only if it was logged
     /// in the term of the decision.
     fn expire_silent(&mut self, node: &mut Node) -> Result<(), Refused> {
-        while let Some(&session) = self.duties.silent.front() {
+        while let Some(&session) = self.housekeeping.silent.front() {
             // A delegated session has no client that could be heard. The state machine ends it.
             if node.machine.last_delegated_request(session).is_none() {
                 self.propose_in_term(node, &SessionEntry::Expire(Expire { session, decided_in: self.term }))?;
             }
-            self.duties.silent.pop_front();
+            self.housekeeping.silent.pop_front();
         }
         Ok(())
     }
@@ -97,11 +97,11 @@ impl Leader {
     /// Logs the cluster time when a timer is due, for readers, and while ended sessions are being cleaned up.
     fn log_time(&mut self, node: &mut Node) -> Result<(), Refused> {
         let is_due = self.next_time_entry(node).is_some_and(|at| at <= node.now) || node.table.is_cleaning();
-        if is_due && self.duties.time_entry.is_none() && node.is_established() {
+        if is_due && self.housekeeping.time_entry.is_none() && node.is_established() {
             let (_, applied_time) = node.table.applied();
             let is_behind = node.table.next_deadline().is_some_and(|deadline| deadline <= applied_time);
-            for _ in 0..self.duties.pace.next_round(is_behind) {
-                self.duties.time_entry = Some(self.propose_in_term(node, &SessionEntry::Time)?);
+            for _ in 0..self.housekeeping.pace.next_round(is_behind) {
+                self.housekeeping.time_entry = Some(self.propose_in_term(node, &SessionEntry::Time)?);
                 node.stats.time_entries += 1;
             }
         }
@@ -110,7 +110,7 @@ impl Leader {
 
     /// Returns when the next time entry is due.
     fn next_time_entry(&self, node: &Node) -> Option<LocalTime> {
-        if self.duties.time_entry.is_some() || !node.is_established() {
+        if self.housekeeping.time_entry.is_some() || !node.is_established() {
             return None;
         }
         self.next_timer_entry(node).into_iter().chain(self.next_entry_for_readers(node)).min()
@@ -122,7 +122,7 @@ impl Leader {
         let Some(deadline) = deadlines.min() else { return self.next_idle_entry(node) };
         let raft = node.raft.as_ref()?;
         let left = Duration::from_millis(deadline.0.saturating_sub(raft.cluster_time(node.now).0));
-        Some((node.now + left.min(TIME_ENTRY_EVERY)).min(self.duties.last_entry + TIME_ENTRY_EVERY))
+        Some((node.now + left.min(TIME_ENTRY_EVERY)).min(self.housekeeping.last_entry + TIME_ENTRY_EVERY))
     }
 
     /// Returns the earliest time at which [`Leader::lead`] or [`Leader::compare_copies`] will have something to do.
@@ -130,6 +130,6 @@ impl Leader {
         let expiry = self.liveness.next_deadline().filter(|_| node.is_established());
         let earliest = expiry.into_iter().chain(self.next_time_entry(node)).min();
         // After a refusal, nothing is proposed before the next attempt.
-        earliest.max(self.duties.retry_at).into_iter().chain(self.comparison.due).min()
+        earliest.max(self.housekeeping.retry_at).into_iter().chain(self.comparison.due).min()
     }
 }

@@ -21,10 +21,10 @@ impl Fault {
 
     fn note(&self, what: &str, error: &io::Error) {
         // Only a write may be repeated. After a failed sync, the content of the disk is unknown.
-        let no_room = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
+        let is_full = matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded);
         let text = format!("can't {what} the database: {error}");
         let mut seen = self.0.lock();
-        if no_room && what != "sync" {
+        if is_full && what != "sync" {
             seen.get_or_insert(StorageError::Full(text));
         } else if !matches!(&*seen, Some(StorageError::Failed(_))) {
             *seen = Some(StorageError::Failed(text));
@@ -34,15 +34,15 @@ impl Fault {
 
 /// A file that remembers its error.
 #[derive(Debug)]
-pub(crate) struct Medium {
+pub(crate) struct TrackedFile {
     file: Box<dyn StorageBackend>,
     fault: Fault,
 }
 
-impl Medium {
-    pub(crate) fn new(file: Box<dyn StorageBackend>) -> (Medium, Fault) {
+impl TrackedFile {
+    pub(crate) fn new(file: Box<dyn StorageBackend>) -> (TrackedFile, Fault) {
         let fault = Fault::default();
-        (Medium { file, fault: fault.clone() }, fault)
+        (TrackedFile { file, fault: fault.clone() }, fault)
     }
 
     fn noting<T>(&self, what: &str, result: io::Result<T>) -> io::Result<T> {
@@ -50,7 +50,7 @@ impl Medium {
     }
 }
 
-impl StorageBackend for Medium {
+impl StorageBackend for TrackedFile {
     fn len(&self) -> io::Result<u64> {
         self.noting("read", self.file.len())
     }
