@@ -48,12 +48,12 @@ pub(crate) fn on_report(node: &mut Node, link: LinkId) {
     let (kind, level) = level_of(raft.cluster_time(node.now));
     let result = if node.levels.agreed(&kind) >= level {
         "done"
-    } else if disk::refuses_for_room(node) {
+    } else if disk::refuses_for_full_disk(node) {
         "refused: the disk is full"
     } else {
         let entry = SessionEntry::RaiseLevel(RaiseLevel { kind, level, decided_in });
         if node.propose(entry.encode(), Some(decided_in)).is_err() {
-            // The client tries again.
+            // The client retries.
             return node.respond(link, node.not_leader());
         }
         "done"

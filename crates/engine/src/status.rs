@@ -134,7 +134,7 @@ fn role_in_words(node: &Node) -> &'static str {
 fn notice_in_words(node: &Node, forming: &Forming) -> String {
     match (&node.membership, &node.raft) {
         _ if forming.leader_of_full_list(node).is_some() => format!(
-            "the cluster has the maximum of {} members: this server joins when there is room, and its program is a client meanwhile",
+            "the cluster has the maximum of {} members: this server joins when a member is removed, and its program is a client meanwhile",
             limits::MEMBERS
         ),
         (Membership::Empty { .. }, _) if let Some((address, refused)) = node.peers.refusals().next() => {
@@ -245,7 +245,7 @@ fn why_not_elected(node: &Node) -> String {
         "no leader is known, though a majority of the members is reached: none is elected yet".into()
     } else {
         format!(
-            "no leader is known; no vote for this server from {refused}: the log there is more up to date, or was damaged and has no vote until it is repaired"
+            "no leader is known; no vote for this server from {refused}: the log there is more up to date, or was corrupted and has no vote until it is repaired"
         )
     }
 }

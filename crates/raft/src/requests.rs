@@ -171,7 +171,7 @@ impl Raft {
     /// leader's whole log durably.
     ///
     /// Until another server leads, this one refuses proposals, and confirms reads by rounds only. After the
-    /// longest election timeout it reports [`Output::TransferFailed`](crate::Output::TransferFailed) and
+    /// maximum election timeout it reports [`Output::TransferFailed`](crate::Output::TransferFailed) and
     /// continues to lead. A successor with a slow disk gets more time.
     ///
     /// # Errors
@@ -206,7 +206,7 @@ impl Raft {
         leader.replace_state(to)
     }
 
-    /// Returns a follower that lost entries it had acknowledged in this term, without noticing the damage.
+    /// Returns a follower that lost entries it had acknowledged in this term, without noticing the corruption.
     /// Each loss is returned once.
     ///
     /// One cause is an older copy of its data directory. Entries that were committed with its copy may be

@@ -12,13 +12,13 @@ pub(crate) const LOCK: &str = "lock";
 pub(crate) const MANIFESTS: [&str; 2] = ["manifest-0", "manifest-1"];
 /// A segment file that the log no longer needs. It becomes the next segment.
 pub(crate) const SPARE: &str = "spare.seg";
-/// A segment file that is used only when the disk has no room for another one.
+/// A segment file that is used only when the disk has no space for another one.
 pub(crate) const RESERVE: &str = "reserve.seg";
 /// Records the position up to which the log was synced.
 pub(crate) const MARK: &str = "mark";
 /// A snapshot that is being written, or that is finished but not published.
 pub(crate) const UNPUBLISHED: &str = "snapshot.tmp";
-/// The next content of a manifest copy or of the mark, while a damaged one is replaced.
+/// The next content of a manifest copy or of the mark, while a corrupt one is replaced.
 pub(crate) const REPLACEMENT: &str = "replacement.tmp";
 /// Marks a directory that a restore has not completed. Its extension makes earlier versions refuse the
 /// directory too.

@@ -1,6 +1,6 @@
 //! Snapshot files: a header of 64 bytes, the data, and the description.
 //!
-//! A snapshot is synced before it gets its final name. So a file with such a name is complete or damaged, but
+//! A snapshot is synced before it gets its final name. So a file with such a name is complete or corrupt, but
 //! never torn. The names show which snapshot is the newest. The manifest names it too, so that recovery
 //! notices if it is lost.
 
@@ -77,7 +77,7 @@ pub(crate) type Published = (EntryId, Option<Arc<Pieces>>);
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
     /// Published snapshots, the newest last. One without pieces was not verified by recovery. It is kept in
-    /// case the newest one gets damaged. Invariant: at most two, ascending.
+    /// case the newest one gets corrupted. Invariant: at most two, ascending.
     published: Vec<Published>,
     /// A complete and durable snapshot that is not published yet.
     finished: Option<(SnapshotMeta, Arc<Pieces>)>,
@@ -117,8 +117,8 @@ pub(crate) struct Snapshots {
     pub(crate) newest: Option<SnapshotMeta>,
     /// All snapshot files, valid or not, ascending by index.
     files: Vec<EntryId>,
-    /// Damaged snapshots, newest first.
-    pub(crate) damaged: Vec<EntryId>,
+    /// Corrupt snapshots, newest first.
+    pub(crate) corrupt: Vec<EntryId>,
     /// A snapshot that another version wrote.
     pub(crate) foreign: Option<EntryId>,
     /// Last snapshot that this process has published.
@@ -137,7 +137,7 @@ impl Snapshots {
     ) -> Result<Snapshots, StorageError> {
         let mut list = SnapshotList::default();
         let mut newest = None;
-        let mut damaged = Vec::new();
+        let mut corrupt = Vec::new();
         let mut foreign = None;
         for (last, length) in files.iter().rev() {
             if newest.is_some() {
@@ -151,11 +151,11 @@ impl Snapshots {
                     newest = Some(meta);
                 }
                 Decoded::Foreign => foreign = Some(*last),
-                Decoded::Invalid => damaged.push(*last),
+                Decoded::Invalid => corrupt.push(*last),
             }
         }
         let files = files.iter().map(|(last, _)| *last).collect();
-        Ok(Snapshots { list: Arc::new(Mutex::new(list)), newest, files, damaged, foreign, published: None })
+        Ok(Snapshots { list: Arc::new(Mutex::new(list)), newest, files, corrupt, foreign, published: None })
     }
 
     /// Returns the last entry of the newest snapshot that verifies.
@@ -236,7 +236,7 @@ impl Snapshots {
         Ok(())
     }
 
-    /// Deletes the older of two snapshots to make room. Returns whether there were two.
+    /// Deletes the older of two snapshots to free space. Returns whether there were two.
     ///
     /// # Errors
     /// If the device refused.

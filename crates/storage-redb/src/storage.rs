@@ -33,7 +33,7 @@ pub struct RedbStorage {
     last: Option<EntryId>,
     /// The first final error. After it nothing is written.
     failed: Option<StorageError>,
-    /// Whether a batch that found no room may be in the database all the same, behind the end of the log.
+    /// Whether a batch that found no space may be in the database all the same, behind the end of the log.
     has_uncertain_batch: bool,
     /// Index up to which the server allows compaction.
     compactable: Index,
@@ -138,20 +138,20 @@ fn truncate_after(
 }
 
 /// Returns the entry before the first one in the log. Always reads it from the database, because a
-/// transaction that found no room may have changed it all the same.
+/// transaction that found no space may have changed it all the same.
 fn base(transaction: &WriteTransaction) -> Result<EntryId, Problem> {
     let meta = transaction.open_table(META)?;
     let Some(value) = meta.get(BASE)? else { return Ok(EntryId::ZERO) };
     let base = decode(BASE.as_bytes(), value.value());
     Ok(base
-        .ok_or_else(|| StorageError::Corrupt("the field `base`, where the log starts, is damaged".into()))?)
+        .ok_or_else(|| StorageError::Corrupt("the field `base`, where the log starts, is corrupt".into()))?)
 }
 
 fn id_at(log: &impl ReadableTable<u64, &'static [u8]>, index: Index) -> Result<Option<EntryId>, Problem> {
     let Some(value) = log.get(index.0)? else { return Ok(None) };
     match decode_entry(index, value.value())? {
         Some(entry) => Ok(Some(entry.id)),
-        None => Err(StorageError::Corrupt(format!("log entry {index} is damaged")).into()),
+        None => Err(StorageError::Corrupt(format!("log entry {index} is corrupt")).into()),
     }
 }
 
@@ -196,7 +196,7 @@ fn compact_some(
         Ok(Some(base)) => base,
         // If the log ends before that index, a truncation empties it later, not this function.
         Ok(None) => return Ok(begin),
-        // The term of a damaged entry is unknown, but that of the snapshot's last entry is known.
+        // The term of a corrupt entry is unknown, but that of the snapshot's last entry is known.
         Err(Problem::Ours(StorageError::Corrupt(_))) if through == snapshot.index => snapshot,
         Err(Problem::Ours(StorageError::Corrupt(_))) => return Ok(begin),
         Err(problem) => return Err(problem),
@@ -211,7 +211,7 @@ impl Storage for RedbStorage {
         assert!(self.last.is_none() && self.failed.is_none(), "`recover` must be called only once");
         self.run(|this| {
             this.shared.open()?;
-            // The result does not matter here. If there is no room, the next write finds that out.
+            // The result does not matter here. If there is no space, the next write finds that out.
             this.shared.has_room()?;
             let Found { recovered, last, list } = recovery::recover(&this.shared, entry)?;
             this.last = Some(last);

@@ -18,14 +18,15 @@ pub struct Recovered {
     /// Configuration as last written.
     pub configuration: Option<Configuration>,
     /// The server must not vote before its log reaches this index. It is the value last written, unless that
-    /// was cleared. If the log is found damaged, it is at least the highest index that the server may have
+    /// was cleared. If the log is found corrupt, it is at least the highest index that the server may have
     /// acknowledged.
     pub abstention: Option<Index>,
     /// Newest published snapshot that verifies.
     pub snapshot: Option<SnapshotMeta>,
-    /// What is damaged, and where, in plain words for an operator; empty without damage. If acknowledged
+    /// What is corrupt, and where, in plain words for an operator; empty without corruption. If acknowledged
     /// entries may be lost, [`abstention`](Recovered::abstention) is set, and durable, before `recover`
     /// returns.
+    #[doc(alias = "corruption")]
     pub damage: Vec<String>,
 }
 
@@ -70,13 +71,13 @@ pub trait Storage: Send {
     /// that index. Then its entries are not returned and leave the log, which continues right after the
     /// snapshot.
     ///
-    /// If the log or a snapshot is damaged, everything before the damage is returned. Entries behind the
-    /// damage are never returned again; a leader sends them again. Before this call returns,
+    /// If the log or a snapshot is corrupt, everything before the corruption is returned. Entries behind the
+    /// corruption are never returned again; a leader sends them again. Before this call returns,
     /// [`Recovered::abstention`] is durable. On a full disk it may become durable later, but before anything
-    /// else is written; until then the next start finds the damage again.
+    /// else is written; until then the next start finds the corruption again.
     ///
-    /// Damage is what a crash can't explain. A batch that was being written during a power cut may be missing
-    /// or incomplete, and that is not damage. An implementation that can't tell how much of its data is sound
+    /// Corruption is what a crash can't explain. A batch that was being written during a power cut may be missing
+    /// or incomplete, and that is not corruption. An implementation that can't tell how much of its data is sound
     /// must refuse all of it.
     ///
     /// Repairs made by this call are durable. A crash during or after the call does not change what the next
@@ -94,7 +95,7 @@ pub trait Storage: Send {
     /// start reads the snapshot only once. The server calls this method in place of `recover`.
     ///
     /// `snapshot` gets the description and the bytes of a snapshot, before any entry is passed on. Reading them
-    /// must fail before their end if they are damaged. `snapshot` may stop early, and may be called again with an
+    /// must fail before their end if they are corrupt. `snapshot` may stop early, and may be called again with an
     /// older snapshot.
     ///
     /// The default never calls it, which suits a storage that verifies nothing at its start. The server then reads
@@ -125,9 +126,9 @@ pub trait Storage: Send {
     /// the next batch only after the call has returned.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no room. Then the truncation and the entries of the batch have no
+    /// [`StorageError::Full`] if there is no space. Then the truncation and the entries of the batch have no
     /// effect; the fields before them may or may not be durable. The next batch may be a different one. A
-    /// term and a vote need little room, and should succeed even when entries do not fit.
+    /// term and a vote need little space, and should succeed even when entries do not fit.
     ///
     /// After any other error the batch may or may not be durable, and nothing may be written any more.
     fn write(&mut self, batch: &WriteBatch) -> Result<(), StorageError>;
@@ -149,7 +150,7 @@ pub trait Storage: Send {
     ///
     /// The log does not change. [`Storage::compact`] removes the entries that the snapshot covers, and
     /// [`WriteBatch::truncate_after`] those that conflict with it. An implementation should keep the previous
-    /// snapshot and the log behind it: if the newest snapshot is damaged, nothing is lost.
+    /// snapshot and the log behind it: if the newest snapshot is corrupt, nothing is lost.
     ///
     /// If the reader has failed to read a newer snapshot, an implementation should drop that one and accept
     /// this one. The server has never used the newer one then, and would stop after a refusal.
@@ -157,7 +158,7 @@ pub trait Storage: Send {
     /// # Errors
     /// - [`StorageError::BadSnapshot`]: no finished snapshot has this description, or a newer one is
     ///   published. Nothing has changed.
-    /// - [`StorageError::Full`]: there is no room. The snapshot remains finished.
+    /// - [`StorageError::Full`]: there is no space. The snapshot remains finished.
     /// - Any other error: the snapshot may or may not be durable.
     fn publish(&mut self, snapshot: &SnapshotMeta) -> Result<(), StorageError>;
 
@@ -165,13 +166,13 @@ pub trait Storage: Send {
     /// snapshot covers them. An implementation may keep more.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no room for the removal itself; the server calls again later.
+    /// [`StorageError::Full`] if there was no space for the removal itself; the server calls again later.
     /// Otherwise the device refused.
     fn compact(&mut self, through: Index) -> Result<(), StorageError>;
 
-    /// Returns whether there is room beyond the reserve. A storage without a reserve returns true.
+    /// Returns whether there is space beyond the reserve. A storage without a reserve returns true.
     ///
-    /// Without that room the server takes no new data. Deletions, votes and other small writes use the
+    /// Without that space the server takes no new data. Deletions, votes and other small writes use the
     /// reserve.
     ///
     /// The server calls this method after each write as long as it returns true, so the call should cost
@@ -179,7 +180,8 @@ pub trait Storage: Send {
     /// implementation should refill its reserve during these calls.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
+    #[doc(alias = "has_space")]
     fn has_room(&mut self) -> Result<bool, StorageError> {
         Ok(true)
     }
@@ -191,7 +193,7 @@ pub trait Storage: Send {
     }
 
     /// Announces the size of the next snapshot. The log should leave that much space free, and
-    /// [`has_room`](Storage::has_room) should return false when it can't grow otherwise. Without room for a
+    /// [`has_room`](Storage::has_room) should return false when it can't grow otherwise. Without space for a
     /// snapshot, no deletion could ever shorten the log. The default does nothing.
     fn keep_free(&mut self, _bytes: u64) {}
 
@@ -200,7 +202,7 @@ pub trait Storage: Send {
     /// state does not change. The default does nothing.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn prepare_reclaim(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -210,7 +212,7 @@ pub trait Storage: Send {
     /// and when space is tight. The default does nothing.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn reclaim(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
@@ -221,21 +223,22 @@ pub trait Storage: Send {
     /// that disk. The default does nothing.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn probe(&mut self) -> Result<bool, StorageError> {
         Ok(false)
     }
 
-    /// Describes a file that is missing or too short, or other damage that the storage has met and has worked
+    /// Describes a file that is missing or too short, or other corruption that the storage has met and has worked
     /// around. The server then begins a repair.
     ///
     /// The server calls this method about twice a second, so it should not read the stored data:
     /// [`StorageReader::scrub`] does that. The default finds nothing.
+    #[doc(alias = "find_corruption")]
     fn find_damage(&mut self) -> Option<String> {
         None
     }
 
-    /// Begins the repair of damage that a running server has found. The stored state does not change.
+    /// Begins the repair of corruption that a running server has found. The stored state does not change.
     ///
     /// The server then publishes a snapshot that covers the present log, permits its compaction, and calls
     /// [`finish_repair`](Storage::finish_repair). So the storage only restores what a snapshot does not
@@ -243,18 +246,18 @@ pub trait Storage: Send {
     /// repeated. The default calls [`prepare_reclaim`](Storage::prepare_reclaim).
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn begin_repair(&mut self) -> Result<(), StorageError> {
         self.prepare_reclaim()
     }
 
     /// Removes the snapshots and the log from before [`begin_repair`](Storage::begin_repair), and does not
     /// reuse their space without a new allocation. Returns false if some of them must stay, for example for
-    /// lack of room. The server then repeats the whole repair later. The default calls
+    /// lack of space. The server then repeats the whole repair later. The default calls
     /// [`reclaim`](Storage::reclaim), and returns true.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of room.
+    /// If the device refused for another reason than lack of space.
     fn finish_repair(&mut self) -> Result<bool, StorageError> {
         self.reclaim().map(|()| true)
     }
@@ -329,7 +332,7 @@ pub trait SnapshotWriter: Send {
 /// One thread calls it. A call may block, but does not delay the storage thread. All data that one call
 /// returns existed together at some moment during the call: consecutive entries of one log, or bytes of one
 /// snapshot. `None` means that the data is not there, or was removed during the call. That is a normal
-/// result; damage is an error.
+/// result; corruption is an error.
 ///
 /// [`StorageError::Corrupt`] and [`StorageError::Failed`] are not final, because a read changes nothing. A
 /// running server replaces the unreadable data by a snapshot ([`Storage::begin_repair`]), and goes on
@@ -339,7 +342,7 @@ pub trait StorageReader: Send {
     /// Returns `None` if `from` was compacted or does not exist. The leader then sends a snapshot instead.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the entries are damaged; damaged entries are never returned. Otherwise
+    /// [`StorageError::Corrupt`] if the entries are corrupt; corrupt entries are never returned. Otherwise
     /// the device refused.
     fn entries(
         &mut self,
@@ -355,7 +358,7 @@ pub trait StorageReader: Send {
     /// one is published.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the bytes are damaged; damaged bytes are never returned. Otherwise the
+    /// [`StorageError::Corrupt`] if the bytes are corrupt; corrupt bytes are never returned. Otherwise the
     /// device refused.
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError>;
 
@@ -369,7 +372,7 @@ pub trait StorageReader: Send {
     /// the other two methods.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if data is damaged or missing. Otherwise the device refused.
+    /// [`StorageError::Corrupt`] if data is corrupt or missing. Otherwise the device refused.
     fn scrub(&mut self, _bytes: u64) -> Result<Option<u64>, StorageError> {
         Ok(None)
     }

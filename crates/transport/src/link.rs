@@ -19,9 +19,9 @@ use crate::{FrameReceiver, FrameSender, TransportError};
 
 /// Maximum number of frames in one event of a link that is not preferred.
 const EVENT_FRAMES: usize = 256;
-/// Maximum number of frames for which a link keeps room after a write.
+/// Maximum number of frames for which a link keeps capacity after a write.
 const SPARE_FRAMES: usize = 128;
-/// Longest write under a limit of waiting bytes.
+/// Maximum size of a write under a limit of waiting bytes.
 const STALL: Duration = Duration::from_secs(60);
 
 pub(crate) struct Link {
@@ -209,7 +209,7 @@ pub(crate) async fn finish(mut link: Link) {
     let _ = (&mut link.task.0).await;
 }
 
-/// Waits for the end of the write that is under way. Returns the sender, unless the connection is lost.
+/// Waits for the end of the write that is in progress. Returns the sender, unless the connection is lost.
 async fn free_sender(outgoing: Outgoing) -> Option<Box<dyn FrameSender>> {
     let sent = match outgoing {
         Outgoing::Dialing => return None,

@@ -30,8 +30,8 @@ const LINKS_PER_ACCEPTED: usize = 32;
 /// Links that a flush writes itself before it delegates, and most links of one [`DelegatedWrites`]. Their
 /// writes take far longer than the wake-up of a thread.
 const LINKS_PER_THREAD: usize = 64;
-/// Longest delegated write. If the threads fall behind, the writes grow. The event loop then does them itself,
-/// and so can't fill the memory with frames.
+/// Maximum size of a delegated write. If the threads fall behind, the writes grow. The event loop then does
+/// them itself, and so can't fill the memory with frames.
 const DELEGATED_BYTES: usize = 16 << 10;
 /// With [`Links::serve_on`], few links may delegate longer writes, up to this total.
 const ALL_DELEGATED_BYTES: usize = 16 << 20;
@@ -42,7 +42,7 @@ const OWN_FRAMES: usize = 4;
 /// Limits of [`Links`].
 #[derive(Clone, Debug)]
 pub struct LinkLimits {
-    /// Longest connection attempt.
+    /// Timeout of a connection attempt.
     pub connect_timeout: Duration,
     /// How long a closed link may still take to deliver its last frames.
     pub linger: Duration,
@@ -146,7 +146,7 @@ impl Links {
         }
     }
 
-    /// Limits the total of bytes that wait because other ends do not read. A write under way counts in full.
+    /// Limits the total of bytes that wait because other ends do not read. A write in progress counts in full.
     ///
     /// After 5 s above the limit, or at four times the limit, the links with most waiting bytes are closed.
     /// A link is also closed if one write takes 60 s.
@@ -214,9 +214,9 @@ impl Links {
         let transport = self.transport.clone();
         let reporter = inbox.clone();
         let address = address.to_owned();
-        let time_limit = self.limits.connect_timeout;
+        let connect_timeout = self.limits.connect_timeout;
         let task = Task::spawn(async move {
-            let connected = match timeout(time_limit, transport.connect(&address)).await {
+            let connected = match timeout(connect_timeout, transport.connect(&address)).await {
                 Ok(connected) => connected,
                 Err(_) => Err(TransportError::Unreachable { address, reason: "timed out".into() }),
             };
@@ -408,7 +408,7 @@ impl Links {
         self.flush_with(link, None);
     }
 
-    /// Begins to write the queued frames of a link, unless a write is under way. Then enforces the limits.
+    /// Begins to write the queued frames of a link, unless a write is in progress. Then enforces the limits.
     fn flush_with(&mut self, link: u64, delegated: Option<&mut DelegatedWrites>) {
         let share = if self.serving.is_some() { ALL_DELEGATED_BYTES / self.links.len().max(1) } else { 0 };
         let Some(entry) = self.links.get_mut(&link) else { return };

@@ -20,7 +20,7 @@ use crate::{Address, Atomix, ClusterId, Consistency, Error, Index, ResourceError
 
 /// Maximum number of parts of a snapshot that wait for the disk.
 const WAITING: usize = 4;
-/// Longest search for the leader after a backup.
+/// Timeout of the search for the leader after a backup.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Why a backup was not written.
@@ -158,7 +158,7 @@ impl Atomix {
             match copy(backup, server, draft.file.try_clone()?).await {
                 Ok(_) => return Ok((blocking(move || target.publish(&draft)).await?, cluster)),
                 Err(Fault::Server(_)) if servers.len() > 0 => {}
-                // The last server gets a second attempt. If its snapshot was damaged, it now takes another.
+                // The last server gets a second attempt. If its snapshot was corrupted, it now takes another.
                 Err(fault @ Fault::Server(_)) if first_fault.is_none() => {
                     first_fault = Some(fault);
                     servers = std::slice::from_ref(server).iter();
@@ -172,9 +172,9 @@ impl Atomix {
     #[doc(hidden)]
     pub async fn report_backup(&self, cluster: ClusterId) {
         let (options, transport) = self.reach();
-        let time_limit = options.connect_timeout.min(REPORT_TIMEOUT);
+        let report_timeout = options.connect_timeout.min(REPORT_TIMEOUT);
         if let Err(error) =
-            atomix_client::report_backup(transport, &options.servers, cluster, time_limit).await
+            atomix_client::report_backup(transport, &options.servers, cluster, report_timeout).await
         {
             tracing::warn!(%error, "the backup is complete, but the cluster has not recorded its time");
         }

@@ -274,7 +274,7 @@ fn as_text(answers: &[Answer], named: &BTreeMap<&str, Vec<(String, u64)>>) -> St
         if !status.notice.is_empty() {
             notes += &format!("{address}: {}\n", message(&status.notice));
         }
-        let found = if is_repaired(status) { "found damaged, and repaired" } else { "damaged" };
+        let found = if is_repaired(status) { "found corrupt, and repaired" } else { "corrupt" };
         notes.extend(status.damage.iter().map(|damage| format!("{address}: {found}: {damage}\n")));
     }
     if let Some(note) = too_few_votes(answers) {
@@ -285,7 +285,7 @@ fn as_text(answers: &[Answer], named: &BTreeMap<&str, Vec<(String, u64)>>) -> St
     format!("cluster {cluster}\n\n{servers}\n{counters}\n{notes}")
 }
 
-/// Returns whether all that a server has found damaged is repaired. Only an active member can be repaired.
+/// Returns whether all that a server has found corrupt is repaired. Only an active member can be repaired.
 fn is_repaired(status: &Status) -> bool {
     let takes_part = !["forming", "joiner", "removed", "failed"].contains(&status.role.as_str());
     takes_part && !status.damage.is_empty() && status.abstains_until.is_none() && !status.has_damaged_files()
@@ -299,20 +299,20 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
         answered(answers).max_by_key(|status| status.configuration_index).filter(|newest| !newest.joint)?;
     let voters = || newest.members.iter().filter(|member| member.kind == MemberKind::Voter);
     let repairing = || answered(answers).filter(|status| status.abstains_until.is_some());
-    let damaged = voters().filter(|voter| repairing().any(|status| status.server == Some(voter.id)));
-    let addresses: Vec<&str> = damaged.map(|voter| voter.client_address.as_str()).collect();
-    let damaged = addresses.len();
+    let corrupt = voters().filter(|voter| repairing().any(|status| status.server == Some(voter.id)));
+    let addresses: Vec<&str> = corrupt.map(|voter| voter.client_address.as_str()).collect();
+    let corrupt = addresses.len();
     let voters = voters().count();
     let addresses = addresses.join(", ");
     let needed = voters / 2 + 1;
     let is_led = answered(answers).any(|status| status.role == "leader");
     // A server of a cluster that is not formed yet knows no voters.
-    let lacks_majority = damaged > 0 && voters - damaged < needed;
+    let lacks_majority = corrupt > 0 && voters - corrupt < needed;
     if is_led || !lacks_majority {
         return None;
     }
     Some(format!(
-        "{damaged} of {voters} voters have no vote until they are repaired ({addresses}). \
+        "{corrupt} of {voters} voters have no vote until they are repaired ({addresses}). \
          Only a leader can repair them, but its election needs {needed} votes: see `atomix log verify`"
     ))
 }
@@ -360,9 +360,9 @@ mod tests {
         }
     }
 
-    const DAMAGE: &str = "log-0000000000000001.seg at 64: batch 1 fails";
+    const CORRUPTION: &str = "log-0000000000000001.seg at 64: batch 1 fails";
 
-    /// Answers of three voters: role, end of the repair, and whether the server found damage.
+    /// Answers of three voters: role, end of the repair, and whether the server found corruption.
     fn servers(states: [(&str, Option<u64>, bool); 3]) -> Vec<Answer> {
         let address = |place: usize| format!("127.0.0.1:{place}");
         let members: Vec<Member> = (1..=3)
@@ -375,13 +375,13 @@ mod tests {
                 priority: 0,
             })
             .collect();
-        let answer = |(place, (role, until, damaged)): (usize, (&str, Option<u64>, bool))| Answer {
+        let answer = |(place, (role, until, corrupt)): (usize, (&str, Option<u64>, bool))| Answer {
             address: address(place),
             status: Ok(Status {
                 server: Some(ServerId(place as u64)),
                 role: role.into(),
                 abstains_until: until.map(Index),
-                damage: if damaged { vec![DAMAGE.into()] } else { vec![] },
+                damage: if corrupt { vec![CORRUPTION.into()] } else { vec![] },
                 members: members.clone(),
                 ..Status::default()
             }),
@@ -396,9 +396,9 @@ mod tests {
             ("follower", Some(7), true),
             ("follower", None, true),
         ]));
-        assert!(text.contains(&format!("127.0.0.1:2: damaged: {DAMAGE}\n")), "{text}");
-        assert!(text.contains(&format!("repaired: {DAMAGE}\n")), "{text}");
-        assert_eq!(text.matches(DAMAGE).count(), 2, "{text}");
+        assert!(text.contains(&format!("127.0.0.1:2: corrupt: {CORRUPTION}\n")), "{text}");
+        assert!(text.contains(&format!("repaired: {CORRUPTION}\n")), "{text}");
+        assert_eq!(text.matches(CORRUPTION).count(), 2, "{text}");
         assert!(!text.contains("votes"), "one of three is no majority: {text}");
         for role in ["removed", "joiner", "failed"] {
             assert!(!as_text(&servers([(role, None, true); 3])).contains("repaired"), "{role}");

@@ -30,7 +30,7 @@ pub struct AutopilotOptions {
     pub zone: String,
     /// Time after which a member that does not answer loses its role. The leader's setting counts.
     pub replace_after: Duration,
-    /// Longest wait of a server that stops for the successor of its vote.
+    /// Maximum wait of a server that stops for the successor of its vote.
     pub hand_over_timeout: Duration,
     /// Whether this server knows that the cluster exists, and so takes no part in a new one.
     pub expects_cluster: bool,
@@ -90,7 +90,7 @@ fn may_go(node: &mut Node, members: &mut Members, server: ServerId) -> bool {
         return false;
     }
     take_step(node, members);
-    // A change that is under way may need the member's vote, or give it one.
+    // A change that is in progress may need the member's vote, or give it one.
     is_idle(node, members) && view(node, &members.presences).is_some_and(|view| view.may_go(server))
 }
 

@@ -94,7 +94,7 @@ pub(crate) fn is_fruitless(node: &Node, id: LinkId) -> bool {
 
 /// Returns whether the directory shows that this server never had the role that it was started to have. Then
 /// it was interrupted while joining, and goes on. If it once had the role, an operator has changed it since.
-/// If a snapshot or damage hides the earlier configurations, the server does not ask again.
+/// If a snapshot or corruption hides the earlier configurations, the server does not ask again.
 pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
     let below = |configuration: &Configuration| {
         node.own_record(configuration).is_none_or(|record| wants_more_than(node, record.kind))
@@ -103,10 +103,10 @@ pub(crate) fn was_interrupted(node: &Node, recovered: &Recovered) -> bool {
     let entries = recovered.older.configurations().iter().chain(&recovered.entries);
     let entries = entries.filter(|entry| entry.kind == EntryKind::Configuration);
     let mut logged = entries.filter_map(|entry| codec::from_bytes::<Configuration>(&entry.payload).ok());
-    let is_damaged = recovered.repair_until.is_some() || !recovered.damage.is_empty();
+    let is_corrupt = recovered.repair_until.is_some() || !recovered.damage.is_empty();
     let snapshot_names_this = forgotten.is_some_and(|configuration| node.own_record(configuration).is_some());
     node.joins()
-        && !is_damaged
+        && !is_corrupt
         && !snapshot_names_this
         && recovered.configuration.as_ref().is_some_and(below)
         && logged.all(|configuration| below(&configuration))

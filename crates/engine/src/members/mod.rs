@@ -19,11 +19,11 @@ use crate::node::Node;
 use crate::node::membership::{Membership, NonMember};
 use crate::output::Notice;
 
-/// How long a removed server may still connect, to learn of its removal: a multiple of the longest election
+/// How long a removed server may still connect, to learn of its removal: a multiple of the maximum election
 /// timeout.
 const GRACE: u32 = 10;
 
-/// Changes of members that are under way.
+/// Changes of members that are in progress.
 #[derive(Debug, Default)]
 pub(crate) struct Members {
     pub(crate) presences: Presences,

@@ -1,4 +1,4 @@
-//! A running server that finds its files damaged replaces them, and goes on (D11).
+//! A running server that finds its files corrupt replaces them, and goes on (D11).
 
 use std::time::Duration;
 
@@ -66,7 +66,7 @@ fn found(world: &World, server: usize) -> usize {
     world.servers[server]
         .notices
         .iter()
-        .filter(|notice| matches!(notice, Notice::FilesDamaged { .. }))
+        .filter(|notice| matches!(notice, Notice::FilesCorrupt { .. }))
         .count()
 }
 

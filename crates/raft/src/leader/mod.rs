@@ -23,7 +23,7 @@ use crate::{Output, quorum};
 use read_index::Reads;
 use transfer::Transfer;
 
-/// Age of a write at which its disk counts as hung, in multiples of the longest election timeout.
+/// Age of a write at which its disk counts as hung, in multiples of the maximum election timeout.
 const HUNG: u32 = 8;
 /// On a slow disk, the write must also have waited this many times as long as the one before.
 const HUNG_WRITES: u32 = 4;
@@ -34,7 +34,7 @@ pub(crate) struct Leader {
     /// Index of the no-op that begins its term.
     pub(crate) first: Index,
     pub(crate) progress: BTreeMap<ServerId, Progress>,
-    /// A follower that lost acknowledged entries without noticing the damage.
+    /// A follower that lost acknowledged entries without noticing the corruption.
     pub(crate) forgetful: Option<ServerId>,
     pub(crate) reads: Reads,
     pub(crate) lease: Lease,
@@ -48,7 +48,7 @@ pub(crate) struct Leader {
     since: LocalTime,
     /// The leader that handed over to this one (§3.10).
     predecessor: Option<ServerId>,
-    /// The transfer of leadership under way.
+    /// The transfer of leadership in progress.
     pub(crate) transfer: Option<Transfer>,
     /// Time without an answer after which a follower counts as silent.
     silence: Duration,
@@ -146,7 +146,7 @@ impl Leader {
         quorum::reached(server.log.configuration(), value)
     }
 
-    /// Whether a server has answered this leader within the shortest election timeout. The leader itself
+    /// Whether a server has answered this leader within the minimum election timeout. The leader itself
     /// always has.
     pub(crate) fn answers(&self, server: &Server, now: LocalTime, id: ServerId) -> bool {
         let recent = |contact| now.since(contact) < server.config.election_timeout.0;
@@ -176,7 +176,7 @@ impl Leader {
 
     /// Whether a disk that is full or nearly full keeps a quorum of voters from storing commands.
     ///
-    /// A voter that has not answered yet counts as one with free space until it is silent for the longest
+    /// A voter that has not answered yet counts as one with free space until it is silent for the maximum
     /// election timeout. Otherwise a new leader would refuse commands because the server with the full disk
     /// answered first.
     pub(crate) fn lacks_room(&self, server: &Server, now: LocalTime) -> bool {
@@ -233,7 +233,7 @@ impl LeaderContext<'_> {
         if self.advance_change() {
             return true;
         }
-        self.yield_for_room();
+        self.yield_for_disk_space();
         false
     }
 }

@@ -73,7 +73,7 @@ impl<R: Resource> Opening<R> {
             is_removed_unwritten: R::HOOKS.has_written.is_some(),
             keeps_configuration: R::HOOKS.opened_unused.is_some(),
         };
-        let encode = |most| CodecOf::<R>::encode_request(&[], configuration, most);
+        let encode = |max| CodecOf::<R>::encode_request(&[], configuration, max);
         let untyped = UntypedOpening::new(session, path, kind, &encode, sharing, timeout);
         Opening { untyped, state: PhantomData }
     }
@@ -140,7 +140,7 @@ impl UntypedOpening {
     }
 }
 
-/// The request is under way, so the servers will open an instance. The client waits for it in the background,
+/// The request is in progress, so the servers will open an instance. The client waits for it in the background,
 /// and closes it.
 impl Drop for UntypedOpening {
     fn drop(&mut self) {

@@ -51,7 +51,7 @@ pub struct Report {
     pub segments: Vec<SegmentFile>,
     /// All published snapshots, the oldest first.
     pub snapshots: Vec<SnapshotFile>,
-    /// Start of a batch that a crash interrupted. The next start removes it. This is not damage.
+    /// Start of a batch that a crash interrupted. The next start removes it. This is not corruption.
     pub torn: Option<Place>,
     /// What is wrong; empty if nothing is.
     pub findings: Vec<Finding>,
@@ -82,6 +82,7 @@ pub enum ManifestCopy {
     /// The file does not exist.
     Missing,
     /// Its checksums do not match.
+    #[doc(alias = "Corrupt")]
     Damaged,
     /// It belongs to another version of the format, or to another group.
     Foreign,
@@ -115,7 +116,7 @@ pub struct SegmentFile {
     /// Purpose of the file.
     pub part: Part,
     /// Number of the previous segment, and the offset at which the log leaves it. `None` if the log starts
-    /// here, or if the header is damaged.
+    /// here, or if the header is corrupt.
     pub follows: Option<(u64, u64)>,
     /// First and last batch in it.
     pub batches: Option<(u64, u64)>,
@@ -129,9 +130,10 @@ pub struct SegmentFile {
 pub enum Part {
     /// It is part of the log.
     Log,
-    /// It was part of the log, but the log is damaged before it.
+    /// It was part of the log, but the log is corrupt before it.
+    #[doc(alias = "BehindCorruption")]
     BehindDamage,
-    /// It is no longer part of the log. It was damaged, or entries before it are missing.
+    /// It is no longer part of the log. It was corrupted, or entries before it are missing.
     GivenUp,
     /// It has lost its header.
     Headless,
@@ -149,7 +151,7 @@ impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Part::Log => "log",
-            Part::BehindDamage => "behind damage",
+            Part::BehindDamage => "behind corruption",
             Part::GivenUp => "given up",
             Part::Headless => "headless",
             Part::Prepared => "prepared",
@@ -181,6 +183,7 @@ pub enum SnapshotState {
     /// Its checksums match.
     Whole,
     /// Its checksums do not match.
+    #[doc(alias = "Corrupt")]
     Damaged,
     /// It belongs to another version of the format, or to another group.
     Foreign,
@@ -242,7 +245,7 @@ impl Report {
 fn copy(copy: &Copy) -> ManifestCopy {
     match copy {
         Copy::Missing => ManifestCopy::Missing,
-        Copy::Damaged { .. } => ManifestCopy::Damaged,
+        Copy::Corrupt { .. } => ManifestCopy::Damaged,
         Copy::Foreign => ManifestCopy::Foreign,
         Copy::Whole(generation, _) => ManifestCopy::Whole(*generation),
     }

@@ -1,4 +1,4 @@
-//! Describes damage in words for operators.
+//! Describes corruption in words for operators.
 
 use std::fmt;
 
@@ -65,13 +65,13 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Finds damage outside the log.
+/// Finds corruption outside the log.
 pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots) -> Vec<Finding> {
     let mut findings = Vec::new();
     let other = "the other copy is whole, and replaces it at the next start";
     for (copy, name) in copies.0.iter().zip(names::MANIFESTS).filter(|_| copies.newest().is_some()) {
         match copy {
-            Copy::Damaged { .. } => findings.push(Finding::of(name, "does not verify", other)),
+            Copy::Corrupt { .. } => findings.push(Finding::of(name, "does not verify", other)),
             Copy::Missing => findings.push(Finding::of(name, "is missing", other)),
             Copy::Foreign | Copy::Whole(..) => {}
         }
@@ -84,9 +84,9 @@ pub(super) fn of_files(copies: &Copies, listing: &Listing, snapshots: &Snapshots
     let named = copies.newest().and_then(|(_, manifest)| manifest.snapshot);
     let lost = named.filter(|named| !listing.snapshots.iter().any(|(last, _)| last == named));
     findings.extend(lost.map(|last| Finding::of(names::snapshot(last), "is missing", instead.clone())));
-    let damaged = snapshots.damaged.iter();
+    let corrupt = snapshots.corrupt.iter();
     findings
-        .extend(damaged.map(|last| Finding::of(names::snapshot(*last), "does not verify", instead.clone())));
+        .extend(corrupt.map(|last| Finding::of(names::snapshot(*last), "does not verify", instead.clone())));
     findings
 }
 
@@ -107,7 +107,7 @@ pub(super) fn headerless<'a>(
     segments.iter().filter(lost).map(|segment| segment.number)
 }
 
-/// Describes damage in a part of the log that only older snapshots need.
+/// Describes corruption in a part of the log that only older snapshots need.
 pub(super) fn of_covered(tail: Tail) -> Finding {
     let what = format!("batch {} does not verify", tail.next_batch);
     let follows = "a snapshot covers it, so nothing is lost; the next start removes it";
@@ -165,7 +165,7 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
     let what = match survey.facts.fit {
         Fit::Joined | Fit::Conflicting => return findings,
         Fit::Short => {
-            format!("the log ends with {last}, but a snapshot that ended at {newest} is damaged or lost")
+            format!("the log ends with {last}, but a snapshot that ended at {newest} is corrupt or lost")
         }
         Fit::Gap if base.index > start.index => {
             format!(
@@ -173,7 +173,7 @@ fn of_missing(survey: &Survey) -> Vec<Finding> {
             )
         }
         Fit::Gap => format!(
-            "a snapshot that ended at {newest} is damaged or lost, and entries after {start} are missing"
+            "a snapshot that ended at {newest} is corrupt or lost, and entries after {start} are missing"
         ),
     };
     let file = scanned.tail.map(|tail| {

@@ -45,7 +45,7 @@ struct ExtensionForm<'a, D> {
     extension: Extension,
     #[serde(with = "ordered")]
     leases: OrdMap<Caller, Grant>,
-    /// The details of the tasks that wait, are in hand, and are dead, each in the order of their ids.
+    /// The details of the tasks that wait, are in progress, and are dead, each in the order of their ids.
     details: [D; 3],
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     additions: Option<AdditionsForm<'a>>,
@@ -57,7 +57,7 @@ struct AdditionsForm<'a> {
     pacing: Pacing,
     #[serde(with = "ordered")]
     local_ticks: OrdMap<String, Vec<Span>>,
-    /// The additions of the tasks that wait, are in hand, and are dead, each in the order of their ids.
+    /// The additions of the tasks that wait, are in progress, and are dead, each in the order of their ids.
     tasks: [Vec<(Index, Cow<'a, Additions>)>; 3],
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     imports: Option<Vec<(ImportId, u64)>>,
@@ -67,7 +67,7 @@ fn additions_of(tasks: &OrdMap<Index, Task>) -> Vec<(Index, Cow<'_, Additions>)>
     tasks.iter().filter_map(|(id, task)| Some((*id, Cow::Borrowed(task.additions()?)))).collect()
 }
 
-/// Reads the last field, which a snapshot may have left out. Damaged bytes are still refused, because a
+/// Reads the last field, which a snapshot may have left out. Corrupt bytes are still refused, because a
 /// restored state must give the same bytes again.
 fn read_last<'de, D: Deserializer<'de>, T: Deserialize<'de>>(deserializer: D) -> Result<Option<T>, D::Error> {
     Ok(Option::deserialize(deserializer).unwrap_or_default())

@@ -115,7 +115,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// A task is done when `worker` has returned `Ok`. After an error or a panic, the task waits for its next
     /// attempt, and this worker goes on. The handler is dropped when its task is lost. If this future is
     /// dropped, the task returns: see [the module](crate::queue). A client that recovers goes on with the
-    /// next task. While the client or the servers have no room, the worker waits.
+    /// next task. Under backpressure from the client or the servers, the worker waits.
     ///
     /// The error may have any type. The task keeps the text of a [`Failure`](crate::queue::Failure), a
     /// string, an `io::Error`, a `Box<dyn Error>` or an error of this crate. Of other errors it keeps the
@@ -139,7 +139,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on,
-    /// and later openings with other settings succeed with a warning in the log. An attempt that is under way
+    /// and later openings with other settings succeed with a warning in the log. An attempt that is in progress
     /// keeps its patience and its time limit, and a task that waits keeps its time.
     ///
     /// A new release with other settings opens the queue with the default ones, and then calls this:
@@ -175,7 +175,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Hands out no further task until [`DistributedTaskQueue::resume`]. Attempts that are under way go on, and
+    /// Hands out no further task until [`DistributedTaskQueue::resume`]. Attempts that are in progress go on, and
     /// clients can still submit. Returns `false` if the queue was paused already.
     ///
     /// ```
