@@ -32,8 +32,8 @@ use crate::exit::{Exit, Result, ensure, failure, say};
 use crate::output::stderr;
 use crate::signals::unless_interrupted;
 
-/// Timeout of the whole demo.
-const DEMO_TIMEOUT: Duration = Duration::from_secs(50);
+/// Timeout of the whole demo. It only ends a demo that hangs, because a busy machine can need over a minute.
+const DEMO_TIMEOUT: Duration = Duration::from_secs(300);
 /// Lines of each server's log that the demo prints after a failure.
 const LOG_LINES: usize = 15;
 
