@@ -96,10 +96,10 @@ impl Service {
     /// can't use up the grace period that the hand-over of the vote needs.
     ///
     /// # Errors
-    /// As [`Service::shutdown`], or else the error of the program's server.
-    pub async fn shutdown_after(
+    /// As [`Service::shutdown`], or else the error of the program's server: an [`io::Error`] or an [`Error`].
+    pub async fn shutdown_after<E: Into<ServiceError>>(
         self,
-        server: impl IntoFuture<Output = io::Result<()>>,
+        server: impl IntoFuture<Output = Result<(), E>>,
         drain: Duration,
     ) -> Result<(), ServiceError> {
         let stopping = self.stopping();
@@ -113,7 +113,7 @@ impl Service {
             () = overdue => Ok(()),
         };
         self.shutdown().await?;
-        Ok(served?)
+        served.map_err(Into::into)
     }
 
     /// As [`Service::shutdown`], but the replica also [leaves](Replica::leave) the cluster for good.

@@ -66,7 +66,8 @@ pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
     let is_led = answered(answers).any(|status| status.leader.is_some());
     Some(match members.iter().find(is_there).map(|member| member.id) {
         Some(id) if is_led => {
-            format!("{check}; if server {id} is gone for good, run `atomix member remove {id}`")
+            let automatic = "with automatic roles, the leader does that by itself";
+            format!("{check}; if server {id} is gone for good, run `atomix member remove {id}` ({automatic})")
         }
         Some(id) => format!("{check}; no server leads, and without a majority server {id} can't be removed"),
         None if members.is_empty() => check.into(),
