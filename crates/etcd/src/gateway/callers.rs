@@ -78,6 +78,11 @@ impl Callers {
         {
             return Err(refusals::invalid_token());
         }
+        // A caller that may only read can't create the store, and may arrive before the gateway has done so. If the
+        // gateway fails, the caller's own request reports why.
+        if self.local.lacks_store().await {
+            _ = self.own.latest().await;
+        }
         let admit = async {
             let builder = self.reception.builder(&guest).map_err(refusals::of_client)?;
             Ok(Caller::new(builder, self.reception.servers(), self.local.clone(), guest == Guest::Anonymous))

@@ -113,6 +113,11 @@ impl Local {
         self.reach(Index::ZERO).await
     }
 
+    /// Returns whether this server has a copy of the data, and the store is not in it.
+    pub(super) async fn lacks_store(&self) -> bool {
+        self.reader.read::<Store>(PATH).await.is_ok_and(|store| store.get().is_none())
+    }
+
     /// Returns the name of the client that a token stands for in this copy.
     pub(super) async fn client_of(&self, token: &AccessToken) -> Option<String> {
         let rules = self.reader.read::<Permissions>(permissions::PATH).await.ok()?;

@@ -139,6 +139,17 @@ async fn neither_a_further_ca_nor_a_default_client_gives_more_than_its_name() {
 }
 
 #[tokio::test]
+async fn a_reader_that_arrives_before_the_store_exists_is_not_denied() {
+    let server = Guarded::start().await;
+    let gateway = Gateway::builder(&server.replica).start(listener()).unwrap();
+    let connect = |name| server.connect(&gateway, Some((&server.authority, name)));
+    connect("writer").put("a", "").await;
+    // The gateway creates the store again only at its next round.
+    server.replica.atomix().delete_forced(PATH).await.unwrap();
+    assert_eq!(connect("reader").all(true).await.unwrap().count, 0);
+}
+
+#[tokio::test]
 async fn strangers_take_no_connection_from_a_client_with_a_login() {
     let server = Guarded::start().await;
     let password = "a password of some length, for reader";
