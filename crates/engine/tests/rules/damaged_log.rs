@@ -156,7 +156,7 @@ fn d4_the_notice_names_the_servers_without_a_vote() {
         let notice = world.status(third).notice;
         notice.starts_with("no leader is known; no vote for this server from ")
             && [&first, &second].iter().all(|address| notice.contains(address.as_str()))
-            && notice.contains("corrupt and has no vote until it is repaired")
+            && notice.contains("corrupted and has no vote until it is repaired")
     });
     world.run(Duration::from_secs(5));
     assert_eq!(world.leader(), None, "{}", world.describe());
