@@ -60,7 +60,7 @@ pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Res
 /// Returns whether there was a resource.
 async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration) -> Result<bool> {
     if !force {
-        return Ok(atomix.delete(path).await.map_err(not_deleted)?);
+        return atomix.delete(path).await.map_err(not_deleted);
     }
     let deleted = atomix.delete_forced(path).await.map_err(not_deleted)?;
     if deleted != Deleted::Revoking {
