@@ -104,9 +104,11 @@ impl Block {
             "sh" => Language::Shell,
             "rust" if tags.contains(&"ignore") => Language::IgnoredRust,
             "rust" => Language::Rust,
-            "text" | "toml" | "yaml" | "json" | "nginx" | "python" => Language::Data,
+            "text" | "toml" | "yaml" | "json" | "nginx" | "python" | "sql" => Language::Data,
             // Commands under another name, such as `bash`, would never run.
-            _ => bail!("the language of a block must be sh, rust, python, text, toml, yaml, json or nginx"),
+            _ => bail!(
+                "the language of a block must be sh, rust, python, text, toml, yaml, json, sql or nginx"
+            ),
         };
         match (language, &treatment) {
             (Language::IgnoredRust, Treatment::Default) => {
