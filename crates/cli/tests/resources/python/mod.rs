@@ -2,6 +2,7 @@
 
 mod history;
 
+use std::cell::Cell;
 use std::path::Path;
 use std::process::Stdio;
 use std::sync::Arc;
@@ -134,11 +135,12 @@ impl Trial {
     }
 }
 
-/// Contends for the lock, and reports that as the callers do.
-async fn contend(atomix: &Atomix, log: &Log) {
+/// Contends for the lock until the trial is over, and reports that as the callers do. If the trial cancelled this
+/// function instead, a dropped guard would release the lock without a report.
+async fn contend(atomix: &Atomix, log: &Log, is_over: &Cell<bool>) {
     let say = |line: String| log.send_modify(|history| history.read(RUST, &line));
     let lock = atomix.lock("/lock").await.expect("a lock");
-    loop {
+    while !is_over.get() {
         let guard = lock.lock().await.expect("the lock");
         let from = now();
         say(format!("holds {} {from} {}", guard.token(), from + guard.valid_for().as_secs_f64()));
@@ -161,7 +163,7 @@ async fn trial(length: Duration) {
         atomix.election("/primary").await.expect("an election").on_election().await.expect("a candidacy");
 
     let (log, began, mut rounds) = (trial.log.clone(), now(), 0);
-    let (is_over, mut submitted) = (std::cell::Cell::new(false), 0);
+    let (is_over, mut submitted) = (Cell::new(false), 0);
     let faults = async {
         while rounds == 0 || now() < began + length.as_secs_f64() {
             trial.disturb().await;
@@ -177,8 +179,7 @@ async fn trial(length: Duration) {
         }
     };
     tokio::select! {
-        ((), ()) = async { tokio::join!(faults, submit) } => {}
-        () = contend(&atomix, &log) => {}
+        ((), (), ()) = async { tokio::join!(faults, submit, contend(&atomix, &log, &is_over)) } => {}
         elected = standby.next() => panic!("the standby has taken over: {elected:?}"),
     }
     let ended = now();
