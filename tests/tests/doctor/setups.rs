@@ -45,7 +45,7 @@ async fn a_server_of_an_earlier_release_is_named_and_is_not_taken_for_healthy() 
     let doctor = Doctor::new(Arc::new(route), servers.cluster.addresses()).host(servers.cluster.host());
     let report =
         report_of(&doctor, &[(Warning, Subject::MixedVersions), (Warning, Subject::NotExamined)]).await;
-    says(&report.findings[0], "an earlier release at 127.0.0.1:8702", "finish the upgrade");
+    says(&report.findings[0], "an earlier release at 127.0.0.1:8702", "to one version");
     says(&report.findings[1], "too old", "upgrade");
 }
 

@@ -56,7 +56,7 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
             Some(format!("the servers run different programs; `{kind}` is {}", differences(evidence, level)?))
         })?
     };
-    let remedy = "finish the upgrade, one server at a time, reserves too; `atomix upgrade status` shows what stays off until then";
+    let remedy = "bring all servers to one version, one at a time, reserves too; under a new leader, `atomix upgrade status` shows what stays off until then";
     Some(Finding::new(Severity::Warning, Subject::MixedVersions, &problem, remedy))
 }
 
