@@ -69,7 +69,7 @@ fn state(status: &UpgradeStatus) -> &'static str {
         UpgradeStatus { hold: Some(_), pending, .. } if pending.is_empty() => "next-is-held",
         UpgradeStatus { hold: Some(_), .. } => "held",
         UpgradeStatus { pending, .. } if pending.is_empty() => "finished",
-        _ => "under-way",
+        _ => "in-progress",
     }
 }
 
