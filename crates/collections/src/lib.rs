@@ -45,7 +45,7 @@ pub use crate::set::{DistributedSet, SetChange, SetStream};
 /// What `atomix export` and `atomix import` need of maps, sets and multimaps.
 #[doc(hidden)]
 pub mod tables {
-    pub use crate::map::table::{Maps, MultiMaps, Sets, Table, TableKind, op, stored_entries};
+    pub use crate::map::table::{Maps, MultiMaps, Sets, Table, op, stored_entries};
 }
 
 #[doc(hidden)]

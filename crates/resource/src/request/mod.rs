@@ -3,8 +3,8 @@
 //! Each decision about a request matches all variants of [`Request`]: its effect, its right, and its cost. So
 //! the compiler asks for these decisions when a variant is added.
 //!
-//! Released clients use two tricks, which only this module knows. Some commands have the form of an opening,
-//! and some have a [mark](marks).
+//! So that released servers and clients can take part, some commands have the form of an opening, and some
+//! have a [mark](marks). The engine's memory quota also tells those commands from real openings.
 
 pub(crate) mod marks;
 

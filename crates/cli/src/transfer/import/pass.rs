@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use atomix::collections::tables::{Maps, MultiMaps, Sets};
+use atomix::collections::tables::{Maps, MultiMaps, Sets, Table};
 use atomix::resource::{self, Handle, Sharing};
 use atomix::{Atomix, Session};
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -97,9 +97,9 @@ impl<'a> Pass<'a> {
                 self.tally.new = self.resource.records;
                 self.bar.inc(self.resource.records);
             }
-            Kind::Map => tables::import::<Maps>(&mut self).await?,
-            Kind::Set => tables::import::<Sets>(&mut self).await?,
-            Kind::MultiMap => tables::import::<MultiMaps>(&mut self).await?,
+            Kind::Map => tables::import::<Table<Maps>>(&mut self).await?,
+            Kind::Set => tables::import::<Table<Sets>>(&mut self).await?,
+            Kind::MultiMap => tables::import::<Table<MultiMaps>>(&mut self).await?,
             Kind::LegacyMap => tables::import_legacy(&mut self).await?,
             Kind::Value | Kind::Long | Kind::Semaphore | Kind::Latch | Kind::Shards => {
                 singles::import(&mut self).await?;

@@ -6,8 +6,7 @@
 use atomix::Consistency;
 use atomix::collections::legacy::map::{MapState, op as legacy};
 use atomix::collections::tables::op::{Entry, Get, MapRefusal, When, Write};
-use atomix::collections::tables::{Table, TableKind};
-use atomix::resource::Bytes;
+use atomix::resource::{Answer, Apply, Bytes, Resource};
 use futures_util::future::{FutureExt, LocalBoxFuture};
 
 use super::pass::{Found, Pass};
@@ -24,8 +23,11 @@ enum Request {
 /// The reply to a request that is in progress: the entry that the key had.
 type Reply = LocalBoxFuture<'static, Result<Option<Entry>>>;
 
-pub(super) async fn import<K: TableKind>(pass: &mut Pass<'_>) -> Result {
-    let table = pass.open::<Table<K>>(&()).await?;
+pub(super) async fn import<T>(pass: &mut Pass<'_>) -> Result
+where
+    T: Resource<Configuration = ()> + Answer<Get> + Apply<Write>,
+{
+    let table = pass.open::<T>(&()).await?;
     let send = |request, key, value, keep_ms| {
         let when = match request {
             Request::Read => {
