@@ -68,7 +68,7 @@ pub fn check_built_in_divergence(seeds: Range<u64>) -> Result<DivergenceRepairs,
         .map(|coverage| coverage.divergence)
 }
 
-/// Runs enough seeds of [`check_divergence`] to include a leader with a wrong copy.
+/// Runs enough seeds of [`check_divergence`] to include a follower that waits long for a right state.
 ///
 /// # Errors
 /// As [`check_divergence`].
