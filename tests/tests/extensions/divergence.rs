@@ -101,9 +101,13 @@ async fn the_odd_server_takes_the_state_of_the_others() {
     let careless: DistributedCareless = within(atomix.get("/careless")).await.expect("it opens");
     // The leader applies the command first, so it must hand over before it can get another state.
     within(careless.slip()).await.expect("done");
-    tokio::time::sleep(Duration::from_secs(60)).await;
-    let is_replaced = |server| cluster.running(server).status().counters.snapshots_installed > 0;
-    assert!((0..3).any(is_replaced), "no server has got another state");
+    let replacement = async {
+        let is_replaced = |server| cluster.running(server).status().counters.snapshots_installed > 0;
+        while !(0..3).any(is_replaced) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::time::timeout(Duration::from_secs(60), replacement).await.expect("a server gets another state");
     for server in 0..3 {
         assert_eq!(within(careless.slips()).await, Ok(0));
         // Another one leads then, if this one did.

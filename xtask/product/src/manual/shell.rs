@@ -48,7 +48,7 @@ pub(super) enum Network {
 impl Network {
     /// Returns an isolated network if this user can create one.
     pub(super) fn best() -> Network {
-        // An ordinary user keeps the own id. As root, nginx would change to a user that the namespace lacks.
+        // An ordinary user is not mapped to root, or nginx would switch to a user that the namespace lacks.
         let as_user = &["--net", "--map-current-user", "--keep-caps"];
         let candidates = [Network::Isolated(&["--net"]), Network::Isolated(as_user)];
         let works = |network: &Network| network.bash("true").output().is_ok_and(|end| end.status.success());
