@@ -6,31 +6,11 @@ use std::time::Duration;
 use atomix_resource::grant::{GrantEvent, Refusal, Verdict, Wait};
 use atomix_resource::{Consistency, Handle, Registry, Resource, ResourceError, Sequence, SessionId, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
-use proptest::{collection::vec, prelude::*};
+use test_histories::Step;
 
 use super::op::*;
 use super::*;
 use crate::register::loopback;
-
-const PARTIES: u32 = 3;
-
-#[derive(Clone, Debug)]
-enum Step {
-    Arrive(Option<u64>),
-    /// The party at this place leaves, if it is the client's own.
-    Leave(usize),
-    Advance(u64),
-    EndSession,
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        6 => prop::option::of(1u64..2_000).prop_map(Step::Arrive),
-        1 => (0usize..3).prop_map(Step::Leave),
-        1 => (0u64..1_000).prop_map(Step::Advance),
-        1 => Just(Step::EndSession),
-    ]
-}
 
 type Party = (SessionId, Sequence, Option<u64>);
 type Told = Vec<(SessionId, Sequence, Verdict<()>)>;
@@ -42,8 +22,12 @@ fn end(waiting: &mut Vec<Party>, told: &mut Told, verdict: Verdict<()>, left: Op
     }
 }
 
-fn open(loopback: &Loopback, told: &Arc<Mutex<Told>>) -> (Handle<Barrier>, atomix_resource::Subscription) {
-    let handle = ready(Handle::open(&loopback.session(), "/b", &Some(PARTIES), Sharing::Shared)).unwrap();
+fn open(
+    loopback: &Loopback,
+    parties: u32,
+    told: &Arc<Mutex<Told>>,
+) -> (Handle<Barrier>, atomix_resource::Subscription) {
+    let handle = ready(Handle::open(&loopback.session(), "/b", &Some(parties), Sharing::Shared)).unwrap();
     let session = handle.session().id();
     let sink = told.clone();
     let events = handle.events(move |_, event| match event {
@@ -55,70 +39,80 @@ fn open(loopback: &Loopback, told: &Arc<Mutex<Told>>) -> (Handle<Barrier>, atomi
     (handle, events)
 }
 
-proptest! {
-    #[test]
-    fn a_barrier_does_what_its_model_does(steps in vec((0usize..4, step()), 1..60)) {
-        const BROKEN: Verdict<()> = Verdict::Refused(Refusal::Broken);
-        let loopback = loopback();
-        let told = Arc::default();
-        let mut expected = Told::new();
-        let (observer, _events) = open(&loopback, &told);
-        let mut clients = [0; 4].map(|_| open(&loopback, &told));
-        let mut waiting: Vec<Party> = Vec::new();
-        for (client, step) in steps {
-            let handle = &clients[client].0;
-            let session = handle.session().id();
-            match step {
-                Step::Arrive(limit) => {
-                    let mut party = Sequence::ZERO;
-                    let wait = limit.map_or(Wait::Forever, Wait::Milliseconds);
-                    let call = handle.command_numbered(&Arrive { wait }, |number| party = number);
-                    let (_, verdict) = ready(call).unwrap();
-                    if waiting.len() as u32 + 1 == PARTIES {
-                        prop_assert_eq!(verdict, Verdict::Granted(true));
-                        end(&mut waiting, &mut expected, Verdict::Granted(()), None);
-                    } else {
-                        prop_assert_eq!(verdict, Verdict::Waiting);
-                        waiting.push((session, party, limit.map(|limit| loopback.applied().1.0 + limit)));
-                    }
-                }
-                Step::Leave(place) => {
-                    let named = waiting.get(place).copied().filter(|party| party.0 == session);
-                    let request = named.map_or(Sequence(1), |party| party.1);
-                    prop_assert_eq!(ready(handle.command(&Leave { request })).unwrap().1, named.is_some());
-                    if named.is_some() {
-                        end(&mut waiting, &mut expected, BROKEN, named);
-                    }
-                }
-                Step::Advance(milliseconds) => {
-                    loopback.advance(Duration::from_millis(milliseconds));
-                    let now = loopback.applied().1.0;
-                    let late = waiting.iter().copied().filter(|party| party.2.is_some_and(|until| until <= now));
-                    if let Some(late) = late.min_by_key(|party| party.2) {
-                        expected.push((late.0, late.1, Verdict::Refused(Refusal::TimedOut)));
-                        end(&mut waiting, &mut expected, BROKEN, Some(late));
-                    }
-                }
-                Step::EndSession => {
-                    loopback.close(session);
-                    if waiting.iter().any(|party| party.0 == session) {
-                        waiting.retain(|party| party.0 != session);
-                        end(&mut waiting, &mut expected, BROKEN, None);
-                    }
-                    clients[client] = open(&loopback, &told);
+#[test]
+fn a_barrier_does_what_its_model_does() {
+    let weights = [("Arrive", 8), ("Leave", 2), ("Advance", 2), ("EndSession", 1)];
+    test_histories::check(BarrierOperations::LIST, &weights, run_history);
+}
+
+fn run_history(limits: &Step, steps: &[Step]) {
+    const BROKEN: Verdict<()> = Verdict::Refused(Refusal::Broken);
+    let loopback = loopback();
+    let parties = limits.pick(&[1, 2, 3, 3, 4]);
+    let told = Arc::default();
+    let mut expected = Told::new();
+    let (observer, _events) = open(&loopback, parties, &told);
+    let mut clients = [0; 4].map(|_| open(&loopback, parties, &told));
+    let mut waiting: Vec<Party> = Vec::new();
+    for step in steps {
+        let client = step.index(4);
+        let handle = &clients[client].0;
+        let session = handle.session().id();
+        match step.name {
+            "Arrive" => {
+                let limit = step.pick(&[None, Some(1 + step.below(2_000))]);
+                let mut party = Sequence::ZERO;
+                let wait = limit.map_or(Wait::Forever, Wait::Milliseconds);
+                let call = handle.command_numbered(&Arrive { wait }, |number| party = number);
+                let (_, verdict) = ready(call).unwrap();
+                if waiting.len() as u32 + 1 == parties {
+                    assert_eq!(verdict, Verdict::Granted(true));
+                    end(&mut waiting, &mut expected, Verdict::Granted(()), None);
+                } else {
+                    assert_eq!(verdict, Verdict::Waiting);
+                    waiting.push((session, party, limit.map(|limit| loopback.applied().1.0 + limit)));
                 }
             }
-            loopback.snapshot_and_restore(crate::register(Registry::new()));
-            let (_, found) = ready(observer.query(&Inspect {}, Consistency::Linearizable)).unwrap();
-            prop_assert_eq!(found, Inspection { parties: PARTIES, waiting: waiting.len() as u32 });
-            // Events of one entry reach the sessions in any order.
-            let mut told = told.lock().unwrap().clone();
-            told.sort_by_key(|(session, party, _)| (*session, *party));
-            expected.sort_by_key(|(session, party, _)| (*session, *party));
-            prop_assert_eq!(&told, &expected);
+            "Leave" => {
+                let named =
+                    waiting.get(step.index(waiting.len())).copied().filter(|party| party.0 == session);
+                let request = named.map_or(Sequence(1), |party| party.1);
+                assert_eq!(ready(handle.command(&Leave { request })).unwrap().1, named.is_some());
+                if named.is_some() {
+                    end(&mut waiting, &mut expected, BROKEN, named);
+                }
+            }
+            "Advance" => {
+                loopback.advance(Duration::from_millis(step.below(1_000)));
+                let now = loopback.applied().1.0;
+                let late = waiting.iter().copied().filter(|party| party.2.is_some_and(|until| until <= now));
+                if let Some(late) = late.min_by_key(|party| party.2) {
+                    expected.push((late.0, late.1, Verdict::Refused(Refusal::TimedOut)));
+                    end(&mut waiting, &mut expected, BROKEN, Some(late));
+                }
+            }
+            "EndSession" => {
+                loopback.close(session);
+                if waiting.iter().any(|party| party.0 == session) {
+                    waiting.retain(|party| party.0 != session);
+                    end(&mut waiting, &mut expected, BROKEN, None);
+                }
+                clients[client] = open(&loopback, parties, &told);
+            }
+            // It follows each step.
+            "Inspect" => {}
+            _ => step.unknown(),
         }
-        loopback.assert_undone();
+        loopback.snapshot_and_restore(crate::register(Registry::new()));
+        let (_, found) = ready(observer.query(&Inspect {}, Consistency::Linearizable)).unwrap();
+        assert_eq!(found, Inspection { parties, waiting: waiting.len() as u32 });
+        // Events of one entry reach the sessions in any order.
+        let mut told = told.lock().unwrap().clone();
+        told.sort_by_key(|(session, party, _)| (*session, *party));
+        expected.sort_by_key(|(session, party, _)| (*session, *party));
+        assert_eq!(&told, &expected);
     }
+    loopback.assert_undone();
 }
 
 #[test]

@@ -1,44 +1,25 @@
 //! An election against a naive model, and the bytes of its operations and events.
 
-use std::sync::{Arc, Mutex};
+use std::collections::BTreeMap;
 
-use atomix_resource::grant::{GrantEvent, Verdict};
-use atomix_resource::{Consistency, Handle, Registry, Resource, Sequence, SessionId, Sharing};
-use atomix_testkit::loopback::{Loopback, ready};
-use proptest::{collection::vec, prelude::*};
+use atomix_resource::grant::{GrantEvent, Refusal, Verdict};
+use atomix_resource::{Bytes, Registry, Resource, Sequence, SessionId};
+use test_histories::{Client, NO_REQUEST, Step};
 
 use super::op::*;
 use super::*;
 use crate::register::loopback;
 use crate::token::Token;
 
-#[derive(Clone, Debug)]
-enum Step {
-    Stand,
-    /// The candidate at this place leaves. The first is the leader.
-    Leave(usize),
-    Evict,
-    Promote(usize),
-    EndSession,
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        4 => Just(Step::Stand),
-        3 => (0usize..4).prop_map(Step::Leave),
-        1 => Just(Step::Evict),
-        1 => (0usize..3).prop_map(Step::Promote),
-        1 => Just(Step::EndSession),
-    ]
-}
-
 /// The leader first, then the candidates in their order.
 #[derive(Default)]
 struct Model {
     queue: Vec<(SessionId, Sequence)>,
+    data: BTreeMap<(SessionId, Sequence), Bytes>,
     epoch: u64,
     evicted: bool,
-    told: Vec<Option<Leader>>,
+    /// The events for watchers in the present step.
+    told: Vec<ElectionEvent>,
 }
 
 impl Model {
@@ -60,84 +41,110 @@ impl Model {
 
     fn tell(&mut self, before: Option<Leader>) {
         if self.leader() != before {
-            self.told.push(self.leader());
+            self.told.push(ElectionEvent::Leader(self.leader()));
         }
+    }
+
+    fn stand(&mut self, client: &Client<Election>, data: Option<Bytes>) {
+        let verdict = match data.clone() {
+            Some(data) => client.run(StandWith { data }),
+            None => client.run(Stand {}),
+        };
+        if data.as_ref().is_some_and(|data| data.len() > DATA_BYTES) {
+            return assert_eq!(verdict, Verdict::Refused(Refusal::TooMany));
+        }
+        assert_eq!(verdict, if self.queue.is_empty() { Verdict::Granted(()) } else { Verdict::Waiting });
+        let candidate = (client.session(), client.sequence());
+        self.data.extend(data.map(|data| (candidate, data)));
+        self.change(client.index().0, |queue| queue.push(candidate));
+    }
+
+    /// Ends a candidacy of the client. Returns whether the client had that many.
+    fn leave(&mut self, client: &Client<Election>, nth: usize) -> bool {
+        let named = self.queue.iter().copied().filter(|(owner, _)| *owner == client.session()).nth(nth);
+        let candidate = named.map_or(NO_REQUEST, |(_, candidate)| candidate);
+        assert_eq!(client.run(Leave { candidate }), named.is_some());
+        self.change(client.index().0, |queue| queue.retain(|found| Some(*found) != named));
+        named.is_some()
+    }
+
+    fn take(&mut self, clients: &[Client<Election>], step: &Step) {
+        let client = &clients[step.index(clients.len())];
+        match step.name {
+            "Stand" => self.stand(client, None),
+            "StandWith" => {
+                let length = step.pick(&[0, 1, 2, 3, DATA_BYTES + 1]);
+                self.stand(client, Some(vec![step.below(256) as u8; length].into()));
+            }
+            "Leave" => _ = self.leave(client, step.pick(&[0, 0, 1])),
+            "Evict" => {
+                let before = self.leader();
+                let is_current = !step.one_in(3);
+                let evicted = client.run(Evict { epoch: (self.epoch + u64::from(!is_current)).into() });
+                assert_eq!(evicted, is_current && before.is_some());
+                self.evicted |= evicted;
+                self.tell(before);
+            }
+            "Promote" => {
+                let session = clients[step.index(clients.len())].session();
+                let waiting = self.queue.iter().skip(1).position(|(owner, _)| *owner == session);
+                assert_eq!(client.run(Promote { session }), waiting.is_some());
+                if let Some(place) = waiting {
+                    self.queue[1..=place + 1].rotate_right(1);
+                }
+            }
+            "Watch" => assert_eq!(client.watch(Watch {}), self.leader()),
+            "Unwatch" => client.run(Unwatch { watch: client.pop_watch() }),
+            "IsLeader" | "Inspect" | "ReadLeader" => self.compare(client),
+            _ => step.unknown(),
+        }
+    }
+
+    fn compare(&self, client: &Client<Election>) {
+        let leader = self.leader();
+        let candidates = self.queue.iter().skip(1).map(|(session, _)| *session).collect();
+        assert_eq!(client.ask(Inspect {}), Inspection { leader, candidates });
+        let leads = leader.is_some_and(|leader| leader.session == client.session());
+        assert_eq!(client.ask(IsLeader { epoch: self.epoch.into() }), leads);
+        let with_data = leader.map(|leader| (leader, self.data.get(&self.queue[0]).cloned()));
+        assert_eq!(client.ask(ReadLeader {}), with_data);
+        let mut told = client.events();
+        told.retain(|event| !matches!(event, ElectionEvent::Grant(_)));
+        assert_eq!(told, if client.is_watching() { self.told.clone() } else { Vec::new() });
     }
 }
 
-fn open(loopback: &Loopback) -> Handle<Election> {
-    ready(Handle::open(&loopback.session(), "/e", &(), Sharing::Shared)).unwrap()
-}
-
-proptest! {
-    #[test]
-    fn an_election_does_what_its_model_does(steps in vec((0usize..3, step()), 1..60)) {
+#[test]
+fn an_election_does_what_its_model_does() {
+    let weights = [("Stand", 3), ("StandWith", 4), ("Leave", 6), ("Watch", 2), ("EndSession", 1)];
+    test_histories::check(ElectionOperations::LIST, &weights, |_, steps| {
         let loopback = loopback();
         let mut model = Model::default();
-        let watcher = open(&loopback);
-        let told: Arc<Mutex<Vec<Option<Leader>>>> = Arc::default();
-        let sink = told.clone();
-        let _events = watcher.events(move |_, event| match event {
-            Ok(ElectionEvent::Leader(leader)) => sink.lock().unwrap().push(leader),
-            other => panic!("{other:?}"),
-        });
-        prop_assert_eq!(ready(watcher.command(&Watch {})).unwrap().1, None);
-        let mut clients = [0; 3].map(|_| open(&loopback));
-        for (client, step) in steps {
-            let election = &clients[client];
-            let session = election.session().id();
-            match step {
-                Step::Stand => {
-                    let mut candidate = Sequence::ZERO;
-                    let call = election.command_numbered(&Stand {}, |number| candidate = number);
-                    let (index, verdict) = ready(call).unwrap();
-                    let granted = model.queue.is_empty();
-                    prop_assert_eq!(verdict, if granted { Verdict::Granted(()) } else { Verdict::Waiting });
-                    model.change(index.0, |queue| queue.push((session, candidate)));
-                }
-                Step::Leave(place) => {
-                    let named = model.queue.get(place).copied().filter(|(owner, _)| *owner == session);
-                    let candidate = named.map_or(Sequence(1), |(_, candidate)| candidate);
-                    let (index, left) = ready(election.command(&Leave { candidate })).unwrap();
-                    prop_assert_eq!(left, named.is_some());
-                    model.change(index.0, |queue| queue.retain(|found| Some(*found) != named));
-                }
-                Step::Evict => {
-                    let before = model.leader();
-                    let epoch = model.epoch.into();
-                    let (_, evicted) = ready(election.command(&Evict { epoch })).unwrap();
-                    prop_assert_eq!(evicted, before.is_some());
-                    model.evicted |= evicted;
-                    model.tell(before);
-                }
-                Step::Promote(client) => {
-                    let session = clients[client].session().id();
-                    let (_, promoted) = ready(election.command(&Promote { session })).unwrap();
-                    let waiting = model.queue.iter().skip(1).position(|(owner, _)| *owner == session);
-                    prop_assert_eq!(promoted, waiting.is_some());
-                    if let Some(place) = waiting {
-                        model.queue[1..=place + 1].rotate_right(1);
-                    }
-                }
-                Step::EndSession => {
-                    loopback.close(session);
-                    model.change(loopback.applied().0.0, |queue| queue.retain(|(owner, _)| *owner != session));
-                    clients[client] = open(&loopback);
-                }
+        let mut clients = [0; 3].map(|_| Client::<Election>::open(&loopback, &()));
+        let first_size = clients[0].size();
+        for step in steps {
+            if step.name == "EndSession" {
+                let client = &mut clients[step.index(3)];
+                let session = client.session();
+                loopback.close(session);
+                model.change(loopback.applied().0.0, |queue| queue.retain(|(owner, _)| *owner != session));
+                *client = Client::open(&loopback, &());
+            } else {
+                model.take(&clients, step);
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
-            let (_, found) = ready(watcher.query(&Inspect {}, Consistency::Linearizable)).unwrap();
-            let candidates = model.queue.iter().skip(1).map(|(session, _)| *session).collect();
-            prop_assert_eq!(found, Inspection { leader: model.leader(), candidates });
-            prop_assert_eq!(&*told.lock().unwrap(), &model.told);
-            for client in &clients {
-                let asked = IsLeader { epoch: model.epoch.into() };
-                let leads = model.leader().is_some_and(|leader| leader.session == client.session().id());
-                prop_assert_eq!(ready(client.query(&asked, Consistency::Linearizable)).unwrap().1, leads);
+            clients.iter().for_each(|client| model.compare(client));
+            model.told.clear();
+        }
+        for client in &clients {
+            while model.leave(client, 0) {}
+            while client.is_watching() {
+                client.run(Unwatch { watch: client.pop_watch() });
             }
         }
+        clients[0].assert_size(first_size);
         loopback.assert_undone();
-    }
+    });
 }
 
 #[test]

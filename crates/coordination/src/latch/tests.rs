@@ -1,74 +1,77 @@
 //! A latch against a naive model, and the bytes of its operations.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use atomix_resource::grant::{GrantEvent, Verdict, Wait};
-use atomix_resource::{Consistency, Handle, Registry, Resource, Sequence, Sharing};
+use atomix_resource::grant::{GrantEvent, Refusal, Verdict, Wait};
+use atomix_resource::{Registry, Resource, Sequence};
 use atomix_testkit::loopback::ready;
-use proptest::{collection::vec, prelude::*};
+use test_histories::{Client, NO_REQUEST};
 
 use super::op::*;
 use super::*;
 use crate::register::loopback;
 
-#[derive(Clone, Debug)]
-enum Step {
-    CountDown(u64),
-    Await,
-    /// The request at this place leaves.
-    Leave(usize),
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![(0u64..3).prop_map(Step::CountDown), Just(Step::Await), (0usize..3).prop_map(Step::Leave)]
-}
-
-proptest! {
-    #[test]
-    fn a_latch_does_what_its_model_does(steps in vec(step(), 1..40), count in 0u64..10) {
+#[test]
+fn a_latch_does_what_its_model_does() {
+    let weights = [("CountDown", 4), ("Await", 8), ("Leave", 2), ("Advance", 2), ("EndSession", 1)];
+    test_histories::check(LatchOperations::LIST, &weights, |limits, steps| {
         let loopback = loopback();
-        let handle: Handle<Latch> =
-            ready(Handle::open(&loopback.session(), "/l", &Some(count), Sharing::Shared)).unwrap();
-        let passed: Arc<Mutex<Vec<Sequence>>> = Arc::default();
-        let sink = passed.clone();
-        let _events = handle.events(move |_, event| match event {
-            Ok(GrantEvent::Decided { request, verdict: Verdict::Granted(()) }) => sink.lock().unwrap().push(request),
-            other => panic!("{other:?}"),
-        });
+        let count = limits.below(14);
+        // Keeps the latch between the sessions of the client.
+        let observer = Client::<Latch>::open(&loopback, &Some(count));
+        let mut client = Client::<Latch>::open(&loopback, &Some(count));
         let mut left = count;
-        let mut waiting = Vec::new();
-        let mut expected = Vec::new();
+        let mut waiting: Vec<(Sequence, Wait)> = Vec::new();
         for step in steps {
-            match step {
-                Step::CountDown(by) => {
+            let mut expected = Vec::new();
+            match step.name {
+                "CountDown" => {
+                    let by = step.below(3);
                     left = left.saturating_sub(by);
-                    prop_assert_eq!(ready(handle.command(&CountDown { by })).unwrap().1, left);
+                    assert_eq!(observer.run(CountDown { by }), left);
+                    for (request, _) in waiting.extract_if(.., |_| left == 0) {
+                        expected.push(GrantEvent::Decided { request, verdict: Verdict::Granted(()) });
+                    }
                 }
-                Step::Await => {
-                    let mut request = Sequence::ZERO;
-                    let call = handle.command_numbered(&Await { wait: Wait::Forever }, |number| request = number);
-                    let verdict = if left == 0 { Verdict::Granted(()) } else { Verdict::Waiting };
-                    prop_assert_eq!(ready(call).unwrap().1, verdict);
-                    waiting.extend((left > 0).then_some(request));
+                "Await" => {
+                    let wait = step.pick(&[Wait::No, Wait::Milliseconds(1), Wait::Forever]);
+                    let verdict = match wait {
+                        _ if left == 0 => Verdict::Granted(()),
+                        Wait::No => Verdict::Refused(Refusal::Held),
+                        _ => Verdict::Waiting,
+                    };
+                    assert_eq!(client.run(Await { wait }), verdict);
+                    waiting.extend((verdict == Verdict::Waiting).then_some((client.sequence(), wait)));
                 }
-                Step::Leave(place) => {
-                    let request = waiting.get(place).copied().unwrap_or(Sequence(1));
-                    let waited = waiting.contains(&request);
-                    prop_assert_eq!(ready(handle.command(&Leave { request })).unwrap().1, waited);
-                    waiting.retain(|other| *other != request);
+                "Leave" => {
+                    let request = waiting.get(step.index(3)).map_or(NO_REQUEST, |(request, _)| *request);
+                    assert_eq!(client.run(Leave { request }), request != NO_REQUEST);
+                    waiting.retain(|(other, _)| *other != request);
                 }
-            }
-            if left == 0 {
-                expected.append(&mut waiting);
+                "Advance" => {
+                    loopback.advance(Duration::from_millis(1));
+                    for (request, _) in waiting.extract_if(.., |(_, wait)| *wait != Wait::Forever) {
+                        expected.push(GrantEvent::Decided {
+                            request,
+                            verdict: Verdict::Refused(Refusal::TimedOut),
+                        });
+                    }
+                }
+                "EndSession" => {
+                    loopback.close(client.session());
+                    client = Client::open(&loopback, &Some(count));
+                    waiting.clear();
+                }
+                // It follows each step.
+                "Inspect" => {}
+                _ => step.unknown(),
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
-            let (_, found) = ready(handle.query(&Inspect {}, Consistency::Linearizable)).unwrap();
-            prop_assert_eq!(found, Inspection { count, left, waiting: waiting.len() as u64 });
-            prop_assert_eq!(&*passed.lock().unwrap(), &expected);
+            assert_eq!(observer.ask(Inspect {}), Inspection { count, left, waiting: waiting.len() as u64 });
+            assert_eq!(client.events(), expected);
         }
         loopback.assert_undone();
-    }
+    });
 }
 
 #[test]

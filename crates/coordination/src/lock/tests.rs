@@ -11,7 +11,8 @@ const LOCKS: usize = 5_000;
 
 #[tokio::test]
 async fn locks_and_semaphores_that_were_used_and_closed_leave_nothing_in_the_snapshot() {
-    let locks = std::env::var("ATOMIX_LOCKS").map_or(LOCKS, |locks| locks.parse().expect("a number"));
+    let locks = std::env::var("ATOMIX_LOCKS")
+        .map_or(test_sizes::count(LOCKS), |locks| locks.parse().expect("a number"));
     let loopback = loopback();
     let session = loopback.session();
     let use_once = async |number: usize| {

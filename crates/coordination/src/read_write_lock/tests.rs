@@ -1,31 +1,26 @@
-use atomix_resource::grant::{Verdict, Wait};
-use atomix_resource::{Call, Consistency, Handle, Sequence};
-use atomix_testkit::loopback::ready;
-use proptest::prelude::*;
+use test_histories::{Client, Step};
 
 use crate::lock::Lock;
-use crate::lock::operations::{Acquire, Inspect, Share, Shares};
-use crate::tests::support::model::{Model, Subject, run, steps};
+use crate::lock::operations::{Acquire, Inspect, LockOperations, Share, Shares};
+use crate::tests::support::model::{Model, Subject, run, wait};
 
 const READ: u32 = 1;
 const WRITE: u32 = u32::MAX;
 
 impl Subject for Lock {
-    fn request(
-        handle: &Handle<Self>,
-        shares: u32,
-        wait: Wait,
-        numbered: impl FnMut(Sequence),
-    ) -> Call<Verdict<()>> {
-        match shares {
-            READ => handle.command_numbered(&Share { wait }, numbered),
-            _ => handle.command_numbered(&Acquire { wait }, numbered),
+    fn take(client: &Client<Self>, model: &mut Model, step: &Step) {
+        let wait = wait(step);
+        match step.name {
+            "Acquire" => assert_eq!(client.run(Acquire { wait }), model.request(client, WRITE, wait)),
+            "Share" => assert_eq!(client.run(Share { wait }), model.request(client, READ, wait)),
+            "Inspect" | "Shares" => Self::check(client, model),
+            _ => step.unknown(),
         }
     }
 
-    fn check(handle: &Handle<Self>, model: &Model) {
-        let (_, found) = ready(handle.query(&Inspect {}, Consistency::Linearizable)).unwrap();
-        let (_, readers) = ready(handle.query(&Shares {}, Consistency::Linearizable)).unwrap();
+    fn check(client: &Client<Self>, model: &Model) {
+        let found = client.ask(Inspect {});
+        let readers = client.ask(Shares {});
         let expected = model.granted.iter().filter(|grant| grant.wants == READ).count();
         assert_eq!((found.waiting, readers), (model.waiting.len() as u64, expected as u32));
         let writer = model.granted.iter().find(|grant| grant.wants == WRITE);
@@ -33,9 +28,8 @@ impl Subject for Lock {
     }
 }
 
-proptest! {
-    #[test]
-    fn a_read_write_lock_does_what_its_model_does(steps in steps(&[READ, READ, WRITE])) {
-        run::<Lock>(WRITE, &(), steps);
-    }
+#[test]
+fn a_read_write_lock_does_what_its_model_does() {
+    let weights = [("Acquire", 4), ("Share", 7), ("Leave", 8), ("Advance", 2), ("EndSession", 2)];
+    test_histories::check(LockOperations::LIST, &weights, |_, steps| run::<Lock>(WRITE, &(), steps));
 }

@@ -2,35 +2,37 @@ use std::sync::Arc;
 
 use atomix_resource::grant::{Capacity, GrantEvent, Permits, Verdict, Wait};
 use atomix_resource::management::{delete, exists};
-use atomix_resource::{
-    Call, Consistency, Handle, Registry, Resource, ResourceError, Sequence, Session, SessionId,
-};
+use atomix_resource::{Registry, Resource, ResourceError, Sequence, Session, SessionId};
 use atomix_testkit::loopback::{Loopback, ready};
-use proptest::prelude::*;
+use test_histories::{Client, Step};
 
 use super::op::*;
 use super::state::limit::Limit;
 use super::*;
 use crate::LockError;
 use crate::register::loopback;
-use crate::tests::support::model::{Model, Subject, resizing_steps, run, steps};
+use crate::tests::support::model::{Model, Subject, run, wait};
 
 impl Subject for Semaphore {
-    fn request(
-        handle: &Handle<Self>,
-        permits: u32,
-        wait: Wait,
-        numbered: impl FnMut(Sequence),
-    ) -> Call<Verdict<()>> {
-        handle.command_numbered(&Acquire { permits, wait }, numbered)
+    fn take(client: &Client<Self>, model: &mut Model, step: &Step) {
+        let permits = step.pick(&[0, 1, 1, 2, 2, 3, 5, 6, u32::MAX]);
+        match step.name {
+            "Acquire" => {
+                let wait = wait(step);
+                assert_eq!(client.run(Acquire { permits, wait }), model.request(client, permits, wait));
+            }
+            "SetPermits" => {
+                assert_eq!(client.run(SetPermits { permits }), model.total);
+                model.resize(permits);
+            }
+            "Inspect" | "IsSet" => Self::check(client, model),
+            _ => step.unknown(),
+        }
     }
 
-    fn resize(handle: &Handle<Self>, permits: u32) -> u32 {
-        ready(handle.command(&SetPermits { permits })).unwrap().1
-    }
-
-    fn check(handle: &Handle<Self>, model: &Model) {
-        let (_, found) = ready(handle.query(&Inspect {}, Consistency::Linearizable)).unwrap();
+    fn check(client: &Client<Self>, model: &Model) {
+        assert_eq!(client.ask(IsSet {}), model.is_resized);
+        let found = client.ask(Inspect {});
         let mut holders: Vec<_> = model.granted.iter().map(|grant| (grant.session, grant.wants)).collect();
         holders.sort_by_key(|(session, _)| *session);
         let permits = model.total;
@@ -41,16 +43,13 @@ impl Subject for Semaphore {
     }
 }
 
-proptest! {
-    #[test]
-    fn a_semaphore_does_what_its_model_does(steps in steps(&[0, 1, 2, 3, 5, 6])) {
-        run::<Semaphore>(5, &Some(5), steps);
-    }
-
-    #[test]
-    fn a_semaphore_whose_number_changes_does_what_its_model_does(steps in resizing_steps(&[0, 1, 1, 2, 3, 5, 8, u32::MAX])) {
-        run::<Semaphore>(5, &Some(5), steps);
-    }
+#[test]
+fn a_semaphore_does_what_its_model_does() {
+    let weights = [("Acquire", 14), ("Leave", 9), ("SetPermits", 2), ("Advance", 3), ("EndSession", 2)];
+    test_histories::check(SemaphoreOperations::LIST, &weights, |limits, steps| {
+        let permits = limits.pick(&[1, 3, 5]);
+        run::<Semaphore>(permits, &Some(permits), steps);
+    });
 }
 
 #[test]

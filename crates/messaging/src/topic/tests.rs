@@ -10,7 +10,6 @@ use atomix_resource::management::delete;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::{Bytes, Registry, Resource, ResourceError, Sequence, Session, Transaction, limits};
 use atomix_testkit::loopback::ready;
-use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
@@ -178,66 +177,52 @@ fn an_unused_topic_leaves_nothing() {
     assert!(loopback.snapshot().len() < before + 100, "{} bytes after {before}", loopback.snapshot().len());
 }
 
-#[derive(Clone, Debug)]
-enum Step {
-    Publish(bool),
-    Subscribe,
-    /// The oldest stream of the client is dropped.
-    Unsubscribe,
-    EndSession,
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    prop_oneof![
-        6 => any::<bool>().prop_map(Step::Publish),
-        3 => Just(Step::Subscribe),
-        1 => Just(Step::Unsubscribe),
-        1 => Just(Step::EndSession),
-    ]
-}
-
-proptest! {
-    #[test]
-    fn a_topic_does_what_its_model_does(steps in vec((0usize..3, step()), 1..60)) {
+#[test]
+fn a_topic_does_what_its_model_does() {
+    let weights = [("Publish", 6), ("Subscribe", 3), ("EndSession", 1)];
+    test_histories::check(TopicOperations::LIST, &weights, |_, steps| {
         let loopback = loopback();
         let mut clients: BTreeMap<usize, (Arc<dyn Session>, Numbers)> = BTreeMap::new();
         // Each stream, and what it has to return.
         let mut streams: Vec<(usize, Messages<u64>, Vec<u64>)> = Vec::new();
-        for (number, (client, step)) in steps.into_iter().enumerate() {
+        for (number, step) in steps.iter().enumerate() {
+            let client = step.index(3);
             let number = number as u64;
             let (session, topic) = clients.entry(client).or_insert_with(|| {
                 let session = loopback.session();
                 let topic = open(&session);
                 (session, topic)
             });
-            match step {
-                Step::Publish(is_atomic) => {
-                    let delivery = if is_atomic { Delivery::Atomic } else { Delivery::Sequential };
+            match step.name {
+                "Publish" => {
+                    let delivery = step.pick(&[Delivery::Atomic, Delivery::Sequential]);
                     let published = ready(topic.with(delivery).publish(&number));
-                    prop_assert_eq!(published, Ok(streams.len() as u64));
+                    assert_eq!(published, Ok(streams.len() as u64));
                     streams.iter_mut().for_each(|(_, _, expected)| expected.push(number));
                 }
-                Step::Subscribe => {
+                "Subscribe" => {
                     streams.push((client, ready(topic.on_message()).unwrap(), Vec::new()));
                 }
-                Step::Unsubscribe => {
+                "Unsubscribe" => {
                     if let Some(place) = streams.iter().position(|(of, ..)| *of == client) {
                         drop(streams.remove(place));
                     }
                 }
-                Step::EndSession => {
+                "EndSession" => {
                     loopback.close(session.id());
                     clients.remove(&client);
                     streams.retain(|(of, ..)| *of != client);
                 }
+                "Subscriptions" => assert_eq!(ready(topic.subscriptions()), Ok(streams.len() as u64)),
+                _ => step.unknown(),
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
             for (_, messages, expected) in &mut streams {
-                prop_assert_eq!(arrived(messages), std::mem::take(expected));
+                assert_eq!(arrived(messages), std::mem::take(expected));
             }
         }
         loopback.assert_undone();
-    }
+    });
 }
 
 #[test]

@@ -2,55 +2,62 @@
 
 use atomix_resource::{CallError, Registry, Resource, Sequence};
 use atomix_testkit::loopback::ready;
-use proptest::{collection::vec, prelude::*};
+use test_histories::{Client, PATH};
 
 use super::op::*;
 use super::*;
 use crate::register::loopback;
 
 /// Some of them overflow when they are added.
-fn number() -> impl Strategy<Value = i64> {
-    prop_oneof![Just(i64::MIN), Just(i64::MAX), -2i64..3]
-}
+const NUMBERS: [i64; 7] = [i64::MIN, i64::MAX, -2, -1, 0, 1, 2];
 
-proptest! {
-    #[test]
-    fn a_number_does_what_its_model_does(steps in vec((0u8..5, number(), number()), 1..40)) {
+#[test]
+fn a_number_does_what_its_model_does() {
+    test_histories::check(LongOperations::LIST, &[("Add", 4), ("Set", 6)], |_, steps| {
         let loopback = loopback();
-        let long = ready(DistributedLong::open(&loopback.session(), "/n")).unwrap();
+        let long = ready(DistributedLong::open(&loopback.session(), PATH)).unwrap();
+        let watcher = Client::<Long>::open(&loopback, &());
         let mut numbers = ready(long.watch()).unwrap();
-        prop_assert_eq!(ready(numbers.next()), Ok(0));
+        assert_eq!(ready(numbers.next()), Ok(0));
         let mut model = 0i64;
-        for (step, one, other) in steps {
+        for step in steps {
+            let one = step.pick(&NUMBERS);
             let before = model;
-            match step {
-                0 | 1 => {
+            match step.name {
+                "Add" => {
                     let sum = before.checked_add(one);
-                    let (found, expected) = match step {
+                    let (found, expected) = match step.below(2) {
                         0 => (ready(long.add_and_get(one)), sum),
                         _ => (ready(long.get_and_add(one)), sum.map(|_| before)),
                     };
-                    prop_assert_eq!(found, expected.ok_or(CallError::Refused(Overflow)));
+                    assert_eq!(found, expected.ok_or(CallError::Refused(Overflow)));
                     model = sum.unwrap_or(before);
                 }
-                2 => {
-                    prop_assert_eq!(ready(long.get_and_set(one)), Ok(before));
+                "Set" if step.one_in(3) => {
+                    assert_eq!(ready(long.get_and_set(one)), Ok(before));
                     model = one;
                 }
-                _ => {
-                    let old = if step == 3 { before } else { one };
-                    prop_assert_eq!(ready(long.compare_and_set(old, other)), Ok(old == before));
+                "Set" => {
+                    let old = step.pick(&[before, one]);
+                    let other = step.pick(&NUMBERS);
+                    assert_eq!(ready(long.compare_and_set(old, other)), Ok(old == before));
                     model = if old == before { other } else { before };
                 }
+                "Watch" => assert_eq!(watcher.watch(Watch {}), model),
+                "Unwatch" => watcher.run(Unwatch { watch: watcher.pop_watch() }),
+                "Get" => assert_eq!(watcher.ask(Get {}), model),
+                _ => step.unknown(),
             }
-            prop_assert_eq!(ready(long.get()), Ok(model));
+            let is_told = model != before && watcher.is_watching();
+            assert_eq!(watcher.events(), Vec::from_iter(is_told.then_some(LongEvent::Value(model))));
+            assert_eq!(ready(long.get()), Ok(model));
             if model != before {
-                prop_assert_eq!(ready(numbers.next()), Ok(model));
+                assert_eq!(ready(numbers.next()), Ok(model));
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
         }
         loopback.assert_undone();
-    }
+    });
 }
 
 #[test]

@@ -5,122 +5,170 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix_resource::encoding::encode_value;
 use atomix_resource::management::delete;
 use atomix_resource::stream::{Stream, StreamEnd};
 use atomix_resource::{Bytes, Index, Registry, Resource, Sequence, Session, StreamItem, Ttl};
 use atomix_testkit::loopback::ready;
-use proptest::{collection::vec, prelude::*};
+use test_histories::{Client, PATH, Step, TurnModel};
 
 use super::op::*;
 use super::*;
 use crate::register::loopback;
 
-#[derive(Clone, Debug)]
-enum Step {
-    /// With a time to live in seconds.
-    Set(u8, Option<u64>),
-    GetAndSet(u8),
-    CompareAndSet(Option<u8>, Option<u8>),
-    Clear,
-    Update,
-    /// An update that keeps the deadline, with the time to live of a new value.
-    Keep(Option<u64>),
-    /// `None` ends the deadline.
-    Renew(Option<u64>),
-    Wait(u64),
+#[derive(Default)]
+struct Model {
+    value: Option<u8>,
+    /// Milliseconds until the value expires.
+    left: Option<u64>,
+    /// Whether the present step has an event for watchers.
+    has_event: bool,
+    greatest_token: Index,
+    turns: TurnModel,
 }
 
-fn step() -> impl Strategy<Value = Step> {
-    let value = || 0u8..3;
-    prop_oneof![
-        3 => (value(), proptest::option::of(1u64..4)).prop_map(|(value, ttl)| Step::Set(value, ttl)),
-        1 => value().prop_map(Step::GetAndSet),
-        3 => (proptest::option::of(value()), proptest::option::of(value()))
-            .prop_map(|(old, new)| Step::CompareAndSet(old, new)),
-        1 => Just(Step::Clear),
-        1 => Just(Step::Update),
-        2 => proptest::option::of(1u64..4).prop_map(Step::Keep),
-        2 => proptest::option::of(1u64..4).prop_map(Step::Renew),
-        2 => (1u64..3).prop_map(Step::Wait),
-    ]
+fn encoded(value: Option<u8>) -> Option<Bytes> {
+    value.map(|value| encode_value(&value).unwrap())
 }
 
-proptest! {
-    #[test]
-    fn a_value_does_what_its_model_does(steps in vec(step(), 1..40)) {
-        let loopback = loopback();
-        let value: DistributedValue<u8> = ready(DistributedValue::open(&loopback.session(), "/v")).unwrap();
-        let mut values = ready(value.watch()).unwrap();
-        prop_assert_eq!(ready(values.next()), Ok(None));
-        let mut model = None;
-        let mut until = None;
-        let mut now = 0;
-        for step in steps {
-            let before = model;
-            let mut is_written = true;
-            match step {
-                Step::Set(new, None) => {
-                    ready(value.set(&new)).unwrap();
-                    (model, until) = (Some(new), None);
-                }
-                Step::Set(new, Some(ttl)) => {
-                    ready(value.set_for(&new, Duration::from_secs(ttl))).unwrap();
-                    (model, until) = (Some(new), Some(now + ttl));
-                }
-                Step::GetAndSet(new) => {
-                    prop_assert_eq!(ready(value.get_and_set(&new)), Ok(before));
-                    (model, until) = (Some(new), None);
-                }
-                Step::CompareAndSet(old, new) => {
-                    is_written = old == before;
-                    prop_assert_eq!(ready(value.compare_and_set(old.as_ref(), new.as_ref())), Ok(is_written));
-                    if is_written {
-                        (model, until) = (new, None);
-                    }
-                }
-                Step::Clear => {
-                    ready(value.clear()).unwrap();
-                    (model, until) = (None, None);
-                }
-                Step::Update => {
-                    let change = |value: Option<u8>| value.map_or(Some(1), |value| value.checked_sub(1));
-                    (model, until) = (change(before), None);
-                    prop_assert_eq!(ready(value.update(change)), Ok(model));
-                }
-                Step::Keep(ttl) => {
-                    let keeping = value.keeping_ttl();
-                    let keeping = ttl.map_or(keeping.clone(), |ttl| keeping.with_ttl(Duration::from_secs(ttl)));
-                    prop_assert_eq!(ready(keeping.update(|_| Some(1))), Ok(Some(1)));
-                    (model, until) = (Some(1), if before.is_some() { until } else { ttl.map(|ttl| now + ttl) });
-                }
-                Step::Renew(ttl) => {
-                    let exists = match ttl {
-                        Some(ttl) => ready(value.renew(Duration::from_secs(ttl))),
-                        None => ready(value.persist()),
-                    };
-                    prop_assert_eq!(exists, Ok(before.is_some()));
-                    (until, is_written) = (before.and(ttl).map(|ttl| now + ttl), false);
-                }
-                Step::Wait(seconds) => {
-                    loopback.advance(Duration::from_secs(seconds));
-                    now += seconds;
-                    is_written = until.is_some_and(|until| until <= now);
-                    if is_written {
-                        (model, until) = (None, None);
-                    }
+impl Model {
+    fn set(&mut self, new: Option<u8>, keep_ms: Option<u64>, is_keeping: bool) {
+        self.has_event = self.value.or(new).is_some();
+        self.left = new.and(if is_keeping && self.value.is_some() { self.left } else { keep_ms });
+        self.value = new;
+    }
+
+    /// Writes through one of the methods of the handle.
+    fn call(&mut self, handle: &DistributedValue<u8>, step: &Step, new: Option<u8>, keep_ms: Option<u64>) {
+        let is_keeping = step.name == "SetKeeping";
+        let ttl = keep_ms.map(Duration::from_millis);
+        let handle = if is_keeping { handle.keeping_ttl() } else { handle.clone() };
+        let value = ttl.map_or(handle.clone(), |ttl| handle.with_ttl(ttl));
+        match (step.below(5), new, ttl) {
+            (0, ..) => assert_eq!(ready(value.update(|old| new.filter(|_| old == self.value))), Ok(new)),
+            (1, ..) => {
+                let old = step.pick(&[None, Some(0), self.value]);
+                assert_eq!(ready(value.compare_and_set(old.as_ref(), new.as_ref())), Ok(old == self.value));
+                if old != self.value {
+                    return;
                 }
             }
-            prop_assert_eq!(ready(value.get()), Ok(model));
-            let left = until.map(|until| Ttl::Remaining(Duration::from_secs(until - now)));
-            prop_assert_eq!(ready(value.ttl()), Ok(model.map_or(Ttl::Absent, |_| left.unwrap_or(Ttl::Unlimited))));
-            if is_written && (before.is_some() || model.is_some()) {
-                prop_assert_eq!(ready(values.next()), Ok(model));
+            (2, Some(new), _) => assert_eq!(ready(value.get_and_set(&new)), Ok(self.value)),
+            (_, Some(new), Some(ttl)) if !is_keeping => ready(handle.set_for(&new, ttl)).unwrap(),
+            (_, Some(new), _) => ready(value.set(&new)).unwrap(),
+            (_, None, _) => ready(value.clear()).unwrap(),
+        }
+        self.set(new, keep_ms, is_keeping);
+    }
+
+    /// Writes with a plain command and a condition.
+    fn write(&mut self, client: &Client<Value>, step: &Step, new: Option<u8>, keep_ms: Option<u64>) {
+        let before = client.ask(Get {});
+        let version = before.as_ref().map_or(Index::ZERO, |held| held.version);
+        let (when, is_done) = step.pick(&[
+            (When::Always, true),
+            (When::Absent, before.is_none()),
+            (When::Version(version), before.is_some()),
+            (When::Version(version.next()), false),
+        ]);
+        let is_keeping = step.unfenced() == "SetKeeping";
+        let value = encoded(new);
+        let written = if is_keeping {
+            client.run_as(step, &mut self.greatest_token, SetKeeping { value, when, keep_ms })
+        } else {
+            client.run_as(step, &mut self.greatest_token, Set { value, when, keep_ms })
+        };
+        let Some(written) = written else { return };
+        assert_eq!(written, Written { is_done, before });
+        if is_done {
+            self.set(new, keep_ms, is_keeping);
+        }
+    }
+
+    fn take(&mut self, value: &DistributedValue<u8>, client: &Client<Value>, step: &Step) {
+        let new = step.pick(&[None, Some(0), Some(1), Some(2)]);
+        let keep_ms = step.pick(&[None, Some(1), Some(2), Some(3)]);
+        match step.name {
+            // An update of the handle would wait for the turn.
+            "Set" | "SetKeeping" if !self.turns.is_taken() => self.call(value, step, new, keep_ms),
+            "Set" | "SetKeeping" | "Fenced<Set>" | "Fenced<SetKeeping>" => {
+                self.write(client, step, new, keep_ms)
+            }
+            "Renew" | "Fenced<Renew>" => {
+                let exists = match keep_ms {
+                    _ if step.is_fenced() => client.run_as(step, &mut self.greatest_token, Renew { keep_ms }),
+                    Some(ttl) => Some(ready(value.renew(Duration::from_millis(ttl))).unwrap()),
+                    None => Some(ready(value.persist()).unwrap()),
+                };
+                let Some(exists) = exists else { return };
+                assert_eq!(exists, self.value.is_some());
+                self.left = self.value.and(keep_ms);
+            }
+            "Watch" => assert_eq!(client.watch(Watch {}), encoded(self.value)),
+            "Unwatch" => client.run(Unwatch { watch: client.pop_watch() }),
+            "TakeTurn" => {
+                let turn = client.run(TakeTurn { request: TurnModel::request(&[]) });
+                assert_eq!(turn, self.turns.take(client.session(), client.sequence()));
+            }
+            "EndTurn" => client.run(EndTurn { turn: self.turns.end(client.session()) }),
+            "Get" | "GetToUpdate" | "TimeLeft" => self.compare(value, client),
+            _ => step.unknown(),
+        }
+    }
+
+    fn compare(&self, value: &DistributedValue<u8>, client: &Client<Value>) {
+        assert_eq!(ready(value.get()), Ok(self.value));
+        assert_eq!(client.ask(GetToUpdate {}), (client.ask(Get {}), self.turns.is_taken()));
+        let left = self.left.map_or(Ttl::Unlimited, |left| Ttl::Remaining(Duration::from_millis(left)));
+        assert_eq!(ready(value.ttl()), Ok(self.value.map_or(Ttl::Absent, |_| left)));
+    }
+}
+
+#[test]
+fn a_value_does_what_its_model_does() {
+    let weights =
+        [("Set", 8), ("SetKeeping", 4), ("Renew", 2), ("TakeTurn", 2), ("Pass", 7), ("EndSession", 1)];
+    test_histories::check(ValueOperations::LIST, &weights, |_, steps| {
+        let loopback = loopback();
+        let mut clients = [0; 2].map(|_| Client::<Value>::open(&loopback, &()));
+        let value: DistributedValue<u8> = ready(DistributedValue::open(&loopback.session(), PATH)).unwrap();
+        let mut values = ready(value.watch()).unwrap();
+        assert_eq!(ready(values.next()), Ok(None));
+        let mut model = Model::default();
+        for step in steps {
+            let client = &mut clients[step.index(2)];
+            match step.name {
+                "Pass" => {
+                    loopback.advance(Duration::from_millis(1));
+                    model.turns.pass();
+                    model.left = model.left.map(|left| left - 1);
+                    if model.left == Some(0) {
+                        model.set(None, None, false);
+                    }
+                }
+                "EndSession" => {
+                    loopback.close(client.session());
+                    model.turns.end_session(client.session());
+                    *client = Client::open(&loopback, &());
+                }
+                _ => model.take(&value, client, step),
+            }
+            model.compare(&value, client);
+            for client in &clients {
+                let is_told = model.has_event && client.is_watching();
+                assert_eq!(
+                    client.events(),
+                    Vec::from_iter(is_told.then(|| ValueEvent::Value(encoded(model.value))))
+                );
+            }
+            if std::mem::take(&mut model.has_event) {
+                assert_eq!(ready(values.next()), Ok(model.value));
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
         }
         ready(value.clear()).unwrap();
         loopback.assert_undone();
-    }
+    });
 }
 
 #[test]

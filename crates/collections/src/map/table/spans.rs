@@ -142,7 +142,6 @@ mod tests {
     }
 
     proptest! {
-        #![proptest_config(ProptestConfig::with_cases(64))]
         #[test]
         fn it_finds_what_a_scan_finds(steps in prop::collection::vec((any::<bool>(), 0..8_u16, prop::option::of(0..8_u16)), 0..200)) {
             let mut spans = Spans::default();

@@ -87,8 +87,6 @@ fn take(stream: &mut MapStream<u8, Value>, copy: &mut Copy, most: u8) -> bool {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(64))]
-
     #[test]
     fn entries_and_changes_add_up_to_the_current_map(
         before in proptest::collection::vec(0u8..6, 0..8),

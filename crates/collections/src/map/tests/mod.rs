@@ -11,6 +11,7 @@ mod recovery;
 mod set;
 mod slow;
 mod streams;
+mod table_model;
 mod ttl;
 mod turns;
 mod unwritten;

@@ -1,7 +1,10 @@
 //! Both kinds of maps against a reference model: the commands of two clients, and the changes in their
 //! streams.
 
+use atomix_coordination::DistributedLock;
+
 use super::*;
+use crate::map::table::Table;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -25,26 +28,33 @@ enum Step {
     Drop,
 }
 
-fn step() -> impl Strategy<Value = Step> {
+/// Draws the arguments of an operation of the first release. The handle has a method for each.
+fn step(drawn: &test_histories::Step) -> Step {
     // There are few keys, so that steps often use the same one. 7 and 200 have encodings of different
     // lengths.
-    let key = prop_oneof![Just(7u8), Just(8), Just(200)];
-    let off = prop_oneof![2 => Just(0i8), 1 => Just(-1), 1 => Just(1)];
-    prop_oneof![
-        4 => (key.clone(), any::<u16>()).prop_map(|(k, v)| Step::Put(k, v)),
-        2 => (key.clone(), any::<u16>()).prop_map(|(k, v)| Step::PutIfAbsent(k, v)),
-        2 => (key.clone(), any::<u16>()).prop_map(|(k, v)| Step::Replace(k, v)),
-        3 => (key.clone(), off.clone(), any::<u16>()).prop_map(|(k, off, v)| Step::ReplaceIf(k, off, v)),
-        2 => key.clone().prop_map(Step::Remove),
-        2 => (key.clone(), off).prop_map(|(k, off)| Step::RemoveIf(k, off)),
-        1 => Just(Step::Clear),
-        2 => key.clone().prop_map(Step::Get),
-        1 => Just(Step::Entries),
-        1 => Just(Step::Restore),
-        3 => (proptest::option::of(key), any::<bool>()).prop_map(|(key, first)| Step::Watch(key, first)),
-        1 => Just(Step::Take),
-        1 => Just(Step::Drop),
-    ]
+    let key = drawn.pick(&[7, 8, 200]);
+    let off = drawn.pick(&[0, 0, -1, 1]);
+    let value = drawn.below(1 << 16) as u16;
+    match drawn.unfenced() {
+        "Put" => Step::Put(key, value),
+        "PutIfAbsent" => Step::PutIfAbsent(key, value),
+        "Replace" => Step::Replace(key, value),
+        "ReplaceIf" => Step::ReplaceIf(key, off, value),
+        "Remove" => Step::Remove(key),
+        "RemoveIf" => Step::RemoveIf(key, off),
+        "Clear" => Step::Clear,
+        "Get" | "ContainsKey" => Step::Get(key),
+        "Entries" | "Len" => Step::Entries,
+        "Watch" => Step::Watch(drawn.pick(&[None, Some(key)]), drawn.one_in(2)),
+        "Unwatch" => Step::Drop,
+        "Restore" => Step::Restore,
+        "Take" => Step::Take,
+        _ => drawn.unknown(),
+    }
+}
+
+fn registry() -> Registry {
+    atomix_coordination::register(register(Registry::new()))
 }
 
 /// The reference model: value and version of each key.
@@ -113,7 +123,7 @@ fn check(loopback: &Loopback, map: &DistributedMap<u16, u16>, model: &mut Model,
             assert_eq!(ready(map.len()).unwrap(), model.len() as u64);
             assert_eq!(ready(map.is_empty()).unwrap(), model.is_empty());
         }
-        Step::Restore => drop(loopback.snapshot_and_restore(register(Registry::new()))),
+        Step::Restore => drop(loopback.snapshot_and_restore(registry())),
         Step::Watch(..) | Step::Take | Step::Drop => {}
     }
 }
@@ -188,14 +198,14 @@ impl Watched {
     }
 }
 
-proptest! {
-    #[test]
-    fn maps_and_their_streams_match_a_reference_model(
-        is_earlier in any::<bool>(),
-        steps in proptest::collection::vec((any::<bool>(), step()), 1..60),
-    ) {
-        let loopback = loopback();
-        let maps = [(), ()].map(|()| {
+#[test]
+fn maps_and_their_streams_match_a_reference_model() {
+    let weights = [("Put", 6), ("ReplaceIf", 2), ("Watch", 3), ("Restore", 1), ("Take", 1)];
+    test_histories::check(MapOperations::LIST, &weights, |limits, steps| {
+        let is_earlier = limits.one_in(2);
+        let has_fences = limits.one_in(2);
+        let loopback = Loopback::new(registry()).audit::<MapState>().audit::<Table>();
+        let maps: [DistributedMap<u16, u16>; 2] = [(), ()].map(|()| {
             let session = loopback.session();
             match is_earlier {
                 true => DistributedMap::from_handle(handle(&session)),
@@ -204,8 +214,13 @@ proptest! {
         });
         let mut model = Model::new();
         let mut streams = Vec::<Watched>::new();
-        for (client, step) in &steps {
-            let map = &maps[usize::from(*client)];
+        let lock = ready(DistributedLock::open(&loopback.session(), "/lock")).unwrap();
+        let guard = ready(lock.lock()).unwrap();
+        let fenced = [maps[0].fenced(&guard), maps[1].fenced(&guard)];
+        for drawn in steps {
+            let step = &step(drawn);
+            let client = drawn.index(2);
+            let map = if has_fences && drawn.is_fenced() { &fenced[client] } else { &maps[client] };
             let before = model.clone();
             check(&loopback, map, &mut model, step);
             if let Some(change) = change(&before, &model, step, index(&loopback)) {
@@ -219,10 +234,13 @@ proptest! {
             }
         }
         streams.iter_mut().for_each(Watched::take);
-        prop_assert_eq!(watches(&loopback).len(), streams.len());
+        assert_eq!(watches(&loopback).len(), streams.len());
         check(&loopback, &maps[0], &mut model, &Step::Restore);
         check(&loopback, &maps[0], &mut model, &Step::Entries);
         ready(maps[0].clear()).unwrap();
-        loopback.assert_undone();
-    }
+        // A map keeps the greatest token of each lock, and the first kind counts that as an entry.
+        if !(is_earlier && has_fences) {
+            loopback.assert_undone();
+        }
+    });
 }

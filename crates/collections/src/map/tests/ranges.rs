@@ -140,7 +140,7 @@ proptest! {
     #[test]
     fn maps_match_a_reference_model(
         watched in keys(),
-        steps in proptest::collection::vec((any::<bool>(), step()), 1..60),
+        steps in proptest::collection::vec((any::<bool>(), step()), 1..test_sizes::pick(30_usize, 60)),
     ) {
         let loopback = loopback();
         let maps = [(), ()].map(|()| ready(Numbers::open(&loopback.session(), "/map")).unwrap());

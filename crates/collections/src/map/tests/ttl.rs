@@ -15,7 +15,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 proptest! {
     #[test]
-    fn deadlines_match_a_reference_model(steps in vec((0u8..10, 1u32..4), 1..40)) {
+    fn deadlines_match_a_reference_model(steps in vec((0u8..10, 1u32..4), 1..test_sizes::pick(20_usize, 40))) {
         let loopback = loopback();
         let map: DistributedMap<u8, u8> = ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
         let mut model = Ttl::Absent;

@@ -92,6 +92,7 @@ type Held = (u8, u32, Option<Returned>);
 /// What the clients have, and what the queue must hold.
 #[derive(Default)]
 struct Model {
+    settings: QueueSettings,
     now: u64,
     pushed: u64,
     ready: BTreeMap<u64, Held>,
@@ -111,7 +112,8 @@ impl Model {
     }
 
     fn returns(&mut self, place: u64, (value, attempts, _): Held, because: Returned) {
-        let to = if attempts >= ATTEMPTS { &mut self.dead } else { &mut self.ready };
+        let is_last = Some(attempts) >= self.settings.get_attempts();
+        let to = if is_last { &mut self.dead } else { &mut self.ready };
         to.insert(place, (value, attempts, Some(because)));
     }
 
@@ -162,7 +164,7 @@ fn run(loopback: &Loopback, clients: &mut Clients, model: &mut Model, client: us
 fn change(queue: &DistributedQueue<u8>, model: &mut Model, step: Step) {
     match step {
         Step::Push(value) => {
-            let is_full = model.items() >= CAPACITY;
+            let is_full = Some(model.items() as u64) >= model.settings.get_capacity();
             assert_eq!(ready(queue.push(&value)), if is_full { Err(QueueError::Full) } else { Ok(()) });
             if !is_full {
                 model.pushed += 1;
@@ -278,7 +280,7 @@ fn outlive(loopback: &Loopback, clients: &mut Clients, model: &mut Model, client
                 model.returns(place, held, Returned::SessionEnded);
             }
             let session = loopback.session();
-            let tasks = ready(Numbers::open(&session, "/q", settings())).unwrap();
+            let tasks = ready(Numbers::open(&session, "/q", model.settings)).unwrap();
             clients[client] = (session, tasks);
         }
         _ => unreachable!("{step:?}"),
@@ -287,20 +289,25 @@ fn outlive(loopback: &Loopback, clients: &mut Clients, model: &mut Model, client
 
 proptest! {
     #[test]
-    fn a_queue_does_what_its_model_does(steps in vec((0usize..3, step()), 1..60)) {
+    fn a_queue_does_what_its_model_does(
+        attempts in 1..=ATTEMPTS,
+        capacity in 1..=CAPACITY as u64,
+        steps in vec((0usize..3, step()), 1..test_sizes::pick(20_usize, 60)),
+    ) {
+        let settings = settings().attempts(attempts).capacity(capacity);
         let loopback = loopback();
         let watcher = loopback.session();
-        let watched = ready(Numbers::open(&watcher, "/q", settings())).unwrap();
+        let watched = ready(Numbers::open(&watcher, "/q", settings)).unwrap();
         let queue: DistributedQueue<u8> = ready(DistributedQueue::open(&watcher, "/q")).unwrap();
         let mut changes = ready(queue.watch()).unwrap();
         let mut clients: Vec<_> = (0..3)
             .map(|_| {
                 let session = loopback.session();
-                let tasks = ready(Numbers::open(&session, "/q", settings())).unwrap();
+                let tasks = ready(Numbers::open(&session, "/q", settings)).unwrap();
                 (session, tasks)
             })
             .collect();
-        let mut model = Model::default();
+        let mut model = Model { settings, ..Model::default() };
         for (client, step) in steps {
             run(&loopback, &mut clients, &mut model, client, step);
             model.settle();

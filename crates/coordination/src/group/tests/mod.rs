@@ -18,6 +18,7 @@ use super::{Members, *};
 use crate::register::loopback;
 
 mod handles;
+mod model;
 mod serving;
 
 type Texts = DistributedMembershipGroup<String>;
@@ -462,7 +463,7 @@ type Found = (u8, Option<usize>, bool);
 
 proptest! {
     #[test]
-    fn a_group_has_the_members_that_its_model_has(steps in vec((0usize..3, step()), 1..60)) {
+    fn a_group_has_the_members_that_its_model_has(steps in vec((0usize..3, step()), 1..test_sizes::pick(20_usize, 60))) {
         type Bytes = DistributedMembershipGroup<u8>;
         let loopback = loopback();
         let open = |session: &Arc<dyn Session>| ready(Bytes::open(session, "/g")).unwrap();

@@ -6,25 +6,10 @@ use std::time::Duration;
 
 use atomix_resource::{Consistency, Handle, Index, Operation, Registry, Sequence, SessionId, Sharing};
 use atomix_testkit::loopback::{Loopback, ready};
-use proptest::{collection::vec, prelude::*};
 
 use super::op::*;
 use super::*;
 use crate::register::loopback;
-
-#[derive(Clone, Debug)]
-enum Step {
-    Acquire(Wait),
-    Release,
-    Cancel(usize),
-    EndSession,
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    let wait = prop_oneof![Just(Wait::No), Just(Wait::Forever), (0u64..40).prop_map(Wait::Milliseconds)];
-    let leave = prop_oneof![4 => Just(Step::Release), 4 => (0usize..3).prop_map(Step::Cancel), 1 => Just(Step::EndSession)];
-    prop_oneof![wait.prop_map(Step::Acquire), leave]
-}
 
 /// Client, contender, and when its time is up.
 type Name = (usize, Sequence, u64);
@@ -74,51 +59,66 @@ fn open(loopback: &Loopback, client: usize, received: &Arc<Mutex<[Vec<LockEvent>
     lock
 }
 
-proptest! {
-    #[test]
-    fn a_lock_does_what_its_model_does(steps in vec((0usize..3, step(), 0u64..20), 1..80)) {
+#[test]
+fn a_lock_does_what_its_model_does() {
+    let weights = [("Acquire", 9), ("Release", 4), ("Cancel", 4), ("EndSession", 1)];
+    test_histories::check(LockOperations::LIST, &weights, |_, steps| {
         let loopback = loopback();
         let mut model = Model::default();
         let received = Arc::default();
         let mut locks = [0, 1, 2].map(|client| open(&loopback, client, &received));
-        for (client, step, pause) in steps {
+        for step in steps {
+            let client = step.index(3);
+            let pause = step.below(20);
             let lock = &locks[client];
             let now = lock.session().now().0 / 1_000;
-            match step {
-                Step::Acquire(wait) => {
+            match step.name {
+                "Acquire" => {
+                    let wait = step.pick(&[Wait::No, Wait::Forever, Wait::Milliseconds(step.below(40))]);
                     let mut contender = Sequence::ZERO;
-                    let (index, reply) = ready(lock.command_numbered(&Acquire { wait }, |name| contender = name)).unwrap();
-                    let limit = match wait { Wait::No => 0, Wait::Milliseconds(limit) => limit, Wait::Forever => 1 << 60 };
-                    prop_assert_eq!(reply, model.acquire((client, contender, now + limit), now, index));
+                    let (index, reply) =
+                        ready(lock.command_numbered(&Acquire { wait }, |name| contender = name)).unwrap();
+                    let limit = match wait {
+                        Wait::No => 0,
+                        Wait::Milliseconds(limit) => limit,
+                        Wait::Forever => 1 << 60,
+                    };
+                    assert_eq!(reply, model.acquire((client, contender, now + limit), now, index));
                 }
-                Step::Release => {
+                "Release" => {
                     let holder = model.queue.first().filter(|name| name.0 == client).copied();
                     let (index, released) = ready(lock.command(&Release { token: model.token })).unwrap();
-                    prop_assert_eq!(released, holder.is_some());
+                    assert_eq!(released, holder.is_some());
                     model.leave(index, |name| Some(*name) == holder);
                 }
-                Step::Cancel(nth) => {
-                    let name = model.queue.iter().filter(|name| name.0 == client).nth(nth).copied();
+                "Cancel" => {
+                    let name = model.queue.iter().filter(|name| name.0 == client).nth(step.index(3)).copied();
                     let contender = name.map_or(Sequence(1), |name| name.1);
                     let (index, ()) = ready(lock.command(&Cancel { contender })).unwrap();
                     model.leave(index, |queued| Some(*queued) == name);
                 }
-                Step::EndSession => {
+                "EndSession" => {
                     loopback.close(lock.session().id());
                     model.leave(loopback.applied().0, |name| name.0 == client);
                     locks[client] = open(&loopback, client, &received);
                 }
+                // It follows each step.
+                "Inspect" => {}
+                _ => step.unknown(),
             }
             loopback.snapshot_and_restore(crate::register(Registry::new()));
             loopback.advance(Duration::from_millis(pause));
             model.pass(now + pause);
             let (_, inspection) = ready(locks[client].query(&Inspect, Consistency::Linearizable)).unwrap();
             let holder = model.queue.first().map(|name| (locks[name.0].session().id(), model.token));
-            prop_assert_eq!(inspection, Inspection { holder, waiting: model.queue.len().saturating_sub(1) as u64 });
-            prop_assert_eq!(&*received.lock().unwrap(), &model.received);
+            assert_eq!(
+                inspection,
+                Inspection { holder, waiting: model.queue.len().saturating_sub(1) as u64 }
+            );
+            assert_eq!(&*received.lock().unwrap(), &model.received);
         }
         loopback.assert_undone();
-    }
+    });
 }
 
 #[test]

@@ -7,42 +7,27 @@ use std::time::Duration;
 use atomix_resource::grant::Verdict;
 use atomix_resource::{Bytes, Handle, Index, Registry, Sequence, Sharing, Subscription};
 use atomix_testkit::loopback::{Loopback, ready};
-use proptest::{collection::vec, prelude::*};
+use test_histories::{Client, PATH, Step};
 
 use crate::register::loopback;
-use crate::shards::op::{Claim, Join, Leave, Release, ShardsEvent};
+use crate::shards::op::*;
 use crate::shards::*;
 
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 const MOST: u32 = 9;
 
-/// A `usize` without a name selects a process.
-#[derive(Clone, Debug)]
-enum Step {
-    Join { name: usize, grace_ms: u64 },
-    Leave(usize, Departure),
-    EndSession(usize),
-    Obey(usize),
-    Grab(usize, u32),
-    Remove { name: usize },
-    Advance(u64),
-    Resize(u32),
-}
-
-fn step() -> impl Strategy<Value = Step> {
-    let process = || 0usize..8;
-    let departure = prop_oneof![Just(Departure::HandOver), Just(Departure::Restart)];
-    prop_oneof![
-        6 => (0usize..4, 0u64..3).prop_map(|(name, seconds)| Step::Join { name, grace_ms: seconds * 1_000 }),
-        2 => (process(), departure).prop_map(|(process, departure)| Step::Leave(process, departure)),
-        2 => process().prop_map(Step::EndSession),
-        4 => process().prop_map(Step::Obey),
-        3 => (process(), 0..MOST).prop_map(|(process, shard)| Step::Grab(process, shard)),
-        1 => (0usize..4).prop_map(|name| Step::Remove { name }),
-        2 => (0u64..2_000).prop_map(Step::Advance),
-        1 => (1..=MOST).prop_map(Step::Resize),
-    ]
-}
+const WEIGHTS: [(&str, usize); 8] = [
+    ("Join", 8),
+    ("JoinWith", 2),
+    ("Leave", 3),
+    ("Claim", 5),
+    ("SetLayout", 2),
+    ("EndSession", 3),
+    ("Obey", 8),
+    ("Advance", 3),
+];
+/// The model knows no suspension, which takes three failures.
+const MAX_FAILURES: u32 = 2;
 
 struct Process {
     name: &'static str,
@@ -66,7 +51,11 @@ struct Model {
     loopback: Loopback,
     shards: DistributedShards,
     table: ShardTable<()>,
+    observer: Client<Shards>,
     count: u32,
+    failures: u32,
+    /// How many more processes of each name may get terms.
+    terms_left: BTreeMap<&'static str, u32>,
     /// The processes with a session, in the order of their joins.
     processes: Vec<Process>,
     /// End of the grace period of each absent member.
@@ -78,61 +67,142 @@ struct Model {
 impl Model {
     fn new(count: u32) -> Self {
         let loopback = loopback();
-        let shards = ready(DistributedShards::open(&loopback.session(), "/s", count)).unwrap();
+        let shards = ready(DistributedShards::open(&loopback.session(), PATH, count)).unwrap();
         let table = ready(shards.table()).unwrap();
         let (processes, absent, held) = Default::default();
-        Model { loopback, shards, table, count, processes, absent, held, last_token: Index::ZERO }
+        let observer = Client::<Shards>::open(&loopback, &None);
+        Model {
+            loopback,
+            shards,
+            table,
+            observer,
+            count,
+            failures: 0,
+            terms_left: [(NAMES[0], 2), (NAMES[1], 2)].into(),
+            processes,
+            absent,
+            held,
+            last_token: Index::ZERO,
+        }
     }
 
     fn active(&self, name: &str) -> Option<&Process> {
         self.processes.iter().find(|process| process.name == name && !process.has_left)
     }
 
-    fn take(&mut self, step: Step) {
-        let processes = self.processes.len();
-        match step {
-            Step::Join { name, grace_ms } => self.join(NAMES[name], grace_ms),
-            Step::Remove { name } => {
-                let name = NAMES[name];
+    fn take(&mut self, step: &Step) {
+        match step.name {
+            "Join" => self.join(step.pick(&NAMES), step.below(3) * 1_000, None),
+            "JoinWith" => {
+                let name = step.pick(&NAMES[..2]);
+                let terms = self.terms(name, step);
+                self.join(name, step.below(3) * 1_000, terms);
+            }
+            "Remove" => {
+                let name = step.pick(&NAMES);
                 let is_member = self.absent.remove(name).is_some() || self.active(name).is_some();
                 assert_eq!(ready(self.shards.remove(name)), Ok(is_member));
                 self.processes.iter_mut().for_each(|process| process.has_left |= process.name == name);
             }
-            Step::Advance(milliseconds) => {
-                self.loopback.advance(Duration::from_millis(milliseconds));
+            "Advance" => {
+                self.loopback.advance(Duration::from_millis(step.below(2_000)));
                 self.absent.retain(|_, end| *end > self.loopback.applied().1.0);
             }
-            Step::Resize(count) => {
+            "SetLayout" => {
+                let count = shard_count(step);
                 ready(self.shards.set_layout(count)).unwrap();
                 self.count = count;
             }
-            _ if processes == 0 => {}
-            Step::Leave(process, departure) => {
-                let Process { handle, join, .. } = &self.processes[process % processes];
-                ready(handle.command(&Leave { process: *join, departure })).unwrap();
-                self.leave(process % processes, departure);
+            "Watch" => self.observer.watch(Watch {}),
+            "Unwatch" => self.observer.run(Unwatch { watch: self.observer.pop_watch() }),
+            "OwnerOfKey" => {
+                let key = Bytes::from(vec![step.below(256) as u8]);
+                // During a change of the layout, the grants are still those of the earlier one.
+                let count = self.held.values().find_map(|holding| holding.count).unwrap_or(self.count);
+                let held = self.held.get(&Layout::from(count).shard_of(&key).unwrap());
+                let owner = self.observer.ask(OwnerOfKey { key });
+                assert_eq!(owner.map(|owner| owner.token), held.map(|holding| holding.token));
             }
-            Step::EndSession(process) => {
-                let session = self.processes[process % processes].handle.session().id();
-                self.loopback.close(session);
-                self.leave(process % processes, Departure::Restart);
-                self.processes.remove(process % processes);
-                self.held.retain(|_, holding| holding.join.0 != session);
+            "OwnerOfShard" | "Inspect" => self.check(),
+            "Page" => {
+                let after = ShardId::from(step.below(3) as u32);
+                let page = self.observer.ask(Page { after: Some(Key::Grant(after.clone())) });
+                let behind = self.held.keys().filter(|shard| **shard > after).cloned().map(Key::Grant);
+                assert!(page.into_iter().map(|(key, _)| key).eq(behind));
             }
-            Step::Obey(process) => _ = self.obey(process % processes),
-            Step::Grab(process, shard) => self.claim(process % processes, shard.into()),
+            "GetLayout" => assert_eq!(self.observer.ask(GetLayout {}).0, Layout::from(self.count)),
+            "Suspensions" => assert!(self.observer.ask(Suspensions {}).is_empty()),
+            _ => self.take_at_process(step),
         }
     }
 
-    fn join(&mut self, name: &'static str, grace_ms: u64) {
-        let handle = ready(Handle::<Shards>::open(&self.loopback.session(), "/s", &None, Sharing::Shared));
+    fn take_at_process(&mut self, step: &Step) {
+        let process = step.index(self.processes.len());
+        match step.name {
+            "Leave" | "EndSession" | "Obey" | "Claim" | "SetTerms" | "Release" | "Fail"
+                if self.processes.is_empty() => {}
+            "Leave" => {
+                let departure = step.pick(&[Departure::HandOver, Departure::Restart]);
+                let Process { handle, join, .. } = &self.processes[process];
+                ready(handle.command(&Leave { process: *join, departure })).unwrap();
+                self.leave(process, departure);
+            }
+            "EndSession" => {
+                let session = self.processes[process].handle.session().id();
+                self.loopback.close(session);
+                self.leave(process, Departure::Restart);
+                self.processes.remove(process);
+                self.held.retain(|_, holding| holding.join.0 != session);
+            }
+            "Obey" => _ = self.obey(process),
+            "Claim" => self.claim(process, (step.below(MOST.into()) as u32).into()),
+            "SetTerms" => {
+                let Some(terms) = self.terms(self.processes[process].name, step) else { return };
+                let Process { handle, join, .. } = &self.processes[process];
+                ready(handle.command(&SetTerms { process: *join, terms })).unwrap();
+            }
+            "Release" => self.release(process, false),
+            "Fail" => self.release(process, self.failures < MAX_FAILURES),
+            _ => step.unknown(),
+        }
+    }
+
+    /// Draws terms for a process. Three short lives with terms, of one name or of three, would lead to a suspension.
+    fn terms(&mut self, name: &'static str, step: &Step) -> Option<Terms> {
+        let left = self.terms_left.get_mut(name)?;
+        *left = left.checked_sub(1)?;
+        Some(Terms { stop_timeout_ms: None, release: None, rank: step.below(3) })
+    }
+
+    /// Gives back a shard that was not recalled.
+    fn release(&mut self, process: usize, has_failed: bool) {
+        while self.obey(process) {}
+        let handle = &self.processes[process].handle;
+        let own = self.held.iter().find(|(_, holding)| holding.join.0 == handle.session().id());
+        let Some((shard, claim)) = own.map(|(shard, holding)| (shard.clone(), holding.claim)) else { return };
+        if has_failed {
+            self.failures += 1;
+            ready(handle.command(&Fail { claim, error: "no".into() })).unwrap();
+        }
+        ready(handle.command(&Release { claim })).unwrap();
+        self.held.remove(&shard);
+    }
+
+    fn join(&mut self, name: &'static str, grace_ms: u64, terms: Option<Terms>) {
+        let handle = ready(Handle::<Shards>::open(&self.loopback.session(), PATH, &None, Sharing::Shared));
         let handle = handle.unwrap();
         let inbox = Arc::<Mutex<Vec<_>>>::default();
         let sink = inbox.clone();
         let events = handle.events(move |_, event| sink.lock().unwrap().push(event.unwrap()));
         let mut join = Sequence::ZERO;
         let command = Join { name: name.into(), data: Bytes::new(), grace_ms };
-        let (_, is_active) = ready(handle.command_numbered(&command, |number| join = number)).unwrap();
+        let call = match terms {
+            Some(terms) => {
+                handle.command_numbered(&JoinWith { join: command, terms }, |number| join = number)
+            }
+            None => handle.command_numbered(&command, |number| join = number),
+        };
+        let (_, is_active) = ready(call).unwrap();
         assert_eq!(is_active, Ok(self.active(name).is_none()));
         self.absent.remove(name);
         self.processes.push(Process {
@@ -238,32 +308,39 @@ impl Model {
     }
 }
 
-proptest! {
-    #![proptest_config(ProptestConfig::with_cases(96))]
+fn shard_count(step: &Step) -> u32 {
+    1 + step.below(MOST.into()) as u32
+}
 
-    #[test]
-    fn l20_shards_do_what_their_model_does(count in 1..=MOST, steps in vec(step(), 1..50)) {
-        let mut model = Model::new(count);
+#[test]
+fn l20_shards_do_what_their_model_does() {
+    test_histories::check(ShardsOperations::LIST, &WEIGHTS, |limits, steps| {
+        let mut model = Model::new(shard_count(limits));
         for step in steps {
             model.take(step);
-            model.check();
+            assert!(model.observer.events().is_empty() || model.observer.is_watching());
+            if step.one_in(test_sizes::pick(4, 1)) {
+                model.check();
+            }
         }
         model.settle();
         model.check();
-    }
+    });
+}
 
-    #[test]
-    fn l21_each_change_moves_the_fewest_shards(count in 1..=MOST, steps in vec(step(), 1..50)) {
-        let mut model = Model::new(count);
-        for step in steps.into_iter().filter(|step| !matches!(step, Step::Resize(_))) {
+#[test]
+fn l21_each_change_moves_the_fewest_shards() {
+    test_histories::check(ShardsOperations::LIST, &WEIGHTS, |limits, steps| {
+        let mut model = Model::new(shard_count(limits));
+        for step in steps {
             let before = model.settle();
             let was_complete = model.absent.is_empty();
             model.take(step);
             let after = model.settle();
-            if was_complete && model.absent.is_empty() {
+            if was_complete && model.absent.is_empty() && step.name != "SetLayout" {
                 let kept = before.iter().filter(|(shard, name)| after.get(shard) == Some(name)).count();
-                prop_assert_eq!(kept, model.most_kept(&before));
+                assert_eq!(kept, model.most_kept(&before));
             }
         }
-    }
+    });
 }

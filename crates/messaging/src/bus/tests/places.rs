@@ -1,7 +1,10 @@
-//! The limits of the replicated places.
+//! The replicated places: their limits, and a reference model.
+
+use std::collections::BTreeMap;
 
 use atomix_resource::{Consistency, Handle, Sharing};
 use atomix_testkit::loopback::ready;
+use test_histories::Client;
 
 use super::*;
 
@@ -27,4 +30,54 @@ fn a_place_has_a_maximum_size_and_large_places_are_read_in_pages() {
         lengths.push(page.len());
     }
     assert_eq!(lengths, [8, 8, 4, 0]);
+}
+
+#[test]
+fn the_places_are_those_of_their_model() {
+    test_histories::check(
+        BusOperations::LIST,
+        &[("Show", 4), ("Places", 3), ("EndSession", 1)],
+        |_, steps| {
+            let loopback = loopback();
+            let mut clients = [0; 3].map(|_| Client::<Bus>::open(&loopback, &()));
+            let mut model = BTreeMap::<PlaceId, Place>::new();
+            for step in steps {
+                let client = &mut clients[step.index(3)];
+                let id = (client.session(), client.handle.instance());
+                let before = model.get(&id).cloned();
+                match step.name {
+                    "Show" => {
+                        let fits = !step.one_in(8);
+                        let names = ["n".repeat(if fits { 1 } else { 64 << 10 })].into();
+                        let place = Place { address: "a:1".into(), identity: step.below(2), names };
+                        assert_eq!(client.run(Show { place: place.clone() }), fits);
+                        model.extend(fits.then_some((id, place)));
+                    }
+                    "Leave" => assert_eq!(client.run(Leave {}), model.remove(&id).is_some()),
+                    "Watch" => client.watch(Watch {}),
+                    "Unwatch" => client.run(Unwatch { watch: client.pop_watch() }),
+                    "Places" => {
+                        let after = step.pick(&[None, Some(id)]);
+                        let behind = model.clone().into_iter().filter(|(other, _)| Some(*other) > after);
+                        assert_eq!(client.ask(Places { after }), Vec::from_iter(behind));
+                    }
+                    "EndSession" => {
+                        loopback.close(client.session());
+                        model.remove(&id);
+                        *client = Client::open(&loopback, &());
+                    }
+                    _ => step.unknown(),
+                }
+                let after = model.get(&id).cloned();
+                for client in &clients {
+                    let is_told = after != before && client.is_watching();
+                    assert_eq!(
+                        client.events(),
+                        Vec::from_iter(is_told.then(|| BusEvent::Place(id, after.clone())))
+                    );
+                }
+            }
+            loopback.assert_undone();
+        },
+    );
 }

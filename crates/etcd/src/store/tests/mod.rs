@@ -1,5 +1,7 @@
 //! The store against a naive model, its formats, its limits, and simulated faults.
 
+mod model;
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -54,7 +56,7 @@ fn write_and_read(store: &Store) -> Store {
 
 #[test]
 fn each_kept_revision_reads_as_in_a_model_also_after_a_snapshot() {
-    for seed in 0..20 {
+    for seed in test_sizes::seeds(0..20) {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut store = Store::default();
         // The whole key space at each revision.
@@ -265,52 +267,6 @@ impl Clocked {
     }
 }
 
-/// Compacts a store without keys, and returns the smallest quota at which it takes a lease. A compaction keeps
-/// the changes of its own revision, so all stores first get the same last change.
-fn smallest_quota(it: &Clocked) -> u64 {
-    it.write(put("last", "", NO_LEASE), NO_QUOTA).unwrap();
-    let revision = it.write(delete(all()), NO_QUOTA).unwrap();
-    it.run(Compact { revision, quota: 0 }).unwrap();
-    it.pass(3_600);
-    let is_refused = |quota: &u64| match it.run(Grant { id: 9, seconds: 9, quota: *quota }) {
-        Ok(_) => it.run(Revoke { id: 9 }).is_err(),
-        Err(_) => true,
-    };
-    Vec::from_iter(0..4_096).partition_point(is_refused) as u64
-}
-
-#[test]
-fn a_random_history_with_leases_passes_the_audit_and_can_be_undone() {
-    for seed in 0..12 {
-        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let it = Clocked::new();
-        let mut revision = 1;
-        for _ in 0..50 {
-            // Keys of different lengths have different weights.
-            let key = Bytes::from(vec![b'a'; [1, 2, 1_100][random.random_range(0..3)]]);
-            let id = random.random_range(1..3);
-            // The store may refuse a step, such as a put with a lease that has ended.
-            match random.random_range(0..13) {
-                0..2 => _ = it.run(Grant { id, seconds: 3, quota: NO_QUOTA }),
-                2..7 => {
-                    revision = it.write(put(key, "", random.random_range(0..3)), NO_QUOTA).unwrap_or(revision)
-                }
-                7 => _ = it.write(delete(Span::Key(key)), NO_QUOTA),
-                8 => _ = it.run(KeepAlive { id }),
-                9 => _ = it.run(Revoke { id }),
-                10 => it.pass(1),
-                11 => it.cluster.change_leader(),
-                _ => _ = it.run(Compact { revision, quota: NO_QUOTA }),
-            }
-        }
-        it.pass(5);
-        it.write(delete(all()), NO_QUOTA).unwrap();
-        let new = smallest_quota(&Clocked::new());
-        assert!((1..4_096).contains(&new));
-        assert_eq!(smallest_quota(&it), new, "seed {seed}");
-    }
-}
-
 #[test]
 fn a_lease_deletes_the_keys_that_it_has_at_its_end_in_one_revision() {
     let it = Clocked::new();
@@ -403,14 +359,10 @@ fn an_import_hides_its_keys_and_keeps_its_leases_until_it_has_finished() {
     assert_eq!(it.run(Inspect { id: 7 }), Ok(LeaseReport { revision: 12, id: 7, seconds: None }));
 }
 
-/// `ATOMIX_SEEDS=FIRST..END` runs other seeds.
 #[test]
 fn the_store_survives_simulated_faults() {
-    #[expect(clippy::disallowed_methods, reason = "it only chooses the seeds")]
-    let asked = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..12".into());
-    let (first, end) = asked.split_once("..").unwrap();
     sim::check_resource(
-        first.parse().unwrap()..end.parse().unwrap(),
+        test_sizes::seeds(0..test_sizes::pick(1, 12)),
         async |StoreHandle(store): &StoreHandle, random| {
             let (id, quota) = (random.below(3) as i64 + 1, 20_000);
             let txn = Txn::of(random_step(&mut |bound| random.below(bound)));

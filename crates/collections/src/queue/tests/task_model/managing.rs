@@ -1,0 +1,134 @@
+//! The steps that find, remove and revive tasks, and those about the settings.
+
+use super::*;
+
+impl World {
+    fn revive(&mut self, at: usize) -> bool {
+        let Task { state, key, group, .. } = self.tasks[at];
+        if state != TaskState::Dead || self.with_key(key).is_some() {
+            return false;
+        }
+        for later in self.tasks[at + 1..].iter_mut().filter(|task| group.is_some() && task.group == group) {
+            later.turn.take_if(|_| later.state == TaskState::Waiting && later.attempts == 0);
+        }
+        let is_free = self.is_free(group);
+        let task = &mut self.tasks[at];
+        task.turn.take_if(|_| !is_free);
+        (task.state, task.attempts, task.due) = (TaskState::Waiting, 0, task.due.min(self.now));
+        true
+    }
+
+    /// Removes the chosen tasks of one state, newest first. Returns their number.
+    fn remove_all(&mut self, state: TaskState, is_chosen: &dyn Fn(&Task) -> bool) -> u64 {
+        let before = self.tasks.len();
+        while let Some(at) = self.tasks.iter().rposition(|task| task.state == state && is_chosen(task)) {
+            self.remove(at, Outcome::Removed);
+        }
+        (before - self.tasks.len()) as u64
+    }
+
+    /// Takes a step that names one task, in any state.
+    pub(super) fn manage_one(&mut self, step: &Step) {
+        let at = step.index(self.tasks.len());
+        let Some(&Task { id, state, key, group, attempts, .. }) = self.tasks.get(at) else { return };
+        match (step.name, key.filter(|_| step.one_in(2))) {
+            ("Cancel", Some(name)) => {
+                let removed = self.remove_all(TaskState::Waiting, &|task| task.key == key);
+                assert_eq!(self.client.run(Cancel { task: Selector::Key(name.into()) }), removed > 0);
+            }
+            ("Cancel", None) => {
+                let removed = self.remove_all(TaskState::Waiting, &|task| task.id == id);
+                assert_eq!(ready(self.queue.cancel(id)), Ok(removed > 0));
+            }
+            ("Discard", _) => {
+                let removed = self.remove_all(TaskState::Dead, &|task| task.id == id);
+                assert_eq!(ready(self.queue.discard(id)), Ok(removed > 0));
+            }
+            ("Revive", _) => assert_eq!(ready(self.queue.revive(id)), Ok(self.revive(at))),
+            ("Acquit", _) => self.client.run(Acquit { attempts: vec![(id, attempts)] }),
+            ("Find", _) => {
+                let found = self.client.ask(Find { task: Selector::Key(key.unwrap_or_default().into()) });
+                assert_eq!(found.map(|task| task.id), self.with_key(key));
+            }
+            ("FindExtras", _) => {
+                let (found, extras) = self.client.ask(FindExtras { task: Selector::Id(id) }).unwrap();
+                assert_eq!((found.state, found.key.as_deref(), extras.group.as_deref()), (state, key, group));
+            }
+            _ => step.unknown(),
+        }
+    }
+
+    pub(super) fn manage(&mut self, step: &Step) {
+        let value = step.pick(&self.values);
+        let with_value =
+            self.in_state(TaskState::Waiting).find(|task| task.value == value).map(|task| task.id);
+        let next = self.due().first().copied();
+        let next_value = next.map(|at| self.tasks[at].value.clone());
+        match step.name {
+            "Peek" => assert_eq!(self.client.ask(Peek {}), next_value),
+            "Pop" => {
+                assert_eq!(self.client.run(Pop {}), next_value);
+                if let Some(at) = next {
+                    self.remove(at, Outcome::Removed);
+                }
+            }
+            "Contains" => assert_eq!(self.client.ask(Contains { value }), with_value.is_some()),
+            "Remove" => {
+                assert_eq!(self.client.run(Remove { value }), with_value.is_some());
+                self.remove_all(TaskState::Waiting, &|task| Some(task.id) == with_value);
+            }
+            "Clear" => {
+                self.client.run(Clear {});
+                self.remove_all(TaskState::Waiting, &|_| true);
+            }
+            "ReviveAll" => {
+                let revived = (0..self.tasks.len()).filter(|at| self.revive(*at)).count();
+                assert_eq!(ready(self.queue.revive_all()), Ok(revived as u64));
+            }
+            "DiscardAll" => {
+                let removed = self.remove_all(TaskState::Dead, &|_| true);
+                assert_eq!(ready(self.queue.discard_all()), Ok(removed));
+            }
+            "Dead" => {
+                let mut after = Index::ZERO;
+                for task in self.in_state(TaskState::Dead) {
+                    assert_eq!(self.client.ask(Dead { after })[0].0, task.id);
+                    after = task.id;
+                }
+                assert!(self.client.ask(Dead { after }).is_empty());
+            }
+            _ => step.unknown(),
+        }
+    }
+
+    pub(super) fn configure(&mut self, step: &Step) {
+        let wanted = with_limits(self.settings, step);
+        let lengths = STATES.map(|state| self.in_state(state).count() as u64);
+        match step.name {
+            // The opening has declared the settings, so these two change nothing.
+            "Declare" => _ = self.client.run(Declare { settings: Some(wanted.into()) }),
+            "Agree" => _ = self.client.run(Agree { settings: wanted.into() }),
+            "Configure" => {
+                self.client.run(Configure { settings: wanted.into() });
+                self.settings = wanted;
+            }
+            "Reconfigure" => {
+                self.client.run(Reconfigure { settings: wanted.into() });
+                self.settings = wanted;
+            }
+            "Pause" => {
+                let is_paused = step.one_in(5);
+                assert_eq!(self.client.run(Pause { is_paused }), is_paused != self.is_paused);
+                self.is_paused = is_paused;
+            }
+            "Inspect" => {
+                let found = self.client.ask(Inspect {});
+                assert_eq!([found.ready, found.in_hand, found.dead], lengths);
+            }
+            "Survey" => assert_eq!(self.client.ask(Survey {}).tasks, lengths),
+            "Status" => assert_eq!(self.client.ask(Status {}).is_paused, self.is_paused),
+            _ => step.unknown(),
+        }
+        assert_eq!(QueueSettings::from(self.client.ask(Status {}).settings), self.settings);
+    }
+}

@@ -1,0 +1,56 @@
+//! The reference model of turns, which maps and values share.
+
+use atomix_resource::turns::{KeyHash, Turn, TurnRequest};
+use atomix_resource::{Sequence, SessionId};
+
+use crate::NO_REQUEST;
+
+/// Duration of a turn.
+const HOLD_MS: u32 = 3;
+
+/// The requests for the turn at one key. The first one has it.
+#[derive(Debug, Default)]
+pub struct TurnModel {
+    queue: Vec<(SessionId, Sequence)>,
+    held_ms: u32,
+}
+
+impl TurnModel {
+    /// Returns a request for the turn at a key.
+    pub fn request(key: &[u8]) -> TurnRequest {
+        TurnRequest { key: KeyHash::of(key), hold_ms: HOLD_MS }
+    }
+
+    /// Returns whether a request has the turn.
+    pub fn is_taken(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    /// Adds a request, and returns its reply.
+    pub fn take(&mut self, session: SessionId, request: Sequence) -> Turn {
+        self.queue.push((session, request));
+        if self.queue.len() == 1 { Turn::Now } else { Turn::Later }
+    }
+
+    /// Removes the oldest request of a session, and returns its number.
+    pub fn end(&mut self, session: SessionId) -> Sequence {
+        let Some(position) = self.queue.iter().position(|(of, _)| *of == session) else { return NO_REQUEST };
+        if position == 0 {
+            self.held_ms = 0;
+        }
+        self.queue.remove(position).1
+    }
+
+    /// Removes all requests of a session.
+    pub fn end_session(&mut self, session: SessionId) {
+        while self.end(session) != NO_REQUEST {}
+    }
+
+    /// Lets one millisecond pass.
+    pub fn pass(&mut self) {
+        self.held_ms += u32::from(self.is_taken());
+        if self.held_ms == HOLD_MS {
+            self.end(self.queue[0].0);
+        }
+    }
+}
