@@ -203,6 +203,38 @@ fn a8_relayed_clients_count_for_their_own_hosts() {
     }
 }
 
+/// Tries every kind of frame, also those of later releases. Nearly any header decodes from enough zeros or ones.
+#[test]
+fn a8_each_frame_has_the_same_effect_from_a_relayed_client_as_from_a_direct_one() {
+    let mut known = 0;
+    for kind in 0..=u8::MAX {
+        let mut rigs = [(); 2].map(|()| SingleServer::member(3));
+        rigs.iter_mut().for_each(|rig| rig.meet_second(None, OPERATORS));
+        for (length, fill) in (0..=test_sizes::pick(8, 64)).flat_map(|length| [(length, 0), (length, 1)]) {
+            let frame = Bytes::from(
+                [vec![kind, 0, 0, 0, 0, length, 0, 0, 0], vec![fill; usize::from(length)]].concat(),
+            );
+            known += usize::from(Frame::decode(&frame).is_ok());
+            let [direct, relayed] = [false, true].map(|is_relayed| {
+                let rig = &mut rigs[usize::from(is_relayed)];
+                let link =
+                    if is_relayed { rig.introduced(None, None, "a:1") } else { rig.accept_from(None, "a:1") };
+                rig.hear(link, &Frame::Hello(client(None)));
+                let usage = if is_relayed { LinkUse::Relayed } else { LinkUse::Other };
+                assert_eq!((rig.engine.link_use(link), rig.engine.is_member_link(link)), (usage, false));
+                rig.outputs.clear();
+                rig.hear_bytes(link, &frame);
+                assert!(!rig.engine.is_member_link(link), "{frame:?} has made a client a member");
+                let effect = (rig.sent_bytes(link), rig.is_closed(link), rig.outputs.len());
+                rig.step(Input::Closed(link));
+                effect
+            });
+            assert_eq!(relayed, direct, "{frame:?}");
+        }
+    }
+    assert!(known >= 20, "only {known} frames decode");
+}
+
 #[test]
 fn a8_only_a_member_speaks_for_a_client() {
     let billing = certificate("billing");

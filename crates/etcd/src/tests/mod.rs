@@ -5,6 +5,7 @@ mod leases;
 mod moving;
 mod rights;
 mod status;
+mod watch_model;
 mod watches;
 
 use std::net::TcpListener;

@@ -268,4 +268,4 @@ impl StorageLoop {
 }
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;

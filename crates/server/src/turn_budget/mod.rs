@@ -96,3 +96,6 @@ impl TurnBudget {
         Event::Link(event)
     }
 }
+
+#[cfg(test)]
+mod tests;
