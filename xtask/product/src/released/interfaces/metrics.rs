@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 const PREFIX: &str = "atomix_";
-/// Labels whose values are no promise: an address, and the bound of a bucket.
-const FREE_LABELS: [&str; 2] = ["server", "le"];
+/// Labels whose values are no promise: an address, the bound of a bucket, and the version of Atomix.
+const FREE_LABELS: [&str; 3] = ["server", "le", "version"];
 
 /// Returns the list for a scrape in the text format of Prometheus, and for the pages of the manual.
 pub(super) fn list(scraped: &str, manual: &str) -> String {
@@ -37,7 +37,8 @@ pub(super) fn breaks(list: &str, scraped: &str, binary: &[u8]) -> Vec<String> {
             let words = Vec::from_iter(series.split(' '));
             words.starts_with(&[name, kind]) && labels.iter().all(|label| words.contains(label))
         }),
-        _ => String::from_utf8_lossy(binary).contains(line),
+        // The server adds the prefix to some names while it runs.
+        _ => String::from_utf8_lossy(binary).contains(line.trim_start_matches(PREFIX)),
     };
     list.lines().filter(|line| !is_kept(line)).map(|line| format!("the metric `{line}` is gone")).collect()
 }
@@ -94,6 +95,12 @@ atomix_watches 0
         let later = SCRAPED.replace("{status", "{method=\"GET\",status").replace("a:1", "b:2");
         let later = later + "# TYPE atomix_new gauge\natomix_new 1\n";
         assert_eq!(breaks(&list(SCRAPED, MANUAL), &later, BINARY), [""; 0]);
+    }
+
+    #[test]
+    fn a_new_version_breaks_nothing() {
+        let scraped = "# TYPE atomix_build_info gauge\natomix_build_info{version=\"1.0.0\"} 1\n";
+        assert_eq!(breaks(&list(scraped, ""), &scraped.replace("1.0.0", "1.0.1"), BINARY), [""; 0]);
     }
 
     #[test]

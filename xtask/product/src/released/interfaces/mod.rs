@@ -38,7 +38,7 @@ pub(super) async fn check(release: &Release, shell: &Shell) -> Result<String> {
 pub(super) async fn record(release: &Release, shell: &Shell) -> Result<()> {
     let (description, scraped) = scrape(release, shell).await?;
     release.write(OPENAPI, format!("{description:#}\n"))?;
-    let pages = copy::read(&root().join("docs/operations"))?;
+    let pages = copy::read(&root().join("docs"))?;
     let manual = String::from_iter(pages.values().map(|page| String::from_utf8_lossy(page)));
     release.write(METRICS, metrics::list(&scraped, &manual))
 }

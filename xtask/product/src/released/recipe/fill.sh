@@ -22,13 +22,17 @@ rules() {
     atomix permit add reader-$HALF read $at/text
 }
 
-# A learner joins, and is removed.
+# A learner joins, and is removed. The cluster records its directory, because it has started from seeds in between.
 members() {
     command atomix serve --listen "$SPARE_ADDRESS" --join "$ATOMIX_CLUSTER" --as learner --data-dir learner --log off &
     is_learner() { atomix member list | grep -F "$SPARE_ADDRESS" | grep learner; }
     await is_learner
-    await atomix member remove "$SPARE_ADDRESS"
     kill $!; wait $! || true
+    command atomix serve --listen "$SPARE_ADDRESS" --seeds "$ATOMIX_CLUSTER" --zone rack-2 --data-dir learner --log off 2>/dev/null &
+    is_ready() { atomix status --cluster "$SPARE_ADDRESS" --json | grep '"ready": true'; }
+    await is_ready
+    await atomix member remove "$SPARE_ADDRESS"
+    kill $! 2>/dev/null || true; wait $! || true
 }
 
 collections() {
@@ -59,7 +63,7 @@ coordination() {
     atomix group join $at/members --id web-1 --data a:80 -- true
     atomix semaphore set $at/permits --permits 5
     atomix shards set $at/regions --names eu,us,asia
-    until_it_prints shards run $at/partitions --shards 4 --member web-1 --data a:80 --restart-grace 7d -- sh -c 'echo; sleep 600'
+    until_it_prints shards run $at/partitions --shards 4 --member web-1 --data a:80 --restart-grace 7d --release v1 -- sh -c 'echo; sleep 600'
 }
 
 tasks() {
@@ -82,6 +86,48 @@ tasks() {
     command atomix tasks schedule $at/jobs cron report --cron '* * * * * *' --time-zone Europe/Berlin --key cron >/dev/null 2>&1 &
     await has_task often; await has_task cron
     kill $often $!; wait $often $! || true
+}
+
+# A queue remembers an import, so that a repeat adds no task.
+imported_tasks() {
+    cat >"$OWN_DATA/$HALF.jsonl" <<END
+{"type":"task","path":"$at/imported","value":"revived","dead":true,"attempts":1}
+{"type":"task","path":"$at/imported","value":"grouped","group":"ada","headers":[["trace","7"]]}
+END
+    atomix import "$OWN_DATA/$HALF.jsonl" 2>/dev/null
+    atomix tasks revive $at/imported --all; atomix tasks discard $at/imported --all
+}
+
+# The cluster keeps the session of a caller over HTTP. It holds a grant of each kind, and has ended one take.
+http_session() {
+    local under=/over-http$at id task
+    id=$(http POST sessions --fail -d '{"ttl_ms": 3600000, "label": "report", "program": "report.py", "host": "web-1", "pid": 7}')
+    sed -E 's/.*"session":"([^"]*)".*/\1/' <<<"$id" >"$OWN_DATA/$HALF.session"
+    in_session $HALF PUT "locks/holder$under/lock?wait_ms=30000" --fail
+    in_session $HALF PUT "semaphores/holder$under/semaphore?permits=3&count=2" --fail
+    in_session $HALF PUT elections/leader$under/election --fail -d '{"data": "10.0.0.7:80"}'
+    in_session $HALF PUT groups/members$under/group --fail -d '{"data": {"cores": 4}}'
+    for task in ended running; do atomix tasks submit $under/tasks $task --key $task; done
+    task=$(in_session $HALF POST tasks/take$under/tasks --fail -H "Idempotency-Key: ended")
+    in_session $HALF POST "tasks/done$under/tasks?grant=$(sed -E 's/.*"grant":([0-9]+).*/\1/' <<<"$task")" --fail
+    in_session $HALF POST tasks/take$under/tasks --fail -H "Idempotency-Key: running"
+    atomix tasks submit $under/tasks again --key running --rerun
+}
+
+# The cluster keeps an ended hold, and the time of the last backup. A backup takes a snapshot, so only the early half has one.
+records() {
+    atomix upgrade hold --for 7d; atomix upgrade finish
+    if [ $HALF = early ]; then atomix backup early.backup 2>/dev/null; fi
+}
+
+# A member of shards fails until the cluster suspends it. Both members run on after this script.
+sick_member() {
+    local run=(command atomix shards run /sick$at --shards 2 --restart-grace 7d --session-timeout 30s)
+    shows() { atomix shards status /sick$at --json | grep "$1"; }
+    "${run[@]}" --member sound -- sleep 600 2>/dev/null &
+    await shows sound
+    "${run[@]}" --member sick -- false 2>/dev/null &
+    await shows '"suspension":"'
 }
 
 transactions() {
@@ -140,11 +186,12 @@ passing_state() {
 }
 
 await_gateways
-rules; members; collections; coordination; tasks; transactions; etcd_store; ended_session
+rules; members; collections; coordination; tasks; imported_tasks; transactions; etcd_store; ended_session; http_session; records
+compat-fleet write-stored "$OWN_DATA/fleet" $at
 compat-orders write-stored "$OWN_DATA/halls" $at
 if [ $HALF = late ]; then
     atomix map put /early/text user-10 "changed after the snapshot"; atomix map remove /early/text user-11
     etcd kv/put '{"key": "'$(b64 early/one)'", "value": "'$(b64 changed)'"}' --fail
     next_token /more/lock >"$RELEASE/token"
 fi
-passing_state
+sick_member; passing_state

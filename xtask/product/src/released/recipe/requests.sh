@@ -6,6 +6,9 @@ http() {
     curl -q -sS --max-time 60 -H "Authorization: Bearer $(cat "$ATOMIX_TOKEN_FILE")" -X "$method" "$HTTP/v1/$route" "$@"
 }
 
+# in_session HALF METHOD ROUTE [OPTION...]: sends a request in the session that fill.sh has opened for a half.
+in_session() { http "${@:2}" -H "Atomix-Session: $(cat "$OWN_DATA/$1.session")"; }
+
 # etcd METHOD JSON [OPTION...]
 etcd() {
     local method=$1 body=$2; shift 2
