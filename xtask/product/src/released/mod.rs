@@ -8,7 +8,7 @@
 //! | `data` | its data directories open whole and stay usable, and its backup is restored |
 //! | `programs` | programs written against its public API compile unchanged, and pass |
 //! | `interfaces` | this tree still has its HTTP routes and its metrics |
-//! | `upgrade` | its servers are replaced one by one under old and new clients, and nothing is lost; then it refuses the data |
+//! | `upgrade` | its servers are replaced one by one under old and new clients, and nothing is lost; if it lacks a feature, it then refuses the data |
 
 mod binaries;
 mod client;
@@ -53,7 +53,11 @@ pub(crate) enum Part {
     /// Check only the OpenAPI description and the metrics
     Interfaces,
     /// Check only the upgrade of a running cluster
-    Upgrade,
+    Upgrade {
+        /// Build and check only the newest release
+        #[arg(long)]
+        newest: bool,
+    },
 }
 
 /// Runs one action. Without an action, checks all parts.
@@ -61,7 +65,7 @@ pub(crate) async fn run(action: Option<Action>) -> Result<End> {
     match action {
         Some(Action::Record { commit }) => record::run(&commit).await,
         Some(Action::Check(part)) => check(&[part]).await,
-        None => check(&[Part::Data, Part::Programs, Part::Interfaces, Part::Upgrade]).await,
+        None => check(&[Part::Data, Part::Programs, Part::Interfaces, Part::Upgrade { newest: false }]).await,
     }
 }
 
@@ -88,19 +92,26 @@ async fn check(parts: &[Part]) -> Result<End> {
                     report(release, interfaces::check(release, &shell).await)?;
                 }
             }
-            Part::Upgrade => {
+            Part::Upgrade { newest } => {
+                let first = if *newest { releases.len().saturating_sub(1) } else { 0 };
                 let mut built = Vec::new();
-                for release in &releases {
+                for release in &releases[first..] {
                     match old::fetch(release) {
                         Ok(()) => built.push((release, old::build(release)?)),
                         Err(why) => skipped.push(format!("{why}, for {}", release.name)),
                     }
                 }
+                // If the newest release has all features, only an earlier one shows that a hold keeps them off.
+                let taken_back =
+                    [releases.last(), releases.iter().rfind(|release| release.lacks_a_feature())];
                 for (release, old) in &built {
-                    let released = built.iter().map(|(_, binary)| binary.as_path()).collect();
-                    // No release removes a kind.
-                    let is_latest = releases.iter().all(|other| other.kinds.len() <= release.kinds.len());
-                    let versions = Versions { old, new: &server::build()?, released, is_latest };
+                    let outdated = built.iter().filter(|(other, _)| other.lacks_a_feature());
+                    let versions = Versions {
+                        old,
+                        new: &server::build()?,
+                        outdated: outdated.map(|(_, binary)| binary.as_path()).collect(),
+                        is_taken_back: taken_back.iter().flatten().any(|other| other.name == release.name),
+                    };
                     report(release, upgrade::check(release, &versions).await)?;
                 }
             }

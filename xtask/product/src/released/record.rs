@@ -83,6 +83,7 @@ fn create(folder: &Path, commit: &str, earlier: &[Release]) -> Result<Release> {
     let addresses = Vec::from_iter(free.take(SERVERS));
     ensure!(addresses.len() == SERVERS, "earlier releases have all ports of {PORTS:?}");
     files.insert(release::COMMIT.into(), format!("{commit}\n").into());
+    files.insert(release::VERSION.into(), concat!(env!("CARGO_PKG_VERSION"), "\n").into());
     files.insert(release::CLUSTER.into(), format!("{}\n", addresses.join(",")).into());
     files.insert(release::KINDS.into(), Kind::list_all().into());
     copy::write(folder, &files)?;
@@ -98,9 +99,14 @@ async fn record_data(
 ) -> Result<()> {
     let own_data = tempfile::tempdir()?;
     let mut clients = Vec::new();
+    let recipe = release.text(FILL)?;
     for release in earlier {
-        old::fetch(release).context(&release.name)?;
-        clients.push((format!("BINARY_{}", release.name), old::build(release)?));
+        let variable = format!("BINARY_{}", release.name);
+        // Each build takes minutes.
+        if recipe.contains(&variable) {
+            old::fetch(release).context(&release.name)?;
+            clients.push((variable, old::build(release)?));
+        }
     }
     let fill = async |servers: &Servers, half: &str| -> Result<Finished> {
         let script = shell.script(release, FILL)?.against(servers).with("HALF", half);

@@ -5,14 +5,17 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+use atomix_protocol::feature::{Feature, Offer};
+
 use super::kind::Kind;
 use crate::task::{Context as _, Result, root};
 
 /// Longest wait for a server or a program.
 pub(super) const WAIT: Duration = Duration::from_secs(120);
 
-/// Files that every release has: its full commit, the addresses in its data, and the kinds that it knows.
+/// Files that every release has: its full commit, its number, the addresses in its data, and its kinds.
 pub(super) const COMMIT: &str = "commit";
+pub(super) const VERSION: &str = "version";
 pub(super) const CLUSTER: &str = "cluster";
 pub(super) const KINDS: &str = "kinds";
 /// Files that a release may have: its servers' settings, a manager's token, and a workspace of programs.
@@ -26,6 +29,8 @@ pub(super) struct Release {
     /// Name of its folder: its abbreviated commit.
     pub(super) name: String,
     pub(super) folder: PathBuf,
+    /// The parts of its number.
+    version: Vec<u32>,
     /// Addresses of the servers in its data.
     pub(super) addresses: Vec<String>,
     pub(super) kinds: Vec<Kind>,
@@ -36,8 +41,12 @@ pub(super) fn home() -> PathBuf {
     root().join("tests/released")
 }
 
+fn parse_version(text: &str) -> Result<Vec<u32>> {
+    text.trim().split('.').map(|part| part.parse::<u32>().context(VERSION)).collect()
+}
+
 impl Release {
-    /// Returns all releases, in the order of their names.
+    /// Returns all releases, the oldest first.
     pub(super) fn all() -> Result<Vec<Release>> {
         Self::find(&home(), |_| true)
     }
@@ -52,7 +61,7 @@ impl Release {
                 releases.push(Release::read(&folder).context(folder.display())?);
             }
         }
-        releases.sort_by(|one, other| one.name.cmp(&other.name));
+        releases.sort_by(|one, other| one.version.cmp(&other.version));
         let mut owners = BTreeMap::new();
         for Release { name, addresses, .. } in &releases {
             for address in addresses {
@@ -66,12 +75,19 @@ impl Release {
 
     pub(super) fn read(folder: &Path) -> Result<Release> {
         let name = folder.file_name().ok_or("no name")?.display().to_string();
-        let mut release = Release { name, folder: folder.into(), addresses: Vec::new(), kinds: Vec::new() };
+        let mut release = Release {
+            name,
+            folder: folder.into(),
+            version: Vec::new(),
+            addresses: Vec::new(),
+            kinds: Vec::new(),
+        };
         ensure!(
             release.has(COMMIT),
             "it is not recorded; run `cargo xtask released record {}`",
             release.name
         );
+        release.version = parse_version(&release.text(VERSION)?)?;
         release.addresses = release.text(CLUSTER)?.trim().split(',').map(str::to_owned).collect();
         release.kinds = Kind::parse_list(&release.text(KINDS)?)?;
         Ok(release)
@@ -79,6 +95,12 @@ impl Release {
 
     pub(super) fn knows(&self, kind: Kind) -> bool {
         self.kinds.contains(&kind)
+    }
+
+    /// Returns whether the binary `atomix` of this tree switches a feature on that this release does not know.
+    pub(super) fn lacks_a_feature(&self) -> bool {
+        let mut offered = Feature::ALL.iter().filter(|feature| feature.offer() != Offer::OwnKinds);
+        offered.any(|feature| parse_version(feature.since().version).expect("a number") > self.version)
     }
 
     pub(super) fn has(&self, file: &str) -> bool {
@@ -113,22 +135,33 @@ mod tests {
         Ok(releases.into_iter().map(|release| release.name).collect())
     }
 
-    fn two_releases(second_cluster: &str) -> [(&str, &str); 7] {
+    fn two_releases(second_cluster: &str) -> [(&str, &str); 9] {
         [
             ("README.md", ""),
             ("b/commit", "b"),
+            ("b/version", "0.1.9\n"),
             ("b/cluster", second_cluster),
             ("b/kinds", "map\nshared-lock\n"),
             ("a/commit", "a"),
+            ("a/version", "0.1.10\n"),
             ("a/cluster", "host:1,host:2\n"),
             ("a/kinds", "map\n"),
         ]
     }
 
     #[test]
-    fn each_folder_is_a_release() {
-        assert_eq!(find(&two_releases("host:3\n")).unwrap(), ["a", "b"]);
+    fn each_folder_is_a_release_and_the_oldest_is_first() {
+        assert_eq!(find(&two_releases("host:3\n")).unwrap(), ["b", "a"]);
         assert!(find(&[("c/programs/Cargo.toml", "")]).unwrap_err().contains("released record c"));
+    }
+
+    #[test]
+    fn only_a_release_before_the_newest_feature_lacks_one() {
+        let mut release = Release::all().unwrap().remove(0);
+        assert!(release.lacks_a_feature());
+        let newest = atomix_protocol::feature::needed_release(|_| true).unwrap();
+        release.version = parse_version(newest.version).unwrap();
+        assert!(!release.lacks_a_feature());
     }
 
     #[test]

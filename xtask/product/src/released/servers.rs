@@ -27,7 +27,7 @@ pub(super) struct Servers {
     pub(super) gateways: Gateways,
     /// The setting `snapshot-log-bytes` at the next start, unless a flag overrides it.
     pub(super) snapshot_log_bytes: &'static str,
-    /// Whether a server holds upgrades after its next start. Released versions ignore the variable.
+    /// Whether a server holds upgrades after its next start. Versions before 0.1.3 ignore the variable.
     pub(super) holds_upgrades: bool,
     token_file: Option<PathBuf>,
 }

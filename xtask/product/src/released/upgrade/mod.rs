@@ -2,7 +2,7 @@
 //!
 //! Before and after each step, the clients also share each kind of resource that both know. If the release
 //! lacks transactions, the new client tries them, and they work only after the last step. If it has gateways,
-//! callers write through those too. The upgrade from the latest release is held and taken back first.
+//! callers write through those too. The upgrade from a recent release is [taken back](rollback) first.
 
 mod etcd;
 mod http;
@@ -42,10 +42,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 pub(super) struct Versions<'a> {
     pub(super) old: &'a Path,
     pub(super) new: &'a Path,
-    /// All released binaries. Each must refuse the upgraded data.
-    pub(super) released: Vec<&'a Path>,
-    /// Whether `old` is the latest release, to which a held upgrade can go back.
-    pub(super) is_latest: bool,
+    /// The released binaries that lack a feature of `new`. Each must refuse the upgraded data.
+    pub(super) outdated: Vec<&'a Path>,
+    /// Whether the upgrade is held and taken back first.
+    pub(super) is_taken_back: bool,
 }
 
 pub(super) async fn check(release: &Release, versions: &Versions<'_>) -> Result<String> {
@@ -67,11 +67,13 @@ async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<
     let token = old.client.lock(LOCK).await?;
     let done = Cell::new(false);
     let mut turns = Turns::new(&release.kinds, &gateways, [&old.client, &new.client]);
+    let mut adds_nothing = false;
     let upgrade = async {
         let restarts = async {
             turns.take().await.context("with old servers")?;
-            if versions.is_latest {
-                rollback::take_back(servers, versions, &writers, &mut turns).await.context("rollback")?;
+            if versions.is_taken_back {
+                let was_held = rollback::take_back(release, servers, versions, &writers, &mut turns).await;
+                adds_nothing = !was_held.context("rollback")?;
             }
             restart_each(release, servers, &writers, &mut turns).await
         };
@@ -96,15 +98,25 @@ async fn upgraded(release: &Release, servers: &mut Servers, versions: &Versions<
         ensure!(later > token, "the lock's token was {token}, and is {later} for the {name} client");
     }
     servers.check_copies_and_logs(versions.new).await?;
-    rollback::check_refusals(servers, versions).await?;
+    rollback::check_refusals(release, servers, versions).await?;
+    if adds_nothing {
+        rollback::check_return(servers, versions).await.context("rollback after the finish")?;
+    }
     let writes = acknowledged.len() + over_http + over_etcd;
     let kinds = release.kinds.len();
-    let how =
-        if versions.is_latest { "upgraded with a hold, rolled back and upgraded again" } else { "upgraded" };
-    let refusing = versions.released.len();
+    let how = match (versions.is_taken_back, adds_nothing) {
+        (true, true) => "upgraded with nothing to hold, rolled back and upgraded again",
+        (true, false) => "upgraded with a hold, rolled back and upgraded again",
+        (false, _) => "upgraded",
+    };
+    let afterwards = if adds_nothing {
+        "it still serves".into()
+    } else {
+        format!("{} released binaries refuse", versions.outdated.len())
+    };
     Ok(format!(
         "its cluster was {how} under {writes} acknowledged writes and a held lock, none lost; both clients shared \
-         {kinds} kinds; {refusing} released binaries refuse the upgraded data"
+         {kinds} kinds; {afterwards} the upgraded data"
     ))
 }
 
@@ -128,10 +140,10 @@ async fn restart_each(
         turns.take().await.context(format!("with {} new servers", server + 1))?;
     }
     if servers.holds_upgrades {
-        rollback::expect_state(new, "held").await?;
+        rollback::expect_hold(release, new).await?;
         new.run("upgrade finish", &[]).await?;
     }
-    rollback::expect_state(new, "finished").await?;
+    rollback::expect_state(new, &["finished"]).await?;
     accepts_transactions(&writers[0].client, new).await?;
     progress(writers).await
 }

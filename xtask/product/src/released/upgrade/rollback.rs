@@ -1,4 +1,5 @@
-//! A held upgrade can be taken back (M12). After a finished one, released binaries refuse the data (M13).
+//! A held upgrade can be taken back (M12). After a finished one, released binaries that lack a feature
+//! refuse the data (M2, M13). An upgrade that adds nothing is not held, and can be taken back at any time.
 
 use std::fs;
 use std::path::Path;
@@ -11,31 +12,35 @@ use super::turns::Turns;
 use super::{MAP, Versions, Writer, make_leader, progress};
 use crate::released::client::Client;
 use crate::released::programs;
-use crate::released::release::WAIT;
+use crate::released::release::{Release, WAIT};
 use crate::released::servers::Servers;
 use crate::task::{Context as _, Result};
 
-/// What a released binary prints when it refuses a directory: the name of the file that it does not know.
-const REMEDY: &str = "start-atomix-";
+/// What a released binary prints when it refuses a directory. Before 0.1.3, that is the name of the file that
+/// it does not know. Later versions fail at a feature or at a new part of the snapshot.
+const REFUSALS: [&str; 2] = ["start-atomix-", "this server can't read the snapshot"];
 
-/// Upgrades all servers with a hold, uses the new version, and puts the old one back on all servers.
+/// Upgrades all servers with a hold, uses the new version, and puts the old one back on all servers. Returns
+/// whether there was anything to hold.
 pub(super) async fn take_back(
+    release: &Release,
     servers: &mut Servers,
     versions: &Versions<'_>,
     writers: &[Writer<'_>],
     turns: &mut Turns<'_>,
-) -> Result<()> {
+) -> Result<bool> {
     let new = &writers[1].client;
     servers.holds_upgrades = true;
     deploy(servers, versions.new, writers).await?;
-    expect_state(new, "held").await?;
+    let is_held = expect_hold(release, new).await?;
     turns.take().await.context("during the hold")?;
     // The old servers will start from snapshots that the new ones have written.
     servers.take_snapshots(versions.new).await?;
     let verified = verify_backup(servers, new, versions.old).await?;
     ensure!(verified.status.success(), "the release refuses a backup from the hold: {verified:?}");
     deploy(servers, versions.old, writers).await?;
-    turns.take().await.context("after the rollback")
+    turns.take().await.context("after the rollback")?;
+    Ok(is_held)
 }
 
 /// Restarts all servers with an executable. The first one leads the others.
@@ -49,13 +54,21 @@ async fn deploy(servers: &mut Servers, executable: &Path, writers: &[Writer<'_>]
     Ok(())
 }
 
-/// Waits until the upgrade has a state, and waits for no server.
-pub(super) async fn expect_state(new: &Client<'_>, state: &str) -> Result<()> {
+/// Waits until the setting has had its effect on the upgrade from a release. Returns whether it is held.
+pub(super) async fn expect_hold(release: &Release, new: &Client<'_>) -> Result<bool> {
+    // A release with all features may still lack an operation.
+    let states: &[&str] = if release.lacks_a_feature() { &["held"] } else { &["held", "finished"] };
+    Ok(expect_state(new, states).await? == "held")
+}
+
+/// Waits until the upgrade has one of these states, and waits for no server. Returns that state.
+pub(super) async fn expect_state(new: &Client<'_>, states: &[&str]) -> Result<String> {
     let has_state = async || {
         let status: Value = serde_json::from_str(&new.run("upgrade status", &["--json"]).await.ok()?).ok()?;
-        (status["state"] == state && status["waiting_for"].as_array()?.is_empty()).then_some(())
+        let state = status["state"].as_str()?;
+        (states.contains(&state) && status["waiting_for"].as_array()?.is_empty()).then(|| state.to_owned())
     };
-    Ok(until(&format!("the upgrade to be {state}"), WAIT, has_state).await?)
+    Ok(until(&format!("the upgrade to be {}", states.join(" or ")), WAIT, has_state).await?)
 }
 
 /// Makes a backup with `client`, and returns what `reader` says about it.
@@ -82,30 +95,48 @@ async fn check_joiner(servers: &Servers, new: &Client<'_>, old: &Path) -> Result
     Ok(())
 }
 
-/// Starts a server of the upgraded cluster with each released binary. Afterwards its data must still be whole.
-pub(super) async fn check_refusals(servers: &mut Servers, versions: &Versions<'_>) -> Result<()> {
+/// Starts a server of the upgraded cluster with each outdated binary. Afterwards its data must still be whole.
+pub(super) async fn check_refusals(
+    release: &Release,
+    servers: &mut Servers,
+    versions: &Versions<'_>,
+) -> Result<()> {
     let addresses = servers.addresses.clone();
     let new = Client { executable: versions.new, servers: &addresses, token_file: None };
-    if versions.is_latest {
-        servers.take_snapshots(versions.new).await?;
+    // From 0.1.3 on, a server stops at a committed feature. Without peers, only a snapshot tells it of that.
+    servers.take_snapshots(versions.new).await?;
+    if versions.is_taken_back && release.lacks_a_feature() {
         let verified = verify_backup(servers, &new, versions.old).await?;
         ensure!(!verified.status.success(), "the release accepts a backup of the upgraded cluster");
         check_joiner(servers, &new, versions.old).await?;
     }
     let entries = new.run("map list", &[MAP]).await?;
     servers.stop_all().await?;
-    for (server, released) in (0..servers.cluster.size()).cycle().zip(&versions.released) {
+    for (server, released) in (0..servers.cluster.size()).cycle().zip(&versions.outdated) {
         fs::remove_file(servers.cluster.log(server))?;
         servers.cluster.set_executable(released);
         servers.start(server)?;
         let code = servers.cluster.ended(server, WAIT).await.context(released.display())?;
         let log = fs::read_to_string(servers.cluster.log(server))?;
-        let is_refusal =
-            code.is_some_and(|code| code != 0) && log.contains(REMEDY) && !log.contains("panicked");
+        let has_reason = REFUSALS.iter().any(|refusal| log.contains(refusal));
+        let is_refusal = code.is_some_and(|code| code != 0) && has_reason && !log.contains("panicked");
         ensure!(is_refusal, "{} ended with {code:?}: {log}", released.display());
     }
     servers.cluster.set_executable(versions.new);
     servers.start_all().await?;
     ensure!(new.run("map list", &[MAP]).await? == entries, "a released binary has changed the data");
     Ok(())
+}
+
+/// Puts the release back on all servers, after an upgrade that has switched nothing on.
+pub(super) async fn check_return(servers: &mut Servers, versions: &Versions<'_>) -> Result<()> {
+    let verified = verify_backup(servers, &servers.operator(versions.new), versions.old).await?;
+    ensure!(verified.status.success(), "the release refuses a backup: {verified:?}");
+    let entries = servers.operator(versions.new).run("map list", &[MAP]).await?;
+    servers.stop_all().await?;
+    servers.cluster.set_executable(versions.old);
+    servers.start_all().await?;
+    let found = servers.operator(versions.old).run("map list", &[MAP]).await?;
+    ensure!(found == entries, "the release shows other entries");
+    servers.check_copies_and_logs(versions.old).await
 }
