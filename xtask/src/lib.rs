@@ -6,6 +6,7 @@
 #[macro_use]
 extern crate harness;
 
+mod api;
 mod bench;
 mod campaign;
 mod check;
@@ -52,6 +53,12 @@ enum Task {
         /// Plant violations of each rule, and check that each is found
         #[arg(long)]
         plant: bool,
+    },
+    /// List the public items and the sizes of the crates in xtask/api
+    Api {
+        /// Leave the listing as it is, and fail if it is stale
+        #[arg(long)]
+        check: bool,
     },
     /// Check the types, the lints and the format of the dashboard's files
     Dashboard,
@@ -115,6 +122,7 @@ fn run(task: Task) -> Result<End> {
         Task::Ignored(arguments) => ignored::run(&arguments),
         Task::Fix => fix(),
         Task::Layers { plant } => layers::run(plant),
+        Task::Api { check } => api::run(check),
         Task::Dashboard => dashboard::run(),
         Task::Licences => licences::run(),
         Task::Packages { verify } => packages::run(verify),

@@ -59,6 +59,7 @@ mod tests {
             license: expression.map(str::to_owned),
             manifest_path: "Cargo.toml".into(),
             dependencies: Vec::new(),
+            features: [].into(),
             targets: Vec::new(),
         };
         assert_eq!(is_allowed(&package), passes, "{expression:?}");

@@ -1,6 +1,6 @@
 //! The output of `cargo metadata`, as far as the checks need it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
 use serde::Deserialize;
@@ -36,6 +36,8 @@ pub struct Package {
     pub manifest_path: PathBuf,
     /// Dependencies of all kinds, also optional ones.
     pub dependencies: Vec<Dependency>,
+    /// Its features, each with what it enables.
+    pub features: BTreeMap<String, Vec<String>>,
     /// Libraries, binaries, tests.
     pub targets: Vec<Target>,
 }

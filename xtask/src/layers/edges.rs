@@ -153,6 +153,7 @@ mod tests {
                             uses_default_features: false,
                         })
                         .collect(),
+                    features: [].into(),
                     targets: Vec::new(),
                 })
                 .collect(),

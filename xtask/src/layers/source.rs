@@ -109,7 +109,7 @@ fn length_of(path: &str) -> (&'static str, usize) {
     LENGTHS.into_iter().find(|(pattern, _)| matches(pattern, path)).unwrap_or_default()
 }
 
-fn holds_only_tests(path: &str) -> bool {
+pub(crate) fn holds_only_tests(path: &str) -> bool {
     path.split_once("/src").is_some_and(|(_, below)| TESTS.iter().any(|pattern| matches(pattern, below)))
 }
 
@@ -122,22 +122,27 @@ fn is_under_ban(workspace: &Workspace, path: &str) -> bool {
     modules.chain([path.to_owned()]).any(has_ban)
 }
 
-/// Counts all lines but comments and the lines of items that only tests compile. It relies on rustfmt: an item ends at the
-/// indentation of its attribute.
+/// Counts all lines but comments and the lines of items that only tests compile.
 fn lines_without_tests(text: &str) -> usize {
+    without_tests(text).iter().filter(|line| !line.trim_start().starts_with("//")).count()
+}
+
+/// Returns all lines but those of items that only tests compile. It relies on rustfmt: an item ends at the
+/// indentation of its attribute.
+pub(crate) fn without_tests(text: &str) -> Vec<&str> {
     let indentation = |line: &str| line.len() - line.trim_start().len();
     let mut lines = text.lines();
-    let mut count = 0;
+    let mut kept = Vec::new();
     while let Some(line) = lines.next() {
         if line.trim() == "#[cfg(test)]" || line.trim_start().starts_with("#[cfg(all(test,") {
             let code = |line: &str| line.split("//").next().unwrap_or_default().trim_end().to_owned();
             lines
                 .find(|last| indentation(last) <= indentation(line) && code(last).ends_with([';', '}', ',']));
-        } else if !line.trim_start().starts_with("//") {
-            count += 1;
+        } else {
+            kept.push(line);
         }
     }
-    count
+    kept
 }
 
 fn has_line(text: &str, wanted: &str) -> bool {
