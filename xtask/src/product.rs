@@ -11,6 +11,15 @@ use crate::task::{End, Result};
 /// of the whole workspace. So a call of cargo that also selects this package compiles nothing twice.
 pub const PACKAGE: &str = "product-tasks";
 
+/// The profile of most tasks, and of the servers that they build. They share it with the tests, unless the
+/// launcher is a release build.
+pub const PROFILE: &str = if cfg!(debug_assertions) { "dev" } else { "release" };
+/// The profile of the tasks that compute more than they wait. Its folder has the same name.
+pub const OPTIMISED_PROFILE: &str = if cfg!(debug_assertions) { "campaign" } else { "release" };
+const COMPUTING_TASKS: [&str; 3] = ["sim", "mutants", "flips"];
+/// The environment that gives the tests their full size.
+pub const FULL_SIZE: [(&str, &str); 2] = [("TEST_SIZE", "full"), ("PROPTEST_CASES", "256")];
+
 /// Name and description of each task of that package.
 pub const TASKS: [(&str, &str); 12] = [
     ("spec", "Check that each rule has its code, test and mutant"),
@@ -39,10 +48,11 @@ pub(crate) fn is_meant(arguments: &[OsString]) -> bool {
     name.is_some_and(|name| TASKS.iter().any(|(task, _)| name == task))
 }
 
-/// Builds the package, and replaces this process by it. It gets the profile of the tests, or `release` if
-/// this process has that.
+/// Builds the package, and replaces this process by it.
 pub(crate) fn launch(arguments: &[OsString]) -> Result<End> {
-    let profile = if cfg!(debug_assertions) { "test" } else { "release" };
+    let computes = arguments.first().is_some_and(|name| COMPUTING_TASKS.iter().any(|task| name == task));
+    let asks_for_help = arguments.iter().any(|word| word == "--help" || word == "-h" || word == "--list");
+    let profile = if computes && !asks_for_help { OPTIMISED_PROFILE } else { PROFILE };
     let mut run = cargo(&["run", "--package", PACKAGE, "--profile", profile]);
     // A person sees the progress of the build.
     if !std::io::stderr().is_terminal() {

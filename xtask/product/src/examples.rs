@@ -1,4 +1,4 @@
-//! `cargo xtask examples`: runs the demo and the example crates, with real servers where they need some.
+//! `cargo xtask examples`: runs the example crates, with real servers where they need some.
 
 use std::path::Path;
 use std::process::Command;
@@ -15,20 +15,15 @@ use crate::task::{End, Result};
 const WAIT: Duration = Duration::from_secs(30);
 /// The example without a server.
 const LOCK_CLIENT: &str = "example-lock-client";
-/// A server that stores its data in redb.
-const REDB_SERVER: &str = "atomix-redb";
 
 pub(crate) fn run() -> Result<End> {
     // With the whole workspace, dependencies have the features that they have in tests. So cargo compiles
     // none again.
-    let mut build = cargo(&["build", "--quiet", "--locked", "--profile", "test", "--workspace"]);
-    pass(build.args(["--bin", "example-*", "--bin", "atomix", "--bin", REDB_SERVER]))?;
+    let mut build = cargo(&["build", "--quiet", "--locked", "--workspace"]);
+    pass(build.args(["--bin", "example-*", "--bin", "atomix"]))?;
     let target = Metadata::load()?.target_directory.join("debug");
     for example in ["embedded", "election", "group", "messages", "ledger", "own-storage"] {
         pass(&mut Command::new(target.join(format!("example-{example}"))))?;
-    }
-    for server in ["atomix", REDB_SERVER] {
-        pass(Command::new(target.join(server)).arg("demo"))?;
     }
     server::run(async {
         let cluster = Cluster::start(&target.join("atomix"), 3, &[])?;

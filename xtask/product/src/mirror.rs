@@ -32,17 +32,9 @@ impl Mirror {
     }
 
     /// Writes the manifest, the lock file and the links. The pattern `members` finds the further packages.
-    pub(crate) fn write_root<'a>(
-        &self,
-        members: &str,
-        packages: impl IntoIterator<Item = &'a str>,
-    ) -> Result<()> {
+    pub(crate) fn write_root(&self, members: &str) -> Result<()> {
         let ours = fs::read_to_string(root().join("Cargo.toml"))?;
-        let mut manifest = ours.replace("\nmembers = [", &format!("\nmembers = [\"{members}\", "));
-        for package in packages {
-            // Optimising a program takes longer than running it.
-            manifest += &format!("\n[profile.test.package.{package}]\nopt-level = 0\n");
-        }
+        let manifest = ours.replace("\nmembers = [", &format!("\nmembers = [\"{members}\", "));
         fs::write(self.folder.join("Cargo.toml"), manifest)?;
         fs::copy(root().join("Cargo.lock"), self.folder.join("Cargo.lock"))?;
         for folder in LINKED {
@@ -51,10 +43,10 @@ impl Mirror {
         Ok(())
     }
 
-    /// Returns a call of cargo in the mirror, with the profile of the tests. The arguments have no blanks.
+    /// Returns a call of cargo in the mirror. The arguments have no blanks.
     pub(crate) fn cargo(&self, arguments: &str) -> Command {
         let mut command = cargo(&words(arguments));
-        command.args(["--profile", "test"]).current_dir(&self.folder);
+        command.current_dir(&self.folder);
         command
             .env("CARGO_BUILD_BUILD_DIR", &self.shared)
             .env("CARGO_TARGET_DIR", self.folder.join("target"));

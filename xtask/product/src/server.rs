@@ -5,15 +5,14 @@ use std::path::PathBuf;
 use atomix::Status;
 use atomix_cli::cluster::Cluster;
 pub(crate) use harness::server::{atomix, files, finish, run, stop, used};
+use xtask::product::PROFILE;
 
 use crate::command::{cargo, pass};
 use crate::metadata::Metadata;
 use crate::task::Result;
 
-/// The profile of this process, and of the servers that it builds.
-pub(crate) const PROFILE: &str = if cfg!(debug_assertions) { "test" } else { "release" };
-/// The folder of that profile below the target folder.
-pub(crate) const PROFILE_FOLDER: &str = if cfg!(debug_assertions) { "debug" } else { "release" };
+/// The folder of [`PROFILE`] below the target folder.
+const PROFILE_FOLDER: &str = if cfg!(debug_assertions) { "debug" } else { "release" };
 
 /// Options of tasks that start server processes.
 #[derive(clap::Args)]
@@ -33,7 +32,7 @@ impl Options {
     }
 }
 
-/// Builds the server in the profile of this process, and returns its path.
+/// Builds the server, and returns its path.
 pub(crate) fn build() -> Result<PathBuf> {
     // Together with this tool: alone, the server's dependencies would have fewer features and be compiled
     // again.

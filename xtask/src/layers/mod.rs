@@ -10,7 +10,7 @@
 
 mod edges;
 mod plants;
-mod source;
+pub(crate) mod source;
 
 use std::collections::BTreeMap;
 
@@ -39,8 +39,7 @@ enum Outside {
 }
 
 const SESSION: &str = "async-trait bytes imbl postcard rand serde thiserror tokio";
-const RESOURCE: &str =
-    "bytes corosensei crc32c futures-core imbl pin-project-lite postcard rand serde sha2 thiserror tokio";
+const RESOURCE: &str = "bytes corosensei crc32c futures-core futures-lite futures-util imbl pin-project-lite postcard rand serde sha2 thiserror tokio";
 const FAMILY: &str = "futures-core imbl parking_lot postcard serde thiserror tokio";
 const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-project-lite postcard serde sha2 thiserror tokio tracing typeid";
 const DRIVER: &str =
@@ -79,7 +78,9 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     (
         "coordination",
         Only("host resource"),
-        Full("futures-core futures-util imbl parking_lot postcard serde thiserror tokio tracing"),
+        Full(
+            "futures-core futures-lite futures-util imbl parking_lot postcard serde thiserror tokio tracing",
+        ),
     ),
     // The bus runs a task that moves frames.
     ("messaging", Only("host resource transport"), Full(FAMILY)),

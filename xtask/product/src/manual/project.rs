@@ -10,7 +10,7 @@ use std::process::Command;
 use crate::command::{cargo, output, pass, words};
 use crate::copy;
 use crate::mirror::{Mirror, link};
-use crate::task::{Context as _, End, Result, root};
+use crate::task::{End, Result, root};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
@@ -34,11 +34,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let line: Vec<&str> = arguments.words.iter().map(String::as_str).collect();
     match line[..] {
         ["new", _] => pass(&mut cargo(&line))?,
-        // The program is on the `PATH` already.
-        ["install", "--locked", "--profile", "dist", "--path", path] => {
-            let manifest = fs::read_to_string(Path::new(path).join("Cargo.toml")).context(path)?;
-            ensure!(manifest.contains("[[bin]]\nname = \"atomix\""), "{path} has no binary `atomix`");
-        }
+        // In the repository, this builds `atomix`, which is on the `PATH` already.
+        ["build"] if std::env::current_dir()? == root().canonicalize()? => {}
         ["build"] => _ = Project::read(&arguments.target)?.build()?,
         ["run"] => pass(&mut Command::new(Project::read(&arguments.target)?.build()?))?,
         ["test"] => Project::read(&arguments.target)?.cargo("test")?,
@@ -64,7 +61,7 @@ impl Project {
         files.insert("Cargo.toml".into(), as_member(&fs::read_to_string("Cargo.toml")?).into_bytes());
         let mirror = Mirror::new(target, &format!("manual/{name}"));
         copy::write(&mirror.folder().join(&name), &files)?;
-        mirror.write_root(&name, [name.as_str()])?;
+        mirror.write_root(&name)?;
         Ok(Project { name, mirror })
     }
 

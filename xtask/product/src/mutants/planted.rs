@@ -6,13 +6,14 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use xtask::product::{FULL_SIZE, OPTIMISED_PROFILE};
+
 use super::hunt::{Effort, Found};
 use super::list::{Mutant, Test};
 use super::patch;
 use crate::command::{cargo, output, pass};
 use crate::copy;
 use crate::metadata::Metadata;
-use crate::server::{PROFILE, PROFILE_FOLDER};
 use crate::task::{Context as _, End, Result};
 
 /// The package and binary of the copy.
@@ -66,9 +67,9 @@ impl PlantedCopy {
         command
     }
 
-    /// Builds the binary, in the profile of this process.
+    /// Builds the binary, with optimisation.
     pub(super) fn build(&self) -> Result<()> {
-        pass(self.cargo("build").args(["--profile", PROFILE])).context(BROKEN)
+        pass(self.cargo("build").args(["--profile", OPTIMISED_PROFILE])).context(BROKEN)
     }
 
     /// Checks that the copy compiles.
@@ -76,9 +77,11 @@ impl PlantedCopy {
         pass(&mut self.cargo("check")).context(BROKEN)
     }
 
-    /// Builds and runs a test, with one bug or none. Returns the report of its panic, if it fails.
+    /// Builds and runs a test at its full size, with one bug or none. Returns the report of its panic, if it fails.
     pub(super) fn test(&self, test: &Test, mutant: Option<&Mutant>) -> Result<Option<String>> {
-        test.run(self.cargo("test").env(SWITCH, mutant.map_or("", |mutant| &mutant.name)))
+        let mut cargo_test = self.cargo("test");
+        cargo_test.args(["--profile", "campaign"]).envs(FULL_SIZE);
+        test.run(cargo_test.env(SWITCH, mutant.map_or("", |mutant| &mutant.name)))
     }
 
     /// Searches for a mutant, in a process with that bug.
@@ -91,7 +94,7 @@ impl PlantedCopy {
 
     /// Returns a call of the binary with one bug.
     fn command(&self, mutant: &str) -> Command {
-        let mut command = Command::new(self.target.join(PROFILE_FOLDER).join(PACKAGE));
+        let mut command = Command::new(self.target.join(OPTIMISED_PROFILE).join(PACKAGE));
         command.env(SWITCH, mutant);
         command
     }

@@ -42,9 +42,7 @@ impl Binaries {
             binaries.add(release).context(&release.name)?;
         }
         binaries.remove_others(releases)?;
-        binaries
-            .mirror
-            .write_root("programs/*/*", binaries.programs.iter().map(|program| program.name.as_str()))?;
+        binaries.mirror.write_root("programs/*/*")?;
         let mut build = binaries.cargo("build --quiet", &binaries.programs);
         pass(build.args(binaries.programs.iter().flat_map(|program| ["--bin", &program.name])))?;
         Ok(binaries)

@@ -13,9 +13,6 @@ use crate::task::{Context as _, Result, root};
 /// Places of source and binary in the target folder of a release.
 const SOURCE: &str = "source";
 const BINARY: &str = "debug/atomix";
-/// Beginnings of the names of this project's packages.
-const OWN_PACKAGES: [&str; 7] =
-    ["atomix", "bench", "example-", "fuzz-targets", "harness", "product-tasks", "xtask"];
 
 /// Checks out the source of a release, unless an earlier run has built it. Takes it from this clone, or else
 /// from the clone's origin.
@@ -49,16 +46,12 @@ pub(super) fn build(release: &Release) -> Result<PathBuf> {
         let version = manifest.lines().find(|line| line.starts_with("version = ")).ok_or("no version")?;
         let own = format!("\n{}+{}\"", version.trim_end_matches('"'), release.name);
         manifest = manifest.replace(&format!("\n{version}"), &own);
-        fs::write(source.join("Cargo.toml"), with_our_profiles(&manifest, &source)?)?;
+        fs::write(source.join("Cargo.toml"), with_our_profiles(&manifest)?)?;
         println!("released: building the server of {}", release.name);
         share_dependencies(&source)?;
         let shared = Metadata::load()?.target_directory;
         let folders = [("CARGO_BUILD_BUILD_DIR", &shared), ("CARGO_TARGET_DIR", &target)];
-        pass(
-            cargo(&words("build --quiet --profile test --workspace --bin atomix"))
-                .current_dir(source)
-                .envs(folders),
-        )?;
+        pass(cargo(&words("build --quiet --workspace --bin atomix")).current_dir(source).envs(folders))?;
     }
     Ok(binary)
 }
@@ -90,23 +83,13 @@ fn target(release: &Release) -> Result<PathBuf> {
 }
 
 /// Returns a workspace's manifest with the compile profiles of this tree. So cargo does not compile
-/// dependencies again. The crates of the release are not optimised, since that takes longer than they run.
-fn with_our_profiles(manifest: &str, source: &Path) -> Result<String> {
+/// dependencies again.
+fn with_our_profiles(manifest: &str) -> Result<String> {
     const PROFILES: &str = "\n[profile.";
     let ours = fs::read_to_string(root().join("Cargo.toml"))?;
     let ours = ours.split_once(PROFILES).map_or("", |(_, profiles)| profiles);
-    // A release lacks some packages of this tree, and its other ones get their line below. The lines of outside
-    // crates stay, or cargo would compile those again, with all their users.
-    let is_own = |line: &&str| OWN_PACKAGES.iter().any(|name| line.starts_with(name));
-    let ours = Vec::from_iter(ours.lines().filter(|line| !is_own(line))).join("\n");
     let rest = manifest.split_once(PROFILES).map_or(manifest, |(rest, _)| rest);
-    let mut manifest = format!("{rest}{PROFILES}{ours}\n");
-    for folder in fs::read_dir(source.join("crates"))? {
-        let folder = folder?.file_name().to_string_lossy().into_owned();
-        let package = if folder == "atomix" { folder } else { format!("atomix-{folder}") };
-        manifest += &format!("\n[profile.test.package.{package}]\nopt-level = 0\n");
-    }
-    Ok(manifest)
+    Ok(format!("{rest}{PROFILES}{ours}"))
 }
 
 /// Runs git in a folder, and returns its output.

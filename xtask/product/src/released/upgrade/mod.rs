@@ -36,7 +36,7 @@ const HELD: &str = "/held";
 /// Writes of each client before and after each server's upgrade.
 const WRITES: usize = 5;
 /// Pause of each writer between its calls. Without it, the writers would take the cores from the turns.
-const PAUSE: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(400);
 
 /// The binaries of a check.
 pub(super) struct Versions<'a> {
