@@ -1,25 +1,14 @@
-//! Waiting for the first of two futures.
+//! Waits for a future, unless another one interrupts it.
 
-use std::future::poll_fn;
-use std::pin::pin;
-use std::task::Poll;
+use futures_lite::future::or;
+use futures_util::FutureExt as _;
 
-/// Returns the output of the future that is ready first: of `one`, if both are. The other is dropped.
-pub(crate) async fn first<T>(one: impl Future<Output = T>, other: impl Future<Output = T>) -> T {
-    let mut one = pin!(one);
-    let mut other = pin!(other);
-    poll_fn(|cx| match one.as_mut().poll(cx) {
-        Poll::Ready(output) => Poll::Ready(output),
-        Poll::Pending => other.as_mut().poll(cx),
-    })
-    .await
-}
-
-/// Returns the output of `future`, or `None` if `interruption` is ready first.
-pub(crate) async fn unless<T>(interruption: impl Future, future: impl Future<Output = T>) -> Option<T> {
-    let interrupted = async {
-        interruption.await;
-        None
-    };
-    first(interrupted, async { Some(future.await) }).await
+/// Returns the output of `future`, or `None` if `interruption` is ready first or at the same time.
+///
+/// This is no `async fn`, because that would keep room for each future twice: as an argument, and while it runs.
+pub(crate) fn unless<T>(
+    interruption: impl Future,
+    future: impl Future<Output = T>,
+) -> impl Future<Output = Option<T>> {
+    or(interruption.map(|_| None), future.map(Some))
 }

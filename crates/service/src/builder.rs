@@ -65,7 +65,7 @@ impl ServiceBuilder {
     /// If the data directory can't be used, or the server can't listen at an address.
     pub async fn start(mut self) -> Result<Service, ServiceError> {
         let storage = self.storage.take();
-        self.start_over(|_| Ok(storage)).await
+        Box::pin(self.start_over(|_| Ok(storage))).await
     }
 
     /// As [`ServiceBuilder::start`]. Opens the storage only when probes are answered and metrics are recorded.

@@ -198,7 +198,8 @@ impl Atomix {
         loop {
             let session = self.session().await?;
             let present = session.client().map(|client| client.current());
-            let opened = open(&session).await;
+            // Without the box, the caller's future would keep the room of the opening for its whole life.
+            let opened = Box::pin(open(&session)).await;
             let has_ended = present.is_some_and(|present| present.state().is_final());
             if opened.is_ok() || !has_ended || begun.elapsed() >= self.inner.options.connect_timeout {
                 return Ok(opened?);

@@ -405,7 +405,7 @@ impl ReplicaBuilder {
         if self.server.seeds.is_empty() {
             return Err(no_seeds());
         }
-        self.recover().launch().await
+        Box::pin(self.recover().launch()).await
     }
 
     /// Starts the server as one of those listed. At the first start, they form a cluster together. Later
@@ -416,7 +416,7 @@ impl ReplicaBuilder {
     /// the address.
     pub async fn bootstrap<A>(mut self, servers: impl IntoAddresses<A>) -> Result<Replica, Error> {
         self.server.bootstrap = servers.into_addresses();
-        self.launch().await
+        Box::pin(self.launch()).await
     }
 
     /// Starts the server as a new member of an existing cluster, which it reaches at any of these addresses.
@@ -453,7 +453,7 @@ impl ReplicaBuilder {
         if self.server.join.is_empty() {
             return Err(no_servers_to_join());
         }
-        self.launch().await
+        Box::pin(self.launch()).await
     }
 }
 

@@ -95,7 +95,7 @@ pub(crate) async fn run_with<G: Grant>(
     ensure_supported()?;
     let grace = grace(args.grace, args.session_timeout)?;
     let atomix = signals.interrupt(session::connect(&at.cluster, args.session_timeout, G::RECOVERS)).await?;
-    let result = match signals.interrupt(request(&atomix)).await {
+    let result = match signals.interrupt(Box::pin(request(&atomix))).await {
         Ok((grant, environment)) => hold(grant, &Job::new(at, args, grace, environment), signals).await,
         Err(failure) => Err(failure),
     };

@@ -182,7 +182,8 @@ assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
             /// [`Lost`], also if this was lost during the future's last poll, or before the call. Then the
             /// future is not polled.
             pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-                self.0.run(work).await
+                // Each level below would keep room for another copy of unboxed work.
+                self.0.run(Box::pin(work)).await
             }
         }
 

@@ -100,5 +100,6 @@ async fn watch_number(caller: Caller, At(path): At, _: NoParams, resume: Resume)
             Some((number.and_then(|number| Event::new("value", &number)), numbers))
         }))
     };
-    events::stream(caller.clone(), &format!("number {path}"), (Content::States, resume), subscribe).await
+    events::stream(caller.clone(), &format!("number {path}"), (Content::States, resume), Box::pin(subscribe))
+        .await
 }

@@ -56,5 +56,6 @@ async fn follow_topic(caller: Caller, At(path): At, _: NoParams, resume: Resume)
             Some((message.and_then(|message| Event::new("message", &Data(message))), messages))
         }))
     };
-    events::stream(caller.clone(), &format!("topic {path}"), (Content::Changes, resume), subscribe).await
+    events::stream(caller.clone(), &format!("topic {path}"), (Content::Changes, resume), Box::pin(subscribe))
+        .await
 }

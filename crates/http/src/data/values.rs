@@ -179,5 +179,6 @@ async fn watch_value(caller: Caller, At(path): At, _: NoParams, resume: Resume) 
             Some((event, values))
         }))
     };
-    events::stream(caller.clone(), &format!("value {path}"), (Content::States, resume), subscribe).await
+    events::stream(caller.clone(), &format!("value {path}"), (Content::States, resume), Box::pin(subscribe))
+        .await
 }

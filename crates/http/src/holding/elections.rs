@@ -102,5 +102,11 @@ async fn watch_leader(caller: Caller, At(path): At, _: NoParams, resume: Resume)
             Some((leader.and_then(|leader| Event::new("leader", &leader)), leaders))
         }))
     };
-    events::stream(caller.clone(), &format!("election {path}"), (Content::States, resume), subscribe).await
+    events::stream(
+        caller.clone(),
+        &format!("election {path}"),
+        (Content::States, resume),
+        Box::pin(subscribe),
+    )
+    .await
 }

@@ -125,5 +125,6 @@ async fn watch_group(caller: Caller, At(path): At, _: NoParams, resume: Resume) 
             Some((event, (members, false)))
         }))
     };
-    events::stream(caller.clone(), &format!("group {path}"), (Content::States, resume), subscribe).await
+    events::stream(caller.clone(), &format!("group {path}"), (Content::States, resume), Box::pin(subscribe))
+        .await
 }

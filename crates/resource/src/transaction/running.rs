@@ -1,7 +1,7 @@
 //! Runs on clients: the attempts at a closure, until one has no conflict.
 
 use std::future::poll_fn;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -33,7 +33,7 @@ where
     loop {
         let transaction = attempts.begin();
         let attempt = attempts.log.enter(|| closure(transaction));
-        let result = attempts.until_conflict(attempt).await;
+        let result = attempts.until_conflict(pin!(attempt)).await;
         let conflict = match (result, attempts.end()) {
             (_, Some(conflict)) => conflict,
             (Some(Err(error)), None) => return Err(error),
@@ -87,9 +87,8 @@ impl<'a> Attempts<'a> {
         Transaction { draft: self.shared.insert(SharedDraft::new(draft)).clone() }
     }
 
-    /// Runs an attempt. `None` if a read has found a conflict, which drops the attempt.
-    async fn until_conflict<F: Future>(&mut self, attempt: F) -> Option<F::Output> {
-        let mut attempt = pin!(attempt);
+    /// Runs an attempt. `None` if a read has found a conflict, so that the caller drops the attempt.
+    async fn until_conflict<F: Future>(&mut self, mut attempt: Pin<&mut F>) -> Option<F::Output> {
         poll_fn(move |cx| {
             self.wake_at_conflict(cx.waker());
             match self.log.enter(|| attempt.as_mut().poll(cx)) {

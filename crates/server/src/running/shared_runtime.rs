@@ -12,7 +12,7 @@ pub(super) fn run(mut driver: Driver) {
     let report = driver.report.clone();
     let running = tokio::spawn(async move {
         let Err(reason) = turns(&mut driver).await;
-        driver.close(&reason).await;
+        Box::pin(driver.close(&reason)).await;
         reason
     });
     tokio::spawn(async move { announce_end(&report, &running.await.unwrap_or_else(reason_of)) });

@@ -142,7 +142,7 @@ impl<T> Taken<T> {
     /// # Errors
     /// [`Lost`].
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-        self.lease.hold.run(work).await
+        self.lease.hold.run(Box::pin(work)).await
     }
 }
 

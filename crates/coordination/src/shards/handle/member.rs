@@ -9,6 +9,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use atomix_resource::{Backoff, Bytes, Handle, ResourceError};
+use futures_lite::future::or;
 
 use super::in_order::InOrder;
 use super::membership::Membership;
@@ -18,7 +19,7 @@ use crate::shards::error::ShardsError;
 use crate::shards::layout::{ShardId, check_name, rank_of};
 use crate::shards::op::{Departure, Join, JoinWith, ShardsRefusal, Terms};
 use crate::shards::state::Shards;
-use crate::waiting::{first, unless};
+use crate::waiting::unless;
 
 /// Default of [`ShardMember::grace`].
 const GRACE: Duration = Duration::from_secs(10);
@@ -194,7 +195,7 @@ impl ShardMember {
         H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
     {
         let mut membership = Membership::new(self.handle.present());
-        match first(async { Ok(membership.join(join).await) }, async { Err(stop.as_mut().await) }).await {
+        match or(async { Ok(membership.join(join).await) }, async { Err(stop.as_mut().await) }).await {
             Ok(reply) => {
                 if !reply? {
                     tracing::warn!(

@@ -7,11 +7,11 @@ use std::time::Duration;
 use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::grant::{Hold, Loss, Lost, run_while_valid};
 use atomix_resource::{Index, Joinable, Session};
+use futures_lite::future::or;
 use tokio::sync::watch;
 
 use crate::shards::layout::{ShardId, locate};
 use crate::token::Token;
-use crate::waiting::first;
 
 /// What a member tells the work on one shard.
 #[derive(Clone, Copy, Debug, Default)]
@@ -93,7 +93,7 @@ impl Shard {
     /// stops. The guard stays valid meanwhile, so the handler can still save its progress. Also resolves
     /// when the shard is lost.
     pub fn stopping(&self) -> Joinable<impl Future<Output = ()> + Send> {
-        Joinable::new(first(self.signalled(|signals| signals.recalled >= self.0.token.token), self.lost()))
+        Joinable::new(or(self.signalled(|signals| signals.recalled >= self.0.token.token), self.lost()))
     }
 
     /// Returns how much longer no other member can get the shard, if the cluster sends nothing more. Returns
@@ -115,7 +115,7 @@ impl Shard {
                 session.sleep_until(session.now() + left).await;
             }
         };
-        Joinable::new(first(self.signalled(|signals| signals.end.is_some()), lapsed))
+        Joinable::new(or(self.signalled(|signals| signals.end.is_some()), lapsed))
     }
 
     /// Returns why the shard is lost. `None` while the guard is valid, and after an orderly end.

@@ -254,6 +254,11 @@ async fn watch_map(
             Some((changes.next().await.map_err(Problem::from).and_then(event_of), changes))
         }))
     };
-    events::stream(caller.clone(), &format!("map {path} {watch:?}"), (Content::Changes, resume), subscribe)
-        .await
+    events::stream(
+        caller.clone(),
+        &format!("map {path} {watch:?}"),
+        (Content::Changes, resume),
+        Box::pin(subscribe),
+    )
+    .await
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use atomix_protocol::{Index, Sequence};
 use atomix_session::{Guard, Session, SessionEnd, SessionState};
+use futures_lite::future::or;
 use thiserror::Error;
 use tokio::sync::watch;
 
@@ -16,7 +17,6 @@ use super::requests::AnyRequests;
 use super::revocations::Revocable;
 use super::running::run_while_valid;
 use crate::client::joinable::Joinable;
-use crate::client::waiting::first;
 use crate::error::ResourceError;
 use crate::fencing::{Fencing, FencingToken};
 
@@ -174,7 +174,7 @@ impl Hold {
                         pending().await
                     }
                 };
-                first(changed, session.sleep_until(session.valid_until())).await;
+                or(changed, session.sleep_until(session.valid_until())).await;
             }
         };
         let mut revocations = self.grant.revoked.clone();
@@ -183,7 +183,7 @@ impl Hold {
                 pending().await
             }
         };
-        first(expired, revoked).await;
+        or(expired, revoked).await;
         self.grant.end();
     }
 

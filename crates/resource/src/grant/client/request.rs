@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use atomix_protocol::{LocalTime, Sequence};
 use atomix_session::Session;
+use futures_lite::future::or;
 use tokio::sync::oneshot;
 
 use super::hold::{Hold, ended};
@@ -14,7 +15,7 @@ use super::pending::{GrantResult, Reply};
 use super::requests::{AnyRequests, Denied};
 use super::revocations::Revocable;
 use super::waiters::Decision;
-use crate::client::waiting::{before, first, sleep_until};
+use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
 use crate::grant::wire::Refusal;
 
@@ -59,7 +60,7 @@ impl<G> Request<G> {
             ended(&*session).await;
             Err(session_ended())
         };
-        let decided = before(first(first(told, answered), over), time_up).await;
+        let decided = before(or(or(told, answered), over), time_up).await;
         let decided = decided.ok_or(Denied::Refused(Refusal::TimedOut))?;
         if let Err(error) = &decided {
             self.failed(error);
@@ -132,7 +133,7 @@ impl<G> Drop for Request<G> {
 async fn is_valid(session: &dyn Session) -> bool {
     let settled_at = session.settled_at();
     if settled_at > session.now() {
-        first(session.sleep_until(settled_at), ended(session)).await;
+        or(session.sleep_until(settled_at), ended(session)).await;
     }
     let mut states = session.states();
     while session.valid_until() <= session.now() {

@@ -57,7 +57,7 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
         // whether the client can go on.
         let claimed = match join(OptionFuture::from(report.take()), tasks.next_claim(&claimant)).await.1 {
             Err(QueueError::Resource(ResourceError::NotUnderstood { .. })) => {
-                legacy::attempt(&tasks.queue, location, &mut handler).await?;
+                Box::pin(legacy::attempt(&tasks.queue, location, &mut handler)).await?;
                 continue;
             }
             claimed => claimed?,
@@ -67,7 +67,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
             let task = tasks.decode(&attempt)?;
             call_mut(&mut handler, task).await.map_err(|error| Failure::of_any(&error))
         };
-        report = claimed.run(handling).await;
+        // Each level below would keep room for another copy of an unboxed handler.
+        report = claimed.run(Box::pin(handling)).await;
     }
 }
 
@@ -237,7 +238,7 @@ async fn handle<T: DeserializeOwned, H: AsyncFn(T, Attempt) -> Result<(), Failur
         let task = tasks.decode(&attempt)?;
         call_shared(handler, task, attempt).await
     };
-    claimed.run(handling).await
+    claimed.run(Box::pin(handling)).await
 }
 
 /// The handlers of a worker, and the reports of those that have ended. A report holds no place, so that it

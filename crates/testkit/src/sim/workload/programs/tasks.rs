@@ -263,7 +263,7 @@ impl User {
             self.sleep(hold / 2).await;
             if task.is_multiple_of(2) { Ok(()) } else { Err("an odd task") }
         };
-        before(tasks.work(handler), self.sleep(2 * hold)).await.transpose()?;
+        before(Box::pin(tasks.work(handler)), self.sleep(2 * hold)).await.transpose()?;
         Ok(())
     }
 
