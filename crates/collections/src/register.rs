@@ -30,3 +30,10 @@ pub(crate) fn loopback() -> atomix_testkit::loopback::Loopback {
         .audit::<Table<MultiMaps>>()
         .audit::<Queue>()
 }
+
+/// As [`loopback`], for a test with thousands of commands. The audits would take most of its time, so it has
+/// them only at the full size of the tests.
+#[cfg(test)]
+pub(crate) fn bulk_loopback() -> atomix_testkit::loopback::Loopback {
+    test_sizes::pick(atomix_testkit::loopback::Loopback::new(register(Registry::new())), loopback())
+}

@@ -1,4 +1,4 @@
-//! A few hundred random histories.
+//! Random histories.
 //!
 //! Messages are lost, repeated and reordered. Links are cut. Crashes lose unwritten data, and disks lose
 //! written data. Snapshots are taken at any time. The cluster checks every step against Figure 3.2. At the
@@ -249,19 +249,13 @@ fn add(sum: &mut Stats, more: &Stats) {
 
 #[test]
 fn random_histories_are_safe_and_end_in_agreement() {
-    // `SEED=n` replays one history. `SEEDS=n` runs n of them.
-    let number = |name| std::env::var(name).ok().and_then(|value: String| value.parse::<u64>().ok());
-    let only = number("SEED");
-    let count = number("SEEDS").unwrap_or(SEEDS);
-    let seeds = only.map_or(0..count, |seed| seed..seed + 1);
-    let whole = only.is_none();
     let mut stats = Stats::default();
     let mut committed = 0;
     let mut confirmed = 0;
-    for seed in seeds {
+    for seed in test_sizes::seeds(0..SEEDS) {
         let outcome = std::panic::catch_unwind(|| run(seed));
         let Ok((met, entries, reads)) = outcome else {
-            panic!("seed {seed} failed: SEED={seed} cargo test -p atomix-raft random::");
+            panic!("seed {seed} failed: ATOMIX_SEEDS={seed}..={seed} cargo test -p atomix-raft random::");
         };
         add(&mut stats, &met);
         committed += entries;
@@ -286,7 +280,7 @@ fn random_histories_are_safe_and_end_in_agreement() {
         committed,
     ];
     assert!(
-        !whole || met.iter().all(|count| *count > 0),
+        !test_sizes::is_full() || met.iter().all(|count| *count > 0),
         "these histories did not cover every rare event: {stats:?}"
     );
 }

@@ -79,12 +79,14 @@ fn live(seed: u64) -> Coverage {
 #[test]
 fn the_contract_holds_over_bad_links() {
     let mut sum = Coverage::default();
-    for seed in 0..150 {
+    for seed in test_sizes::seeds(0..150) {
         let coverage = std::panic::catch_unwind(|| live(seed)).unwrap_or_else(|_| panic!("seed {seed}"));
         sum.add(coverage);
     }
     println!("{sum:?}");
-    assert_eq!(sum.missed(), [""; 0], "the worlds never met some interesting cases: {sum:?}");
+    if test_sizes::is_full() {
+        assert_eq!(sum.missed(), [""; 0], "the worlds never met some interesting cases: {sum:?}");
+    }
 }
 
 #[test]

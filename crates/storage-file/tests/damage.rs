@@ -547,7 +547,7 @@ fn damage_during_a_repair() {
     let half = disk.image();
     let mut needs_repair = 0;
     for name in segments(&half) {
-        for at in (0..half.used(&name)).step_by(5) {
+        for at in test_sizes::cases((0..half.used(&name)).step_by(5)) {
             let mut twice = half.clone();
             twice.file_mut(&name)[at] ^= 0x20;
             let found = open(&CrashDisk::new(twice.clone()), SEGMENT).unwrap();
@@ -557,7 +557,7 @@ fn damage_during_a_repair() {
             needs_repair += 1;
         }
     }
-    assert!(needs_repair > 300, "{needs_repair}");
+    assert!(needs_repair > test_sizes::count(300), "{needs_repair}");
 }
 
 /// The corrupt part may have contained no missing entry. After a leader has confirmed that, no later start

@@ -24,23 +24,21 @@ fn check(profile: Profile, seeds: std::ops::Range<u64>) {
 
 #[test]
 fn whole_servers() {
-    check(Profile::Full, 0..4);
+    check(Profile::Full, test_sizes::seeds(0..4));
 }
 
 #[test]
 fn bare_consensus() {
-    check(Profile::Core, 0..20);
+    check(Profile::Core, test_sizes::seeds(0..20));
 }
 
-/// Every fourth seed has whole servers. `ATOMIX_SEEDS=A..B` runs others.
+/// Every fourth seed has whole servers.
 #[test]
 fn d6_ordinary_seeds_have_slow_and_hung_disks() {
     use sim::Class::{AllDisksSlow, LastingHungDisks, LastingSlowDisks};
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "20..36".into());
-    let (first, end) = seeds.split_once("..").expect("A..B");
     let mut coverage = sim::Coverage::default();
     let mut violations = Vec::new();
-    for seed in first.parse().expect("a number")..end.parse().expect("a number") {
+    for seed in test_sizes::seeds(20..36) {
         let profile = if seed % 4 == 0 { Profile::Full } else { Profile::Core };
         let report = sim::run(seed, &Options::new(profile));
         violations.extend(report.violation.map(|violation| violation.to_string()));
@@ -49,7 +47,9 @@ fn d6_ordinary_seeds_have_slow_and_hung_disks() {
     let counts = [AllDisksSlow, LastingSlowDisks, LastingHungDisks].map(|class| coverage.faults(class));
     println!("{counts:?}");
     assert!(violations.is_empty(), "{}", violations.join("\n"));
-    assert!(counts.iter().all(|count| *count > 0), "never met: {counts:?}");
+    if test_sizes::is_full() {
+        assert!(counts.iter().all(|count| *count > 0), "never met: {counts:?}");
+    }
 }
 
 #[test]
@@ -66,7 +66,9 @@ fn a_seed_is_replayed_exactly() {
 
 #[test]
 fn the_plan_of_a_run_repeats_the_run() {
-    for (profile, seeds) in [(Profile::Full, 0..6), (Profile::Core, 0..30)] {
+    for (profile, seeds) in
+        [(Profile::Full, test_sizes::seeds(0..6)), (Profile::Core, test_sizes::seeds(0..30))]
+    {
         for seed in seeds {
             let drawn = sim::run(seed, &Options::new(profile));
             let plan: Plan = drawn.plan.to_string().parse().unwrap();
@@ -114,19 +116,21 @@ fn the_smallest_plan_is_found() {
 #[test]
 fn no_stored_plan_fails_any_more() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("regressions");
-    let mut count = 0;
-    for file in fs::read_dir(folder).unwrap() {
-        let path = file.unwrap().path();
-        let plan: Plan = match fs::read_to_string(&path).unwrap().parse() {
+    let mut paths = Vec::from_iter(fs::read_dir(folder).unwrap().map(|file| file.unwrap().path()));
+    assert!(paths.len() >= 3, "only {} plans are there", paths.len());
+    paths.sort();
+    let chosen = test_sizes::cases(&paths);
+    for path in &paths {
+        let plan: Plan = match fs::read_to_string(path).unwrap().parse() {
             Ok(plan) => plan,
             Err(problem) => panic!("{}: {problem}", path.display()),
         };
-        if let Some(violation) = sim::run_plan(&plan, Verbosity::Silent).violation {
+        if chosen.contains(&path)
+            && let Some(violation) = sim::run_plan(&plan, Verbosity::Silent).violation
+        {
             panic!("{}: {violation}", path.display());
         }
-        count += 1;
     }
-    assert!(count >= 3, "only {count} plans are there");
 }
 
 /// A counter whose replies depend on how many servers have applied the command before.
@@ -173,27 +177,28 @@ fn a_resource_that_is_not_deterministic_is_found_and_its_violation_explained() {
     }
 }
 
-/// `ATOMIX_SEEDS=A..B` runs others.
 #[test]
 fn m6_servers_with_wrong_copies_are_found_and_get_right_ones() {
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "0..40".into());
-    let (first, end) = seeds.split_once("..").expect("A..B");
-    let repairs = sim::check_divergence(first.parse().expect("a number")..end.parse().expect("a number"));
+    let repairs = sim::check_divergence(test_sizes::seeds(0..40));
     let repairs = repairs.unwrap_or_else(|violation| panic!("{violation}"));
     println!("{repairs:?}");
-    assert!(repairs.replaced > 0 && repairs.odd_leaders > 0 && repairs.stopped > 0, "never met: {repairs:?}");
+    if test_sizes::is_full() {
+        assert!(
+            repairs.replaced > 0 && repairs.odd_leaders > 0 && repairs.stopped > 0,
+            "never met: {repairs:?}"
+        );
+    }
 }
 
-/// `ATOMIX_SEEDS=A..B` runs others.
 #[test]
 fn m14_wrong_copies_of_a_built_in_kind_are_replaced_and_nothing_stops() {
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "60..90".into());
-    let (first, end) = seeds.split_once("..").expect("A..B");
-    let repairs =
-        sim::check_built_in_divergence(first.parse().expect("a number")..end.parse().expect("a number"));
+    let repairs = sim::check_built_in_divergence(test_sizes::seeds(60..90));
     let repairs = repairs.unwrap_or_else(|violation| panic!("{violation}"));
     println!("{repairs:?}");
-    assert!(repairs.replaced > 0 && repairs.odd_leaders > 0 && repairs.stopped == 0, "{repairs:?}");
+    assert_eq!(repairs.stopped, 0, "{repairs:?}");
+    if test_sizes::is_full() {
+        assert!(repairs.replaced > 0 && repairs.odd_leaders > 0, "never met: {repairs:?}");
+    }
 }
 
 #[test]

@@ -7,7 +7,6 @@ mod client;
 mod turns;
 
 use std::cell::RefCell;
-use std::hash::{BuildHasher as _, RandomState};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{env, fmt, iter};
 
@@ -87,13 +86,15 @@ impl fmt::Debug for Step {
 /// Runs random histories. `list` is the `LIST` that `operations!` has generated for the kind.
 ///
 /// `weights` makes operations more frequent than the default of 1, and adds events that are no operations. `run`
-/// gets a step from which it draws its limits, and the history. The full size runs new seeds each time.
+/// gets a step from which it draws its limits, and the history. `PROPTEST_RNG_SEED` chooses other seeds.
 ///
 /// # Panics
 /// If `run` panics. The report has the seed, and the history without the steps that the failure does not need.
 pub fn check(list: &'static str, weights: &[(&'static str, usize)], run: fn(&Step, &[Step])) {
-    let cases: u64 = env::var("PROPTEST_CASES").ok().and_then(|cases| cases.parse().ok()).unwrap_or(0);
-    let first = test_sizes::pick(0, RandomState::new().hash_one(()) >> 32);
+    let number = |variable| env::var(variable).ok().and_then(|text| text.parse::<u64>().ok());
+    let cases = number("PROPTEST_CASES").unwrap_or(0);
+    // The usual value is 1, and seeds count from 0.
+    let first = number("PROPTEST_RNG_SEED").unwrap_or(1).saturating_sub(1);
     for seed in test_sizes::seeds(first..first + cases.max(HISTORIES)) {
         let mut history = draw(list, weights, seed);
         let Some(mut report) = failure(seed, &history, run) else { continue };
@@ -104,7 +105,8 @@ pub fn check(list: &'static str, weights: &[(&'static str, usize)], run: fn(&Ste
                 None => history.insert(position, removed),
             }
         }
-        panic!("{report}\nreplay: ATOMIX_SEEDS={seed}..={seed}");
+        let size = test_sizes::pick("", "TEST_SIZE=full ");
+        panic!("{report}\nreplay: {size}ATOMIX_SEEDS={seed}..={seed}");
     }
 }
 

@@ -2,6 +2,7 @@
 //!
 //! The programs use only the public API. They check what the page of each resource promises.
 
+use std::collections::BTreeSet;
 use std::future::poll_fn;
 use std::pin::pin;
 use std::rc::Rc;
@@ -10,7 +11,7 @@ use std::time::Duration;
 
 use atomix::resource::Registry;
 use atomix::{Atomix, ReplicaBuilder, Session};
-use atomix_sim::{Process, Result, Simulation, World, mark};
+use atomix_sim::{Process, Result, Run, Simulation, World, mark};
 
 /// The machines on which [`deploy`] starts the program.
 pub const PROGRAMS: [&str; 3] = ["alice", "bob", "carol"];
@@ -19,13 +20,66 @@ const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Duration of a step in [`in_steps`].
 const STEP: Duration = Duration::from_millis(250);
 
-/// Runs a scenario for the seeds below `seeds`, and prints how often each mark was reached.
+/// Runs a scenario for the seeds below `seeds`, or for a few of them at the small [size](test_sizes).
 ///
 /// # Panics
-/// If a seed fails, or no seed reaches one of the marks.
+/// If a seed fails, or no seed reaches one of the marks. If seeds are left out, any one mark is enough.
 #[track_caller]
 pub fn simulate(marks: &[&str], seeds: u64, scenario: impl FnOnce(&mut World) + Send) {
-    println!("{}", Simulation::seeds(0..seeds).must_reach(marks).check(scenario));
+    simulate_variants(marks, seeds, 1, scenario);
+}
+
+/// As [`simulate`], for a scenario that chooses its variant by `seed % variants`. Each variant runs at both sizes.
+#[track_caller]
+pub fn simulate_variants(
+    marks: &[&str],
+    seeds: u64,
+    variants: u64,
+    scenario: impl FnOnce(&mut World) + Send,
+) {
+    let count = variants.max(test_sizes::count(seeds as usize) as u64);
+    // With the first seeds, all tests would draw the same deployment.
+    let simulation = Simulation::seeds(seeds - count..seeds);
+    let reached: BTreeSet<String> = if test_sizes::is_full() || has_chosen_seeds() {
+        let summary = simulation.check(scenario);
+        println!("{summary}");
+        summary.marks.into_keys().collect()
+    } else {
+        run_once(simulation, scenario).into_iter().flat_map(|run| run.marks.into_keys()).collect()
+    };
+    let missed = Vec::from_iter(marks.iter().filter(|mark| !reached.contains(**mark)));
+    let needs_all = test_sizes::is_full() || (count == seeds && !has_chosen_seeds());
+    let is_enough = missed.is_empty() || (!needs_all && missed.len() < marks.len());
+    // The replay of one seed need not reach any mark.
+    assert!(is_enough || is_set("ATOMIX_SEED"), "no seed reaches {missed:?}");
+}
+
+/// Returns whether the environment chooses the seeds. Only [`Simulation::check`] obeys that choice.
+#[must_use]
+pub fn has_chosen_seeds() -> bool {
+    is_set("ATOMIX_SEED") || is_set("ATOMIX_SEEDS")
+}
+
+fn is_set(variable: &str) -> bool {
+    std::env::var_os(variable).is_some_and(|value| !value.is_empty())
+}
+
+/// Runs each seed once. [`Simulation::check`] runs the first seed twice, which is a large share of a few seeds.
+///
+/// # Panics
+/// If a seed fails, with the command that shrinks it and prints its timeline.
+#[track_caller]
+pub fn run_once(simulation: Simulation, scenario: impl FnOnce(&mut World) + Send) -> Vec<Run> {
+    let runs = simulation.run(scenario);
+    for Run { seed, failure, .. } in &runs {
+        if let Some(failure) = failure {
+            let test = std::thread::current().name().unwrap_or_default().to_owned();
+            let size = test_sizes::pick("", "TEST_SIZE=full ");
+            let command = format!("cargo test -p atomix-programs -- {test} --include-ignored");
+            panic!("seed {seed} fails: {failure}\nreplay: {size}ATOMIX_SEEDS={seed}..={seed} {command}");
+        }
+    }
+    runs
 }
 
 /// Runs `work` under a grant, beside steps that go on while the runtime's tasks and timers stand still.

@@ -159,9 +159,7 @@ fn content(export: &str) -> Vec<String> {
 async fn every_kind_keeps_its_content() {
     let ((source, first), (target, second)) = tokio::join!(served(), served());
     let (writer, reader) = (client(&source).await, client(&target).await);
-    let first_seed: u64 =
-        std::env::var("PROPTEST_RNG_SEED").map_or(1, |seed| seed.parse().expect("a number"));
-    for seed in first_seed..first_seed + 8 {
+    for seed in test_sizes::seeds(1..9) {
         let (folder, random) = (&format!("/seed/{seed}"), &mut Random::seed_from_u64(seed));
         let entries = fill_tables(&writer, folder, random).await;
         let _in_hand = fill_queues(&writer, folder, random).await;

@@ -9,7 +9,7 @@ use test_histories::{Client, NO_REQUEST};
 
 use super::op::*;
 use super::*;
-use crate::register::loopback;
+use crate::register::{bulk_loopback, loopback};
 
 #[test]
 fn a_latch_does_what_its_model_does() {
@@ -86,7 +86,7 @@ fn a_latch_stays_open_when_no_client_has_it_open() {
 
 #[test]
 fn more_requests_than_one_entry_grants_all_pass() {
-    let loopback = loopback();
+    let loopback = bulk_loopback();
     let latch = ready(DistributedCountDownLatch::open(&loopback.session(), "/l", 1)).unwrap();
     let sessions: Vec<_> = (0..3).map(|_| loopback.session()).collect();
     let open = |session| ready(DistributedCountDownLatch::open(session, "/l", 1)).unwrap();

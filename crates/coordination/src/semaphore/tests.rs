@@ -10,7 +10,7 @@ use super::op::*;
 use super::state::limit::Limit;
 use super::*;
 use crate::LockError;
-use crate::register::loopback;
+use crate::register::{bulk_loopback, loopback};
 use crate::tests::support::model::{Model, Subject, run, wait};
 
 impl Subject for Semaphore {
@@ -101,7 +101,7 @@ fn fewer_permits_revoke_nothing_and_end_only_requests_that_can_never_fit() {
 #[test]
 fn a_full_queue_is_served_or_refused() {
     for (permits, is_granted) in [(u32::MAX, true), (1, false)] {
-        let loopback = cluster();
+        let loopback = bulk_loopback();
         let semaphore = open(&loopback.session(), 2);
         let _held = ready(semaphore.acquire(2)).unwrap();
         let requests: Vec<_> =

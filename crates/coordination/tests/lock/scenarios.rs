@@ -9,7 +9,7 @@ use atomix_resource::management::{Deleted, delete, exists};
 use atomix_resource::{Handle, Registry, Resource, ResourceHandle, Session, Sharing, limits};
 use atomix_testkit::loopback::{Loopback, ready};
 
-use crate::support::{Disturbed, Trouble, is_free, lock, loopback, open, poll};
+use crate::support::{Disturbed, Trouble, bulk_loopback, is_free, lock, loopback, open, poll};
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -228,7 +228,7 @@ fn when_the_holder_s_session_ends_the_next_has_it_in_that_entry() {
 
 #[test]
 fn s9_nothing_is_granted_to_a_session_that_has_ended_and_is_not_cleaned_up() {
-    let loopback = loopback();
+    let loopback = bulk_loopback();
     let session = loopback.session();
     let ada = lock(&loopback);
     let bob = open(&session);
@@ -250,7 +250,7 @@ fn s9_nothing_is_granted_to_a_session_that_has_ended_and_is_not_cleaned_up() {
 
 #[test]
 fn a_full_queue_refuses() {
-    let loopback = loopback();
+    let loopback = bulk_loopback();
     let lock = lock(&loopback);
     let guard = ready(lock.lock()).unwrap();
     let waiting: Vec<_> = (0..limits::LOCK_WAITERS).map(|_| lock.lock()).collect();

@@ -87,11 +87,13 @@ fn stats_of(world: &World) -> impl Iterator<Item = Stats> {
 
 #[test]
 fn s3_once_and_in_order_through_everything() {
-    let stats: Vec<Stats> = (0..40).flat_map(run).collect();
+    let stats: Vec<Stats> = test_sizes::seeds(0..40).flat_map(run).collect();
     let met = |counter: fn(&Stats) -> u64| stats.iter().any(|stats| counter(stats) > 0);
-    assert!(met(|stats| stats.retries_after_failover), "vacuous");
-    assert!(met(|stats| stats.retries_after_restart), "vacuous");
-    assert!(met(|stats| stats.deposed_in_flight), "vacuous");
-    assert!(met(|stats| stats.reads_waited), "vacuous");
-    assert!(met(|stats| stats.reads_redirected), "vacuous");
+    if test_sizes::is_full() {
+        assert!(met(|stats| stats.retries_after_failover), "vacuous");
+        assert!(met(|stats| stats.retries_after_restart), "vacuous");
+        assert!(met(|stats| stats.deposed_in_flight), "vacuous");
+        assert!(met(|stats| stats.reads_waited), "vacuous");
+        assert!(met(|stats| stats.reads_redirected), "vacuous");
+    }
 }

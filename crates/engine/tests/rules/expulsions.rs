@@ -154,7 +154,8 @@ fn l19_an_order_needs_the_right_to_manage() {
 #[test]
 fn l19_the_next_holder_waits_until_the_last_one_no_longer_counts_on_its_grant() {
     for reason in [SessionEnd::EndedByOperator, SessionEnd::RevocationIgnored] {
-        for route in [Route::Direct, Route::ReadsFromFollower, Route::Relayed, Route::Lost] {
+        for route in test_sizes::cases([Route::Direct, Route::ReadsFromFollower, Route::Relayed, Route::Lost])
+        {
             for upset in UPSETS {
                 println!("{reason:?}, {route:?}, {upset:?}");
                 hand_over(reason, route, upset);

@@ -84,10 +84,12 @@ fn run(seed: u64) -> Vec<Stats> {
 
 #[test]
 fn e4_each_event_once_and_in_order_through_everything() {
-    let stats: Vec<Stats> = (0..25).flat_map(run).collect();
+    let stats: Vec<Stats> = test_sizes::seeds(0..25).flat_map(run).collect();
     let met = |counter: fn(&Stats) -> u64| stats.iter().any(|stats| counter(stats) > 0);
-    assert!(met(|stats| stats.events_resent), "vacuous");
-    assert!(met(|stats| stats.acknowledge_entries), "vacuous");
-    assert!(met(|stats| stats.replies_held), "vacuous");
+    if test_sizes::is_full() {
+        assert!(met(|stats| stats.events_resent), "vacuous");
+        assert!(met(|stats| stats.acknowledge_entries), "vacuous");
+        assert!(met(|stats| stats.replies_held), "vacuous");
+    }
     assert!(!met(|stats| stats.overflows) && !met(|stats| stats.sessions_expired));
 }

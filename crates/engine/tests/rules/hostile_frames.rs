@@ -209,8 +209,6 @@ fn bytes_that_are_no_frame_close_their_link() {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
-
     #[test]
     fn valid_frames_where_they_do_not_belong_never_panic(
         state in 0..STATES,

@@ -1,5 +1,4 @@
-//! Rules change and limits refuse, while servers crash and links break. `ATOMIX_SEEDS=FROM..TO` chooses other
-//! seeds.
+//! Rules change and limits refuse, while servers crash and links break.
 
 use std::time::Duration;
 
@@ -149,11 +148,12 @@ fn run(seed: u64) -> [u64; 4] {
 
 #[test]
 fn a2_a_change_of_the_rules_counts_for_all_later_commands_through_faults() {
-    let seeds = std::env::var("ATOMIX_SEEDS").unwrap_or_else(|_| "1..40".into());
-    let bounds: Vec<u64> = seeds.split("..").map(|bound| bound.parse().expect("FROM..TO")).collect();
-    let sums = (bounds[0]..bounds[1])
+    let sums = test_sizes::seeds(1..40)
         .map(run)
         .fold([0; 4], |sums, counts| std::array::from_fn(|at| sums[at] + counts[at]));
-    println!("seeds {seeds}: done, forbidden, limited, ended watchers: {sums:?}");
-    assert!(sums.iter().all(|sum| *sum > 0), "vacuous");
+    println!("done, forbidden, limited, ended watchers: {sums:?}");
+    assert!(sums[0] > 0, "no command was done");
+    if test_sizes::is_full() {
+        assert!(sums.iter().all(|sum| *sum > 0), "vacuous");
+    }
 }

@@ -13,7 +13,7 @@ use atomix_testkit::loopback::ready;
 
 use super::op::*;
 use super::*;
-use crate::register::loopback;
+use crate::register::{bulk_loopback, loopback};
 
 type Numbers = DistributedTopic<u64>;
 
@@ -86,7 +86,7 @@ fn a_transaction_waits_for_the_delivery_of_atomic_messages_alone() {
 
 #[test]
 fn a_slow_subscriber_loses_its_stream_and_nothing_else() {
-    let loopback = loopback();
+    let loopback = bulk_loopback();
     let (slow, quick) = (loopback.session(), loopback.session());
     let topic = open(&slow);
     let publisher = open(&quick);
@@ -112,7 +112,7 @@ fn a_slow_subscriber_loses_its_stream_and_nothing_else() {
 
 #[test]
 fn a_new_stream_does_not_end_for_what_an_earlier_one_has_missed() {
-    let loopback = loopback();
+    let loopback = bulk_loopback();
     let (slow, quick) = (loopback.session(), loopback.session());
     let topic = open(&slow);
     let publisher = open(&quick);

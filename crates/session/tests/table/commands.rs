@@ -506,7 +506,6 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
     fn the_table_matches_its_reference_model(steps in proptest::collection::vec(step(), 1..120)) {
         let mut replica = Replica::small();

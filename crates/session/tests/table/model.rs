@@ -76,7 +76,6 @@ impl ModelSession {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(256))]
     #[test]
     fn the_outboxes_match_their_reference_model(steps in prop::collection::vec(step(), 1..40)) {
         let mut replica = Replica::with_sessions(SESSIONS);

@@ -11,7 +11,7 @@ use tokio::time::{Instant, sleep, timeout};
 use crate::{SECOND, counters};
 
 fn check(scenario: impl FnOnce(&mut World) + Send) {
-    Simulation::seeds(0..4).check(scenario);
+    Simulation::seeds(test_sizes::seeds(0..4)).check(scenario);
 }
 
 fn count(world: &mut World) -> i64 {
@@ -29,7 +29,8 @@ fn drawn_faults_reach_all_kinds_and_the_hard_situations() {
         "session expired",
         "snapshot installed",
     ];
-    Simulation::seeds(0..30).must_reach(kinds).must_reach(situations).check(|world| {
+    let marks = test_sizes::rare(kinds.chain(situations.map(String::from)));
+    Simulation::seeds(test_sizes::seeds(0..30)).must_reach(marks).check(|world| {
         world.cluster(3);
         counters(world, &["alice", "bob"]);
         world.run_with_faults(20 * SECOND);
@@ -190,7 +191,7 @@ fn a_full_disk_refuses_writes_and_a_slow_one_delays_them() {
 
 #[test]
 fn acknowledged_writes_survive_blackouts_between_write_and_sync() {
-    Simulation::seeds(0..20).must_reach(["crash between write and sync"]).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..20)).must_reach(["crash between write and sync"]).check(|world| {
         let servers = [1, 3][world.random(0..2) as usize];
         world.cluster(servers);
         let last = Rc::new(RefCell::new(0));

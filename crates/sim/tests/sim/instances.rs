@@ -106,7 +106,7 @@ fn check_writes(world: &mut World) {
 
 #[test]
 fn a_service_scales_is_replaced_and_loses_machines() {
-    Simulation::seeds(0..2).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..2)).check(|world| {
         start(world, 3, 3 * SECOND);
         world.coarse_timers();
         settle(world);
@@ -135,7 +135,7 @@ fn a_service_scales_is_replaced_and_loses_machines() {
 
 #[test]
 fn an_instance_that_was_removed_sets_its_data_aside_and_joins_again() {
-    Simulation::seeds(0..4).check(|world| {
+    Simulation::seeds(0..test_sizes::pick(2, 4)).check(|world| {
         start(world, 4, SECOND);
         world.coarse_timers();
         settle(world);
@@ -153,7 +153,7 @@ fn an_instance_that_was_removed_sets_its_data_aside_and_joins_again() {
 #[test]
 fn one_cluster_keeps_its_writes_and_its_voters_under_all_faults() {
     let kinds = Fault::OF_INSTANCES.iter().map(|fault| format!("fault: {fault:?}"));
-    Simulation::seeds(0..24).must_reach(kinds).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..24)).must_reach(test_sizes::rare(kinds)).check(|world| {
         let count = world.random(3..7) as usize;
         let replace_after = [SECOND * 6 / 10, SECOND, 4 * SECOND][world.random(0..3) as usize];
         start(world, count, replace_after);

@@ -11,14 +11,15 @@ use tracing::{Instrument, info, info_span};
 
 use crate::{SECOND, assert_has, counters, report};
 
-/// Runs seed 7 in twenty processes, and seed 8 in one.
+/// Runs seed 7 in several processes, and seed 8 in one.
 fn assert_replays(scenario: fn(&mut World)) {
-    let runs = Simulation::seeds([7; 20].into_iter().chain([8])).run(scenario);
+    let times = test_sizes::pick(3, 20);
+    let runs = Simulation::seeds(std::iter::repeat_n(7, times).chain([8])).run(scenario);
     assert_eq!(runs[0].failure, None);
-    let digests: BTreeSet<u64> = runs[..20].iter().map(|run| run.digest).collect();
-    println!("20 processes of seed 7: {digests:x?}; seed 8: {:x}", runs[20].digest);
-    assert!(runs[..20].iter().all(|run| *run == runs[0]));
-    assert_ne!(runs[0].digest, runs[20].digest);
+    let digests: BTreeSet<u64> = runs[..times].iter().map(|run| run.digest).collect();
+    println!("{times} processes of seed 7: {digests:x?}; seed 8: {:x}", runs[times].digest);
+    assert!(runs[..times].iter().all(|run| *run == runs[0]));
+    assert_ne!(runs[0].digest, runs[times].digest);
 }
 
 #[test]

@@ -16,7 +16,10 @@ fn fragile(world: &mut World) {
         assert_eq!(process.restarts(), 0, "alice can't restart");
         std::future::pending().await
     });
-    world.run_with(&[Fault::Crash, Fault::Pause, Fault::Drift, Fault::Isolate], 120 * SECOND);
+    world.run_with(
+        &[Fault::Crash, Fault::Pause, Fault::Drift, Fault::Isolate],
+        test_sizes::pick(20, 120) * SECOND,
+    );
 }
 
 #[test]

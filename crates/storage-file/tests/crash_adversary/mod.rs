@@ -52,7 +52,7 @@ fn check(segment_bytes: u64, moves: &[Move]) -> Met {
 #[test]
 fn nothing_is_lost_in_silence() {
     let met = RefCell::new(Met::default());
-    let cases = std::env::var("PROPTEST_CASES").map_or(3_000, |cases| cases.parse().unwrap());
+    let cases = ProptestConfig::default().cases.max(test_sizes::count(3_000) as u32);
     // The cases are the same in each run, because the counts below must show that they cover enough.
     let rng_seed = RngSeed::Fixed(cases.into());
     let config = ProptestConfig { failure_persistence: None, rng_seed, ..ProptestConfig::with_cases(cases) };
@@ -64,7 +64,9 @@ fn nothing_is_lost_in_silence() {
     result.unwrap_or_else(|error| panic!("{error}"));
     let met = met.into_inner();
     println!("{met:?}");
-    assert!(met.repairs_begun.min(met.repaired).min(met.unfinished).min(met.recycled) > 1_000);
-    assert!(met.read > 300);
-    assert!(met.mended > 30 && met.owed > 10);
+    if test_sizes::is_full() {
+        assert!(met.repairs_begun.min(met.repaired).min(met.unfinished).min(met.recycled) > 1_000);
+        assert!(met.read > 300);
+        assert!(met.mended > 30 && met.owed > 10);
+    }
 }

@@ -13,7 +13,7 @@ const FATES: [Fate; 5] =
 pub(crate) fn crashes(workload: &Workload) -> Tally {
     let ran = ran(workload);
     let mut tally = Tally { operations: ran.disk.operations().len(), ..Tally::default() };
-    for prefix in 0..=tally.operations {
+    for prefix in test_sizes::cases(0..=tally.operations) {
         let allowed = ran.allowed(prefix);
         let name = workload.name;
         let point = ran.disk.crash_point(prefix);

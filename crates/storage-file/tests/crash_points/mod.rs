@@ -24,7 +24,7 @@ use crashes::crashes;
 use tally::Tally;
 use workloads::{all, named};
 
-/// Minimum number of images.
+/// Minimum number of images at the full size of the tests.
 const IMAGES: usize = 100_000;
 
 #[test]
@@ -60,7 +60,7 @@ fn every_crash_point() {
     );
     assert!(wrong.is_empty(), "{} images are wrong; the first:\n{}", wrong.len(), wrong[0]);
     assert_eq!((lost, invented), (0, 0));
-    assert!(images >= IMAGES, "only {images} images");
+    assert!(images >= test_sizes::pick(workloads.len(), IMAGES), "only {images} images");
 }
 
 /// Checks that the workloads cover the situations for which they were written.

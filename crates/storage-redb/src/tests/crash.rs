@@ -95,7 +95,7 @@ impl Recorded for Recording {
                 continue;
             }
             play(&|_| WriteOutcome::Dropped);
-            for one in unsynced..until {
+            for one in test_sizes::cases(unsynced..until) {
                 let alone = |outcome: WriteOutcome, others: WriteOutcome| {
                     move |at| if at == one { outcome } else { others }
                 };
@@ -117,5 +117,5 @@ fn what_was_acknowledged_outlives_a_power_cut_anywhere() {
         Box::new(Recording { begin: device.image(), device }) as Box<dyn Recorded>
     });
     println!("{played} crashes");
-    assert!(played > 2_000, "only {played} crashes were played");
+    assert!(played > test_sizes::pick(100, 2_000), "only {played} crashes were played");
 }

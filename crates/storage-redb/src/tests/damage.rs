@@ -61,7 +61,7 @@ fn a_flipped_bit_anywhere_is_never_handed_out() {
         let (file, named) = device.image();
         let wanted = (sound.clone(), entries(11..=last), snapshots.clone());
         let mut refused = 0;
-        for number in 0..2_000 {
+        for number in test_sizes::cases(0..2_000) {
             let at = (number * file.len() / 2_000 + number % 61).min(file.len() - 1);
             let copy = Device::of(file.clone(), named);
             copy.change(|file| file[at] ^= 1 << (number % 8));
@@ -74,8 +74,8 @@ fn a_flipped_bit_anywhere_is_never_handed_out() {
                 Err(error) => panic!("byte {at}: {error:?}"),
             }
         }
-        println!("of 2000 flips {refused} were found; the others are in what nobody reads");
-        assert!(refused > 500, "only {refused} were found");
+        println!("{refused} flips were found; the others are in what nobody reads");
+        assert!(refused > test_sizes::count(500), "only {refused} were found");
     }
 }
 

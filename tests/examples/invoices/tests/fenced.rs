@@ -41,10 +41,13 @@ impl Database for Fake {
     }
 }
 
-/// `ATOMIX_SEEDS=0..1000 cargo test -p example-invoices` runs more seeds.
+/// `ATOMIX_SEEDS=0..1000 cargo test --profile campaign -p example-invoices` runs more seeds.
 #[test]
 fn with_fencing_no_invoice_is_issued_twice() {
-    let summary = Simulation::seeds(0..100).must_reach(["an old token is refused"]).check(|world| {
+    // `test_sizes` shortens the everyday tests of this repository. Your test can pass seeds and marks directly.
+    let seeds = test_sizes::seeds(0..100);
+    let marks = test_sizes::rare(["an old token is refused"]);
+    let summary = Simulation::seeds(seeds).must_reach(marks).check(|world| {
         world.cluster(3);
         let table = world.service("database", Table { fence: Fence::in_memory(), numbers: Vec::new() });
         let database = Fake(table.clone());

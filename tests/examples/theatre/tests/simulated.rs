@@ -5,7 +5,7 @@ use theatre::DistributedHall;
 
 #[test]
 fn no_fault_changes_what_clients_see() {
-    check_resource(0..20, async |hall: &DistributedHall, random| {
+    check_resource(test_sizes::seeds(0..20), async |hall: &DistributedHall, random| {
         let seat = random.below(5) as u32;
         let _ = match random.below(3) {
             0 => hall.hold(seat).await.map(drop),

@@ -39,7 +39,7 @@ fn seconds_for_a_ticket(world: &mut World) -> u64 {
 
 #[test]
 fn the_service_obeys_pauses_and_partitions() {
-    Simulation::seeds(0..5).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..5)).check(|world| {
         start(world);
         world.run_for(2 * SECOND);
         assert_eq!(seconds_for_a_ticket(world), 0);
@@ -54,7 +54,7 @@ fn the_service_obeys_pauses_and_partitions() {
 
 #[test]
 fn no_ticket_is_handed_out_twice() {
-    Simulation::seeds(0..20).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..20)).check(|world| {
         start(world);
         let tickets = Rc::new(RefCell::new(BTreeSet::new()));
         let seen = tickets.clone();

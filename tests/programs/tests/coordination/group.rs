@@ -131,7 +131,7 @@ async fn program(client: &Client, model: &Model) -> Result {
             client.repeat("ask", async || ask(client, model, &group).await),
         )
     };
-    client.run(activities).await
+    client.run(Box::pin(activities)).await
 }
 
 /// Stays a member, and reports the view to the auditor.

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use atomix::{Atomix, ClientState, Error, NotDone, ResourceError, TransactionError};
-use atomix_programs::{PROGRAMS, deploy_with, simulate};
+use atomix_programs::{PROGRAMS, deploy_with, simulate_variants};
 use atomix_sim::{Process, World, now};
 use tokio::time::{sleep, timeout};
 
@@ -145,5 +145,10 @@ pub(crate) fn run_during(
 
 /// Runs a scenario for some seeds. Each of the `marks`, which white space separates, must occur.
 pub(crate) fn check(marks: &str, seeds: u64, scenario: fn(&mut World)) {
-    simulate(&marks.split_whitespace().collect::<Vec<_>>(), seeds, scenario);
+    check_variants(marks, seeds, 1, scenario);
+}
+
+/// As [`check`], for a scenario that chooses its variant by `seed % variants`.
+pub(crate) fn check_variants(marks: &str, seeds: u64, variants: u64, scenario: fn(&mut World)) {
+    simulate_variants(&marks.split_whitespace().collect::<Vec<_>>(), seeds, variants, scenario);
 }

@@ -9,7 +9,7 @@ use atomix_sim::{Fault, mark, now};
 /// that of the first release.
 #[test]
 fn a_new_cluster_creates_no_map_of_the_first_release() {
-    simulate(&["waits for the levels"], 30, |world| {
+    simulate(&test_sizes::rare(["waits for the levels"]), 30, |world| {
         world.cluster(3);
         let formed = Duration::from_millis(world.random(5..25));
         world.run_for(formed);

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix::admin::{ManageAction, ManageOutcome, manage_over};
 use atomix::{Atomix, ClientState, MemberKind, cluster_counters_over, cluster_status_over, with_relays};
-use atomix_programs::simulate;
+use atomix_programs::{simulate, simulate_variants};
 use atomix_sim::{Fault, Process, Result, World, mark};
 use tokio::time::{sleep, timeout};
 
@@ -71,7 +71,7 @@ fn counter(world: &mut World, server: &str, name: &'static str) -> u64 {
 
 #[test]
 fn s17_a_command_and_each_request_of_an_operator_work_from_outside() {
-    simulate(&[], 4, |world| {
+    simulate_variants(&[], 4, 2, |world| {
         world.cluster(3);
         let follower = follower(world);
         let has_balancer = world.seed() % 2 == 0;
@@ -142,7 +142,7 @@ fn s17_a_reserve_member_serves_clients_and_operators() {
 
 #[test]
 fn s17_a_session_and_its_events_outlast_each_loss_of_a_leader() {
-    simulate(&[], 4, |world| {
+    simulate_variants(&[], 4, 2, |world| {
         world.cluster(3);
         let follower = follower(world);
         let has_balancer = world.seed() % 2 == 0;

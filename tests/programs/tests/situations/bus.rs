@@ -129,7 +129,7 @@ async fn a_stuck_consumer_holds_up_no_other_one_of_its_client() -> Result {
 
 #[test]
 fn a_paused_process_takes_few_requests_with_it() {
-    Simulation::seeds(0..2).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..2)).check(|world| {
         world.cluster(1);
         world.processes(["one", "other"], async |process| {
             let bus = process.atomix().await?.bus("/bus").await?;
@@ -338,7 +338,7 @@ async fn poll_times<T>(mut polls: u32, future: impl Future<Output = T>) -> Optio
 
 #[test]
 fn a_consumer_that_is_added_between_two_sessions_is_known_to_its_own_client() {
-    Simulation::seeds(0..3).must_reach(["answered"]).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..3)).must_reach(["answered"]).check(|world| {
         world.cluster(1);
         world.processes(["one"], async |process| {
             let client = process.client().recover().wait_for_recovery().connect(process.servers()).await?;

@@ -110,7 +110,7 @@ async fn reports_pass_a_client_that_has_no_room() -> Result {
 
 #[test]
 fn a_worker_reports_its_task_and_goes_on_after_a_full_disk() {
-    Simulation::seeds(0..2).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..2)).check(|world| {
         world.cluster(1);
         let done = Rc::new(RefCell::new(Vec::new()));
         let seen = done.clone();

@@ -14,7 +14,7 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a program three times, with a client that reads from another server each time.
 fn at_each_server(program: impl AsyncFn(&Atomix, &str) -> Result + Send + 'static) {
-    Simulation::seeds(0..2).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..2)).check(|world| {
         world.cluster(3);
         world.complete("service", 600 * SECOND, async move |process| {
             for (number, server) in process.servers().into_iter().enumerate() {

@@ -108,7 +108,7 @@ async fn read(process: atomix_sim::Process, beliefs: Beliefs) -> Result {
 
 #[test]
 fn readers_outlast_lost_sessions() {
-    Simulation::seeds(0..4).must_reach(["gap"]).check(|world| {
+    Simulation::seeds(test_sizes::seeds(0..4)).must_reach(test_sizes::rare(["gap"])).check(|world| {
         world.cluster(3);
         let beliefs = Beliefs::default();
         let noted = beliefs.clone();

@@ -3,6 +3,7 @@
 
 use super::slow::Slow;
 use super::*;
+use crate::register::bulk_loopback;
 
 #[derive(Clone, Debug)]
 enum Step {
@@ -92,7 +93,7 @@ proptest! {
         before in proptest::collection::vec(0u8..6, 0..8),
         steps in proptest::collection::vec(step(), 0..40),
     ) {
-        let loopback = loopback();
+        let loopback = bulk_loopback();
         let writer: DistributedMap<u8, Value> =
             ready(DistributedMap::open(&loopback.session(), "/map")).unwrap();
         let mut written = 0;

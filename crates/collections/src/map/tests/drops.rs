@@ -2,6 +2,7 @@
 
 use super::slow::Slow;
 use super::*;
+use crate::register::bulk_loopback;
 
 type Map = DistributedMap<String, String>;
 type Job = std::pin::Pin<Box<dyn Future<Output = ()>>>;
@@ -62,7 +63,7 @@ fn jobs(map: &Map) -> Vec<(&'static str, Start<'_>)> {
 /// Polls a future while at most `arrivals` messages arrive, drops it, and checks that no watch is left.
 /// Returns whether the future had completed.
 fn drop_after(name: usize, arrivals: usize, late_commands: bool) -> bool {
-    let loopback = loopback();
+    let loopback = bulk_loopback();
     // These entries fill more than one page.
     let writer = map::<String>(&loopback.session());
     for key in ["large", "larger"] {
@@ -94,7 +95,7 @@ fn a_future_dropped_at_any_await_leaves_no_watch_behind() {
     let session = loopback().session();
     let most = jobs(&map(&session)).len();
     for late_commands in [false, true] {
-        for job in 0..most {
+        for job in test_sizes::cases(0..most) {
             let points = (0..20).take_while(|arrivals| !drop_after(job, *arrivals, late_commands)).count();
             assert!((2..20).contains(&points), "job {job} was dropped at {points} points");
         }

@@ -5,6 +5,7 @@ use std::ops::{Bound, RangeBounds};
 use std::time::Duration;
 
 use super::*;
+use crate::register::bulk_loopback;
 
 type Numbers = DistributedMap<u16, u16>;
 /// The value of each key, and when it expires.
@@ -169,7 +170,7 @@ proptest! {
 
 #[test]
 fn more_entries_than_one_page_holds_are_read_in_both_directions_and_removed() {
-    let session = loopback().session();
+    let session = bulk_loopback().session();
     let map = ready(Numbers::open(&session, "/map")).unwrap();
     let all: Vec<(u16, u16)> = (0..20_000).map(|key| (key, key)).collect();
     for (key, value) in &all {
@@ -200,7 +201,7 @@ fn text_is_found_by_what_it_begins_with() {
 
 #[test]
 fn a_map_of_the_first_release_names_the_remedy_and_moves() {
-    let session = loopback().session();
+    let session = bulk_loopback().session();
     let old = map::<u8>(&session);
     for n in 0..2_000 {
         ready(old.put(&n.to_string(), &1)).unwrap();

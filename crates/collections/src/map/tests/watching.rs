@@ -10,6 +10,7 @@ use futures_core::Stream;
 
 use super::slow::Slow;
 use super::*;
+use crate::register::bulk_loopback;
 
 type Change = MapChange<String, u8>;
 
@@ -271,7 +272,7 @@ fn the_stream_trait_yields_the_error_once_and_then_none() {
 
 #[test]
 fn the_number_of_watches_is_limited() {
-    let loopback = loopback();
+    let loopback = bulk_loopback();
     let (ada, bob) = (loopback.session(), loopback.session());
     let adas = handle(&ada);
     let bobs = map::<u8>(&bob);

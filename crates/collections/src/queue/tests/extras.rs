@@ -11,6 +11,7 @@ use super::{Numbers, loopback, poll};
 use crate::queue::op::*;
 use crate::queue::*;
 use crate::register;
+use crate::register::bulk_loopback;
 
 fn in_group(name: &str) -> TaskOptions {
     TaskOptions::new().group(name)
@@ -123,7 +124,7 @@ fn a_worker_gets_the_headers_and_the_group_and_an_earlier_one_ignores_them() {
 
 #[test]
 fn dead_tasks_are_revived_and_discarded_in_bulk() {
-    let tasks = numbers(&loopback(), defaults());
+    let tasks = numbers(&bulk_loopback(), defaults());
     let bury_all = || {
         std::iter::from_fn(|| take(&tasks))
             .filter_map(|task| ready(task.fail(Failure::permanent("no"))).ok())

@@ -12,6 +12,7 @@ use super::tasks::{MS, SECOND, defaults, numbers, take};
 use super::{Numbers, loopback, poll};
 use crate::queue::{QueueError, TaskCounts, TaskOptions};
 use crate::register;
+use crate::register::bulk_loopback;
 
 #[test]
 fn a_paused_queue_takes_tasks_and_hands_them_out_after_its_pause() {
@@ -31,7 +32,7 @@ fn a_paused_queue_takes_tasks_and_hands_them_out_after_its_pause() {
 #[test]
 fn l27_no_period_has_more_attempts_than_the_rate_limit() {
     for (limit, period) in [(1, 7), (3, 50), (100, 640)] {
-        let loopback = loopback();
+        let loopback = bulk_loopback();
         let settings = defaults().rate_limit(limit, period * MS);
         let workers = [(); 2].map(|()| numbers(&loopback, settings));
         let now = Cell::new(0);
@@ -74,8 +75,11 @@ fn failures_beside(loopback: &Loopback, is_other_sound: bool) -> u32 {
 
 #[test]
 fn l28_a_worker_that_fails_everything_slows_down_as_long_as_another_is_sound() {
-    assert!((5..=15).contains(&failures_beside(&loopback(), true)));
-    assert!((150..=210).contains(&failures_beside(&loopback(), false)), "all fail, so the pause stays short");
+    assert!((5..=15).contains(&failures_beside(&bulk_loopback(), true)));
+    assert!(
+        (150..=210).contains(&failures_beside(&bulk_loopback(), false)),
+        "all fail, so the pause stays short"
+    );
     let released = Loopback::new(register(Registry::new()).as_of("(0.1.3 task queues)", 0));
     assert_eq!(failures_beside(&released, true), 899);
 }

@@ -18,6 +18,7 @@ use tokio::sync::{Notify, oneshot};
 use super::{Numbers, loopback, poll};
 use crate::queue::op::*;
 use crate::queue::*;
+use crate::register::bulk_loopback;
 use crate::{DistributedMap, MapError, register};
 
 pub(super) const MS: Duration = Duration::from_millis(1);
@@ -288,7 +289,7 @@ fn a_recovery_does_not_undo_a_change_of_the_settings() {
 
 #[test]
 fn a_client_that_closes_gives_back_all_tasks_behind_any_number_of_resources() {
-    let loopback = loopback();
+    let loopback = bulk_loopback();
     let session = loopback.session();
     let open = |number| ready(DistributedQueue::<u8>::open(&session, &format!("/other/{number}"))).unwrap();
     let _others: Vec<_> = (0..200).map(open).collect();

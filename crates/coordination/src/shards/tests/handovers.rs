@@ -6,13 +6,14 @@ use atomix_resource::{ResourceError, Session};
 use atomix_testkit::loopback::ready;
 
 use super::team::{GRACE, PATH, Team, deaf, obedient};
+use crate::register::bulk_loopback;
 use crate::shards::*;
 
 const MOMENT: Duration = Duration::from_millis(100);
 
 #[test]
 fn l21_a_join_moves_only_the_share_of_the_newcomer() {
-    let mut team = Team::new(256);
+    let mut team = Team::at(bulk_loopback(), 256);
     let mut taken = 0;
     for members in 1..=41 {
         let newcomer = team.start(&format!("member {members}"));
@@ -207,7 +208,7 @@ fn another_layout_is_refused_until_the_layout_was_set() {
 
 #[test]
 fn a_table_that_begins_late_has_all_pages_and_follows_a_dead_member() {
-    let mut team = Team::new(1_200);
+    let mut team = Team::at(bulk_loopback(), 1_200);
     let first = team.start_with("a", |member| member.grace(Duration::ZERO), obedient);
     team.start("b");
     let table = ready(team.shards.table()).unwrap();

@@ -21,6 +21,12 @@ pub(crate) fn loopback() -> Loopback {
     Loopback::new(register(Registry::new())).audit::<Lock>().audit::<LockState>()
 }
 
+/// As [`loopback`], for a test with thousands of commands. The audits would take most of its time, so it has
+/// them only at the full size of the tests.
+pub(crate) fn bulk_loopback() -> Loopback {
+    test_sizes::pick(Loopback::new(register(Registry::new())), loopback())
+}
+
 /// The lock in a session of its own.
 pub(crate) fn lock(loopback: &Loopback) -> DistributedLock {
     open(&loopback.session())

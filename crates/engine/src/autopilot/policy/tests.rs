@@ -150,7 +150,7 @@ fn a_full_list_loses_the_member_that_is_gone_longest() {
 #[test]
 fn the_policy_settles_and_keeps_its_voters() {
     let remarks = ["", "", "", "", ":5", ":40", ":400", ":new", ":stop", ":0:stop", ":fixed", ":0:wiped"];
-    for seed in 0..3_000 {
+    for seed in test_sizes::seeds(0..3_000) {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut pick = |words: &[&'static str]| words[random.random_range(0..words.len())];
         let mut members = String::from("V");

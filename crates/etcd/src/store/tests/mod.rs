@@ -361,42 +361,36 @@ fn an_import_hides_its_keys_and_keeps_its_leases_until_it_has_finished() {
 
 #[test]
 fn the_store_survives_simulated_faults() {
-    sim::check_resource(
-        test_sizes::seeds(0..test_sizes::pick(1, 12)),
-        async |StoreHandle(store): &StoreHandle, random| {
-            let (id, quota) = (random.below(3) as i64 + 1, 20_000);
-            let txn = Txn::of(random_step(&mut |bound| random.below(bound)));
-            match random.below(20) {
-                0 => _ = store.command(&Remove { txn }).await,
-                1 => _ = store.command(&Compact { revision: random.below(60) as i64, quota }).await,
-                2 => _ = store.command(&Grant { id: id - 1, seconds: 2, quota }).await,
-                3 => _ = store.command(&Revoke { id }).await,
-                4 => _ = store.command(&KeepAlive { id }).await,
-                5 => _ = store.command(&Inspect { id }).await,
-                6 => {
-                    _ = store
-                        .command(&Announce { server: id as u64, url: "a".into(), members: vec![1, 2] })
-                        .await
-                }
-                7 => _ = store.query(&Barrier {}, Consistency::Linearizable).await,
-                8 | 9 => {
-                    let import =
-                        store.command(&BeginImport {}).await.map_or(0, |(_, begun)| begun.unwrap_or(0));
-                    let entries =
-                        vec![Record { key: "a".into(), version: 1, lease: id, ..Record::default() }.into()];
-                    let leases = vec![(id, 2)];
-                    if id == 1 {
-                        _ = store.command(&Import { import, leases, entries, quota }).await;
-                    } else {
-                        _ = store.command(&ImportMany { import, leases, entries, quota }).await;
-                    }
-                    _ = store.command(&FinishImport { import, revision: 9 }).await;
-                }
-                10 => _ = store.command(&Write { txn: Txn::of(put("b", "", id)), quota }).await,
-                11 | 12 => _ = store.command(&RemoveMany { txn }).await,
-                13 | 14 => _ = store.command(&WriteMany { txn, quota }).await,
-                _ => _ = store.command(&Write { txn, quota }).await,
+    sim::check_resource(test_sizes::seeds(0..12), async |StoreHandle(store): &StoreHandle, random| {
+        let (id, quota) = (random.below(3) as i64 + 1, 20_000);
+        let txn = Txn::of(random_step(&mut |bound| random.below(bound)));
+        match random.below(20) {
+            0 => _ = store.command(&Remove { txn }).await,
+            1 => _ = store.command(&Compact { revision: random.below(60) as i64, quota }).await,
+            2 => _ = store.command(&Grant { id: id - 1, seconds: 2, quota }).await,
+            3 => _ = store.command(&Revoke { id }).await,
+            4 => _ = store.command(&KeepAlive { id }).await,
+            5 => _ = store.command(&Inspect { id }).await,
+            6 => {
+                _ = store.command(&Announce { server: id as u64, url: "a".into(), members: vec![1, 2] }).await
             }
-        },
-    );
+            7 => _ = store.query(&Barrier {}, Consistency::Linearizable).await,
+            8 | 9 => {
+                let import = store.command(&BeginImport {}).await.map_or(0, |(_, begun)| begun.unwrap_or(0));
+                let entries =
+                    vec![Record { key: "a".into(), version: 1, lease: id, ..Record::default() }.into()];
+                let leases = vec![(id, 2)];
+                if id == 1 {
+                    _ = store.command(&Import { import, leases, entries, quota }).await;
+                } else {
+                    _ = store.command(&ImportMany { import, leases, entries, quota }).await;
+                }
+                _ = store.command(&FinishImport { import, revision: 9 }).await;
+            }
+            10 => _ = store.command(&Write { txn: Txn::of(put("b", "", id)), quota }).await,
+            11 | 12 => _ = store.command(&RemoveMany { txn }).await,
+            13 | 14 => _ = store.command(&WriteMany { txn, quota }).await,
+            _ => _ = store.command(&Write { txn, quota }).await,
+        }
+    });
 }

@@ -8,6 +8,7 @@ use std::{env, panic};
 
 use atomix::{Address, Atomix, AtomixBuilder};
 use atomix_client::Backup;
+use atomix_programs::{has_chosen_seeds, run_once};
 use atomix_sim::{Process, Simulation, World};
 use atomix_storage::MemoryStorage;
 use tokio::time::sleep;
@@ -135,10 +136,23 @@ fn record(row: &str, verdict: Verdict) {
 }
 
 /// Runs a line in a simulation. Fails with all findings at once, unless they are the line's known failures.
+///
+/// At the small size of the tests, the line gets only a few rows of each table, unless `ROWS` names some.
 #[track_caller]
 pub(crate) fn run_line(line: &'static str, program: impl AsyncFn(&Stage) + Send + 'static) {
+    let choose = |rows| if env::var_os("ROWS").is_some() { rows } else { test_sizes::cases(rows) };
+    run_line_on(line, choose, program);
+}
+
+/// As [`run_line`], for a line that chooses its rows of each table itself.
+#[track_caller]
+pub(crate) fn run_line_on(
+    line: &'static str,
+    choose: fn(Vec<Row>) -> Vec<Row>,
+    program: impl AsyncFn(&Stage) + Send + 'static,
+) {
     let scenario = move |world: &mut World| {
-        let tables = selected_tables();
+        let tables = selected_tables(choose);
         let usual_hook = panic::take_hook();
         panic::set_hook(Box::new(|panic| {
             if !IS_CAUGHT.get() && panic.payload_as_str() != Some(Trap::MESSAGE) {
@@ -148,18 +162,19 @@ pub(crate) fn run_line(line: &'static str, program: impl AsyncFn(&Stage) + Send 
         let has_ended = play(world, tables, program);
         panic::set_hook(usual_hook);
         let findings = findings(line);
-        assert!(findings.is_empty(), "{} rows break the line:\n{}", findings.len(), findings.join("\n"));
+        assert!(
+            findings.is_empty(),
+            "{} rows break the line; ROWS=NAME runs one:\n{}",
+            findings.len(),
+            findings.join("\n")
+        );
         assert!(has_ended, "the line has not reached its end");
     };
     let simulation = Simulation::seeds(0..1).patience(Duration::from_secs(120));
-    // Only `check` obeys these variables. It runs the first seed twice, which would double the cost of CI.
-    if env::var_os("ATOMIX_SEED").or(env::var_os("ATOMIX_SEEDS")).is_some() {
+    if has_chosen_seeds() {
         simulation.check(scenario);
-    } else if let Some(failure) = simulation.run(scenario).remove(0).failure {
-        let test = std::thread::current().name().unwrap_or_default().to_owned();
-        panic!(
-            "{failure}\nreplay: ATOMIX_SEED=0 ROWS=<row> cargo test -p atomix-programs -- {test} --nocapture"
-        );
+    } else {
+        run_once(simulation, scenario);
     }
 }
 
@@ -200,7 +215,7 @@ fn play(world: &mut World, tables: Vec<Rc<Table>>, program: impl AsyncFn(&Stage)
     }
 }
 
-fn selected_tables() -> Vec<Rc<Table>> {
+fn selected_tables(choose: fn(Vec<Row>) -> Vec<Row>) -> Vec<Rc<Table>> {
     let wanted = env::var("ROWS").unwrap_or_default();
     let mut tables = tables::all();
     for table in &mut tables {
@@ -208,6 +223,9 @@ fn selected_tables() -> Vec<Rc<Table>> {
     }
     tables.retain(|table| !table.rows.is_empty());
     assert!(!tables.is_empty(), "the name of no row contains {wanted:?}");
+    for table in &mut tables {
+        table.rows = choose(std::mem::take(&mut table.rows));
+    }
     tables.into_iter().map(Rc::new).collect()
 }
 

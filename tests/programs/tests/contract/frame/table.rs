@@ -72,6 +72,11 @@ pub(crate) struct Table {
 }
 
 impl Table {
+    /// Returns whether the table can tell the order of a burst of calls.
+    pub(crate) fn has_order(&self) -> bool {
+        self.order.is_some()
+    }
+
     /// Returns the type of the first row.
     pub(crate) fn name(&self) -> &'static str {
         self.rows[0].method.split("::").next().unwrap_or_default()

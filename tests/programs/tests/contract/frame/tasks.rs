@@ -6,8 +6,10 @@ use tokio::task::{JoinHandle, spawn_local};
 
 use super::Step;
 
-/// Number of calls in a burst. A client sends at most 1,024 commands ahead.
-pub(crate) const BURST: u64 = 5_000;
+/// Returns the number of calls in a burst. A client sends at most 1,024 commands ahead.
+pub(crate) fn burst_calls() -> u64 {
+    test_sizes::pick(1_200, 5_000)
+}
 
 /// A task that ends when it is dropped.
 pub(crate) struct Background<T>(JoinHandle<T>);
@@ -33,7 +35,7 @@ impl<T> Drop for Background<T> {
     }
 }
 
-/// Starts [`BURST`] tasks that each make one call with their number, from 1. Returns their results in that
+/// Starts [`burst_calls`] tasks that each make one call with their number, from 1. Returns their results in that
 /// order.
 pub(crate) async fn burst<H: Clone + 'static, T: 'static>(
     handle: &H,
@@ -45,7 +47,7 @@ pub(crate) async fn burst<H: Clone + 'static, T: 'static>(
         Background::spawn(async move { shared.1(&shared.0, number).await })
     };
     let mut results = Vec::new();
-    for task in Vec::from_iter((1..=BURST).map(start)) {
+    for task in Vec::from_iter((1..=burst_calls()).map(start)) {
         results.push(task.join().await?);
     }
     Ok(results)

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use atomix::Atomix;
 
-use crate::contract::frame::{BURST, Background, Kind, Stage, Step, Table, Trial, Verdict, run_line};
+use crate::contract::frame::{Background, Kind, Stage, Step, Table, Trial, Verdict, burst_calls, run_line};
 
 /// Number of commands, and of queries, that keep a client's window full. The window has 1,024.
 const CROWD: usize = 1_100;
@@ -15,7 +15,7 @@ const PATIENCE: Duration = Duration::from_secs(600);
 #[test]
 fn thousands_of_one_call_succeed_in_order() {
     run_line("in_order", async |stage| {
-        for table in &stage.tables {
+        for table in test_sizes::cases(stage.tables.iter().filter(|table| table.has_order())) {
             stage.record(table.name(), in_order(stage, table).await);
         }
     });
@@ -26,8 +26,8 @@ async fn in_order(stage: &Stage, table: &Rc<Table>) -> Verdict {
     let trial = stage.begin(table, &table.rows[0], &atomix).await?;
     let Some(mut burst) = trial.order() else { return Ok(()) };
     let order = burst.finish_within(PATIENCE).await.success("the burst")?;
-    if order.len() as u64 != BURST {
-        return Err(format!("{BURST} calls have {} effects", order.len()));
+    if order.len() as u64 != burst_calls() {
+        return Err(format!("{} calls have {} effects", burst_calls(), order.len()));
     }
     if let Some(before) = order.windows(2).position(|pair| pair[0] >= pair[1]) {
         return Err(format!("call {} does not take effect after call {}", before + 2, before + 1));

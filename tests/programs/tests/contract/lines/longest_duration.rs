@@ -4,30 +4,38 @@ use std::time::Duration;
 
 use atomix::AtomixBuilder;
 
-use crate::contract::frame::{Argument, Call, PATIENCE, Trial, Verdict, run_line};
+use crate::contract::frame::{Argument, Call, PATIENCE, Trial, Verdict, run_line_on};
 
 #[test]
 fn longest_duration() {
-    run_line("longest_duration", async |stage| {
-        stage.each_row(means_what_an_hour_means).await;
-        let settings: [(_, fn(_, _) -> _); 3] = [
-            ("AtomixBuilder::session_timeout", AtomixBuilder::session_timeout),
-            ("AtomixBuilder::connect_timeout", AtomixBuilder::connect_timeout),
-            ("AtomixBuilder::operation_timeout", AtomixBuilder::operation_timeout),
-        ];
-        for (name, set) in settings {
-            let process = stage.process;
-            let program = async move {
-                let atomix =
-                    set(process.client().recover(), Duration::MAX).connect(process.servers()).await?;
-                let long = atomix.long("/long").await?;
-                long.set(long.get().await? + 1).await?;
-                atomix.lock("/lock").await?.lock().await?.run(async {}).await?;
-                atomix.close().await
-            };
-            stage.record(name, Call::new(Box::pin(program), PATIENCE).finish().await.success("the client"));
-        }
-    });
+    // This line is the cheapest, so it is the one that calls every method at both sizes of the tests.
+    run_line_on(
+        "longest_duration",
+        |rows| rows,
+        async |stage| {
+            stage.each_row(means_what_an_hour_means).await;
+            let settings: [(_, fn(_, _) -> _); 3] = [
+                ("AtomixBuilder::session_timeout", AtomixBuilder::session_timeout),
+                ("AtomixBuilder::connect_timeout", AtomixBuilder::connect_timeout),
+                ("AtomixBuilder::operation_timeout", AtomixBuilder::operation_timeout),
+            ];
+            for (name, set) in settings {
+                let process = stage.process;
+                let program = async move {
+                    let atomix =
+                        set(process.client().recover(), Duration::MAX).connect(process.servers()).await?;
+                    let long = atomix.long("/long").await?;
+                    long.set(long.get().await? + 1).await?;
+                    atomix.lock("/lock").await?.lock().await?.run(async {}).await?;
+                    atomix.close().await
+                };
+                stage.record(
+                    name,
+                    Call::new(Box::pin(program), PATIENCE).finish().await.success("the client"),
+                );
+            }
+        },
+    );
 }
 
 async fn means_what_an_hour_means(trial: &mut Trial) -> Verdict {

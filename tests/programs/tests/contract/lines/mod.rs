@@ -7,3 +7,4 @@ mod longest_duration;
 mod lost_session;
 mod panic;
 mod second_handle;
+mod small_wait;

@@ -8,7 +8,7 @@ use atomix::collections::queue::QueueSettings;
 use atomix::{DistributedQueue, DistributedTaskQueue, Index};
 use tokio::sync::Notify;
 
-use crate::contract::frame::{BURST, Background, Input, Item, Step, Table, TableOf, burst, user_code};
+use crate::contract::frame::{Background, Input, Item, Step, Table, TableOf, burst, burst_calls, user_code};
 
 type Queue = DistributedQueue<Item>;
 type Tasks = DistributedTaskQueue<Item>;
@@ -131,7 +131,7 @@ pub(super) fn idle_task_queue() -> Table {
     .claims(async |tasks, _| Ok(tasks.inspect().await?.in_hand))
     .order(async |tasks, _| {
         burst(&**tasks, async |tasks: &Tasks, n| Ok(tasks.submit(&n.into()).await?)).await?;
-        work_on(tasks, BURST).await
+        work_on(tasks, burst_calls()).await
     });
     rows!(table, |tasks, x| {
         DistributedTaskQueue {

@@ -2,7 +2,7 @@
 
 use atomix::{Delivery, DistributedTopic};
 
-use crate::contract::frame::{BURST, Item, Table, TableOf, burst};
+use crate::contract::frame::{Item, Table, TableOf, burst, burst_calls};
 
 pub(super) fn topic() -> Table {
     let table = TableOf::new(async |x| x.atomix.topic::<Item>(&x.path).await)
@@ -20,7 +20,7 @@ pub(super) fn topic() -> Table {
             });
             let read = async {
                 let mut numbers = Vec::new();
-                for _ in 0..BURST {
+                for _ in 0..burst_calls() {
                     numbers.push(messages.next().await?.number());
                 }
                 Ok(numbers)

@@ -70,15 +70,18 @@ pub(super) struct Bank {
 
 impl Bank {
     pub(super) async fn open(process: Process, atomix: &Atomix, books: Rc<Books>) -> Step<Self> {
-        let (even, odd, journal, commits, token, orders, lock) = tokio::try_join!(
-            atomix.map("/even"),
-            atomix.map("/odd"),
-            atomix.queue("/journal"),
-            atomix.long("/commits"),
-            atomix.value("/token"),
-            atomix.task_queue("/orders", QueueSettings::default()),
-            atomix.lock("/lock"),
-        )?;
+        let openings = Box::pin(async {
+            tokio::try_join!(
+                atomix.map("/even"),
+                atomix.map("/odd"),
+                atomix.queue("/journal"),
+                atomix.long("/commits"),
+                atomix.value("/token"),
+                atomix.task_queue("/orders", QueueSettings::default()),
+                atomix.lock("/lock"),
+            )
+        });
+        let (even, odd, journal, commits, token, orders, lock) = openings.await?;
         Ok(Bank { process, books, maps: [even, odd], journal, commits, token, orders, lock })
     }
 

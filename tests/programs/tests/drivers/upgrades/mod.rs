@@ -203,7 +203,7 @@ fn m10_removing_a_dead_old_server_completes_the_upgrade() {
 
 #[test]
 fn m10_after_an_unguarded_change_the_error_names_the_upgrade() {
-    let runs = Simulation::seeds(0..3).run(|world| {
+    let runs = Simulation::seeds(0..test_sizes::count(3) as u64).run(|world| {
         // Each server begins to count at a snapshot of its own. So no majority has equal copies.
         let fleet = Fleet::start(world, FIRST, |replica| many_snapshots(replica).log_tail_bytes(1 << 20));
         let stopped = std::rc::Rc::new(std::cell::OnceCell::new());

@@ -40,7 +40,7 @@ async fn runs_of_a_reader(restarts: bool) -> Result<u32> {
         }
         Ok(())
     });
-    rival.beside(run, async || set_all(&other, writes.replace(writes.get() + 1)).await).await?;
+    rival.beside(Box::pin(run), async || set_all(&other, writes.replace(writes.get() + 1)).await).await?;
     Ok(runs.get())
 }
 
