@@ -1,4 +1,7 @@
-//! `cargo xtask ci`: runs all checks that a change must pass. It never writes outside the target folder.
+//! `cargo xtask ci`: runs the checks that catch everyday mistakes. It never writes outside the target folder.
+//!
+//! No step optimises, so all share the build of the tests. A check that needs another build belongs to the
+//! [campaign](crate::campaign).
 //!
 //! Many checks wait for real servers. So a second lane compiles and simulates meanwhile, at the lowest
 //! priority. Cargo's lock on the target folder keeps the two lanes from building at the same time.
@@ -42,39 +45,34 @@ const FOREGROUND: &[(&str, &str)] = &[
     ("old data", "xtask released data"),
     ("old users", "xtask released programs"),
     ("old API", "xtask released interfaces"),
-    ("upgrade", "xtask released upgrade"),
+    ("upgrade", "xtask released upgrade --newest"),
     ("kills", "xtask killpoints --points 30"),
     ("eio", "xtask killpoints --eio"),
     ("powercuts", "xtask powercut --cuts 40"),
     ("full disks", "xtask full-disk --rounds 1"),
     ("etcd", "xtask etcd faults --seconds 15"),
-    ("flips", "xtask flips --offsets 400"),
 ];
 
 /// The steps whose results do not depend on time. The simulator comes first: it needs no build, so it does
 /// not hold cargo's lock while the other lane builds the released versions.
 const BACKGROUND: &[(&str, &str)] = &[
-    ("sim", "xtask sim --seeds 0..600"),
+    // `cargo xtask sim` would optimise, which takes longer than these seeds.
+    ("sim", "run --quiet --package product-tasks -- sim --seeds 100..130"),
     ("dashboard", "xtask dashboard"),
     ("python", "xtask python"),
     ("clippy", CLIPPY),
     ("docs", DOCS),
+    ("api lints", "clippy --locked --package xtask --features public-api -- -D warnings"),
+    ("api", "xtask api --check"),
     ("packages", "xtask packages"),
-    ("mutants", "xtask mutants --compile"),
-    (
-        "hiqlite",
-        "clippy --locked --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- -D warnings",
-    ),
 ];
-
-/// The last step runs alone, because a busy machine makes smaller batches, which cost up to 5 % more.
-const LAST: &[(&str, &str)] = &[("counts", "xtask instructions --check")];
 
 /// Clippy also checks the benchmarks' code for other systems, which the tests do not build.
 const CLIPPY: &str = "clippy --workspace --all-targets --locked \
     --features bench/etcd,bench/others,bench/openraft -- -D warnings";
 /// The features are the same, so that cargo reuses the dependencies that it has checked for clippy.
-const DOCS: &str = "doc --no-deps --workspace --locked --features bench/etcd,bench/others,bench/openraft";
+pub(crate) const DOCS: &str =
+    "doc --no-deps --workspace --locked --features bench/etcd,bench/others,bench/openraft";
 
 pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let read = |file: &PathBuf| fs::read_to_string(file).context(file.display());
@@ -92,7 +90,6 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
         outcomes.extend(run_lane(&steps(FOREGROUND), Lane::Foreground, &has_failed));
         outcomes.extend(background.join().expect("the background lane does not panic"));
     });
-    outcomes.extend(run_lane(&steps(LAST), Lane::Foreground, &has_failed));
     let may_skip = |why: &str| allowed.as_ref().is_none_or(|list| is_listed(list, why));
     Ok(report("ci", &outcomes, begin, &may_skip).into())
 }

@@ -18,7 +18,7 @@ use crate::task::{End, Result};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Run the tests that take long, in place of those that need a tool
+    /// Run the tests that take long, optimised and at their full size, in place of those that need a tool
     #[arg(long)]
     long: bool,
     /// Crates whose tests run; by default all
@@ -34,14 +34,20 @@ struct Test {
 }
 
 pub(crate) fn run(arguments: &Arguments) -> Result<End> {
-    let selection = if arguments.crates.is_empty() {
+    let mut selection: Vec<String> = if arguments.crates.is_empty() {
         words("--workspace --tests").into_iter().map(Into::into).collect()
     } else {
         crate::check::test_targets(&crate::check::named(&Metadata::load()?, &arguments.crates)?)
     };
+    if arguments.long {
+        selection.push("--profile=campaign".into());
+    }
     let test = |options: &str| {
         let mut command = cargo(&["test", "--locked"]);
         command.args(&selection).arg("--").args(words(options));
+        if arguments.long {
+            command.envs(crate::product::FULL_SIZE);
+        }
         command
     };
     // This call builds the tests, and shows its progress.

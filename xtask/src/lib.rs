@@ -42,7 +42,7 @@ enum Task {
     Check(check::Arguments),
     /// Check everything that must hold before a change goes in; write nothing
     Ci(ci::Arguments),
-    /// Run what takes too long for CI: long tests, new seeds, all planted bugs, and etcd's clients
+    /// Run what takes too long for CI: the tests at their full size, new seeds, all upgrades and planted bugs
     Campaign(campaign::Arguments),
     /// Run the tests that `cargo test` ignores because they need a tool, if this machine has it
     Ignored(ignored::Arguments),

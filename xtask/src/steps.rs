@@ -1,5 +1,6 @@
 //! The steps of `check`, `ci` and `campaign`. Each is a call of cargo, which a person can repeat.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::io::{BufRead, BufReader, Write};
 use std::process::Command;
@@ -14,6 +15,8 @@ use crate::task::Result;
 pub(crate) struct Step {
     name: &'static str,
     arguments: Vec<String>,
+    /// Environment variables, whose values have no blanks.
+    variables: BTreeMap<&'static str, String>,
 }
 
 /// How a series of steps shares the machine with another one.
@@ -39,7 +42,8 @@ pub(crate) struct Outcome {
 impl Step {
     /// Returns a step whose arguments have no blanks.
     pub(crate) fn new(name: &'static str, line: &str) -> Self {
-        Step { name, arguments: words(line).into_iter().map(Into::into).collect() }
+        let arguments = words(line).into_iter().map(Into::into).collect();
+        Step { name, arguments, variables: BTreeMap::new() }
     }
 
     pub(crate) fn with(mut self, arguments: impl IntoIterator<Item = String>) -> Self {
@@ -47,11 +51,18 @@ impl Step {
         self
     }
 
+    pub(crate) fn env(mut self, variable: &'static str, value: impl ToString) -> Self {
+        self.variables.insert(variable, value.to_string());
+        self
+    }
+
     pub(crate) fn run(&self, lane: Lane) -> Outcome {
         let name = self.name;
         let mut call = cargo(&[]);
-        call.args(&self.arguments).current_dir(crate::task::root());
-        let mut command = format!("cargo {}", self.arguments.join(" "));
+        call.args(&self.arguments).envs(&self.variables).current_dir(crate::task::root());
+        let variables =
+            String::from_iter(self.variables.iter().map(|(name, value)| format!("{name}={value} ")));
+        let mut command = format!("{variables}cargo {}", self.arguments.join(" "));
         if self.arguments[0] == "doc" {
             call.env("RUSTDOCFLAGS", "-D warnings");
             command.insert_str(0, "RUSTDOCFLAGS=\"-D warnings\" ");

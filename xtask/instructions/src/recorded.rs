@@ -1,4 +1,4 @@
-//! The counts in `recorded.txt`, with which CI compares. The first line names the toolchain, because another
+//! The counts in `recorded.txt`, with which `--check` compares. The first line names the toolchain: another
 //! compiler or processor needs other instructions.
 
 use std::collections::BTreeMap;

@@ -19,8 +19,6 @@ pub(super) const TOOLCHAIN: &str = "Rust 1.95";
 const INTERNAL_CRATE: &str = "atomix-engine";
 const INTERNAL_MODULE: &str = "atomix_testkit::sim::";
 
-/// The same call as in CI's step `docs`, so that cargo reuses the crates that it has checked there.
-const DOCS: &str = "doc --no-deps --workspace --locked --features bench/etcd,bench/others,bench/openraft";
 const FLAGS: &str = "-Z unstable-options --output-format json --document-hidden-items --cap-lints allow";
 
 /// Stands in for rustdoc, and skips the crates that are not listed. Only rustdoc may see `RUSTC_BOOTSTRAP`:
@@ -66,7 +64,8 @@ fn document(packages: &[&Package], target: &Path) -> Result<()> {
     fs::write(&rustdoc, RUSTDOC)?;
     fs::set_permissions(&rustdoc, fs::Permissions::from_mode(0o755))?;
 
-    let mut call = cargo(&words(DOCS));
+    // With the call of CI's step `docs`, cargo reuses the crates that it has checked there.
+    let mut call = cargo(&words(crate::ci::DOCS));
     for Package { name, features, .. } in packages {
         call.args(features.keys().map(|feature| format!("--features={name}/{feature}")));
     }
