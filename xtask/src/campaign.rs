@@ -26,7 +26,7 @@ const HIQLITE: &str =
 enum Part {
     /// All tests, optimised and at their full size, and 600 fixed seeds of the simulator for clusters
     Tests,
-    /// The tests that are ignored because they take long
+    /// The tests that are ignored because they take long or need a tool
     LongTests,
     /// Both simulators, on seeds that follow from the time of day
     Seeds,

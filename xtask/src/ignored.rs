@@ -18,7 +18,7 @@ use crate::task::{End, Result};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Run the tests that take long, optimised and at their full size, in place of those that need a tool
+    /// Also run the tests that take long, and run all optimised and at their full size
     #[arg(long)]
     long: bool,
     /// Crates whose tests run; by default all
@@ -66,7 +66,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
         names.len(),
         tests.len()
     );
-    tests.retain(|test| test.needs.is_empty() == arguments.long);
+    tests.retain(|test| arguments.long || !test.needs.is_empty());
 
     let needs = BTreeSet::from_iter(tests.iter().flat_map(|test| &test.needs));
     let mut missing: BTreeMap<_, Vec<&str>> =

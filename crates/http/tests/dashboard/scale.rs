@@ -6,8 +6,6 @@ use tokio::time::Instant;
 use super::browser::{Browser, END, ENTER};
 use crate::support::World;
 
-const RESOURCES: usize = 100_000;
-
 /// Jumps through the whole list, and returns the times until each frame is drawn, and the most elements.
 const SCROLL: &str = "const tree = $('.tree'); const times = []; let most = 0; \
     for (let step = 1; step <= 100; step++) { \
@@ -21,7 +19,7 @@ const SCROLL: &str = "const tree = $('.tree'); const times = []; let most = 0; \
     return { median: times[50], p95: times[94], longest: times[99], most };";
 /// Types a filter, and returns the time until the frame after each letter.
 const FILTER: &str = "const field = $('input[type=search]'); const times = []; \
-    for (const letter of 'R-054321') { \
+    for (const letter of 'R-004321') { \
         const begun = performance.now(); \
         field.value += letter; \
         field.dispatchEvent(new Event('input')); \
@@ -32,19 +30,21 @@ const FILTER: &str = "const field = $('input[type=search]'); const times = []; \
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 #[ignore = "needs chromium and chromedriver"]
-async fn a_hundred_thousand_resources_in_one_folder_need_few_elements() {
+async fn thousands_of_resources_in_one_folder_need_few_elements() {
+    let resources = test_sizes::count(100_000);
+    let last = format!("r-{:06}", resources - 1);
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let browser = Browser::open(&http, "/#/sessions").await;
     let begun = Instant::now();
     let create = async |number: usize| {
         atomix.long(&format!("/all/r-{number:06}")).await.unwrap().set(number as i64 + 1).await.unwrap();
     };
-    stream::iter(0..RESOURCES).for_each_concurrent(500, create).await;
-    println!("{RESOURCES} resources are created in {:.1?}", begun.elapsed());
+    stream::iter(0..resources).for_each_concurrent(500, create).await;
+    println!("{resources} resources are created in {:.1?}", begun.elapsed());
 
     let begun = Instant::now();
     browser.go("#/resources").await;
-    browser.until("shows('100,000 resources') && shows('listed')").await;
+    browser.until(&format!("shows('{},000 resources') && shows('listed')", resources / 1_000)).await;
     println!("the page has listed them in {:.1?}", begun.elapsed());
     browser.tab_to(".tree").await;
     browser.press(ENTER).await;
@@ -52,14 +52,16 @@ async fn a_hundred_thousand_resources_in_one_folder_need_few_elements() {
     let scrolled = browser.run(SCROLL).await;
     println!("milliseconds for each frame of 100 jumps, and most elements: {scrolled}");
     assert!(scrolled["most"].as_u64().unwrap() < 500, "{scrolled}");
-    browser.shows("r-099999").await;
+    browser.shows(&last).await;
 
     browser.run("$('.tree').scrollTop = 0").await;
     browser.press(&format!("{END}{ENTER}")).await;
     browser
-        .until("$('pre')?.textContent === '100000' && $('.row.cursor')?.textContent.includes('r-099999')")
+        .until(&format!(
+            "$('pre')?.textContent === '{resources}' && $('.row.cursor')?.textContent.includes('{last}')"
+        ))
         .await;
     println!("milliseconds for each letter of a filter: {}", browser.run(FILTER).await);
-    browser.until("all('.row').length === 1 && $('.row').textContent.includes('/all/r-054321')").await;
+    browser.until("all('.row').length === 1 && $('.row').textContent.includes('/all/r-004321')").await;
     browser.close(&[]).await;
 }
