@@ -6,10 +6,11 @@ use atomix_cli::cluster::Cluster;
 use rustix::process::Signal;
 
 use crate::support::run::{WAIT, command, ended, executable, run};
+use crate::support::servers::socket_threads;
 
 #[tokio::test]
 async fn a_map_and_the_status_of_three_servers() {
-    let mut cluster = Cluster::start(&executable(), 3, &[]).expect("servers");
+    let mut cluster = Cluster::start(&executable(), 3, &[socket_threads()]).expect("servers");
     cluster.leader(WAIT).await.expect("a leader");
     let addresses = cluster.addresses();
     let all = addresses.join(",");
@@ -91,7 +92,7 @@ async fn clean_end(cluster: &mut Cluster) {
 
 #[tokio::test]
 async fn a_file_comes_back_as_it_was() {
-    let cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
+    let cluster = Cluster::start(&executable(), 1, &[socket_threads()]).expect("a server");
     cluster.leader(WAIT).await.expect("a leader");
     let all = cluster.addresses().join(",");
     let place = tempfile::tempdir().expect("a directory");

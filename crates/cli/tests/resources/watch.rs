@@ -6,9 +6,10 @@ use rustix::process::Signal;
 
 use crate::support::process::start;
 use crate::support::run::{WAIT, executable, run};
+use crate::support::servers::socket_threads;
 
 async fn cluster() -> (Cluster, String) {
-    let cluster = Cluster::start(&executable(), 1, &[]).expect("a server");
+    let cluster = Cluster::start(&executable(), 1, &[socket_threads()]).expect("a server");
     cluster.leader(WAIT).await.expect("a leader");
     let all = cluster.addresses().join(",");
     (cluster, all)

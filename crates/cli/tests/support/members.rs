@@ -6,9 +6,10 @@ use atomix_cli::cluster::{Cluster, Entry, until};
 use serde_json::Value;
 
 use crate::support::run::{Output, WAIT, executable, run};
+use crate::support::servers::socket_threads;
 
 pub(crate) async fn cluster(servers: usize) -> Cluster {
-    let cluster = Cluster::start(&executable(), servers, &[]).expect("servers");
+    let cluster = Cluster::start(&executable(), servers, &[socket_threads()]).expect("servers");
     // A majority is not enough: the leader refuses a removal while a remaining voter has not answered yet.
     for server in 0..servers {
         cluster.caught_up(server, WAIT).await.expect("caught up");

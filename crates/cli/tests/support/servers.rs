@@ -7,9 +7,16 @@ use tokio::net::TcpStream;
 use crate::support::run::{WAIT, executable};
 use crate::support::shell::Shell;
 
+/// Returns the flag that turns socket threads on or off. Their default depends on the number of cores, so a machine
+/// would test only one of the two. The name of the test draws the value, so a failure can be repeated.
+pub(crate) fn socket_threads() -> &'static str {
+    let sum: usize = std::thread::current().name().unwrap_or_default().bytes().map(usize::from).sum();
+    ["--socket-threads=0", "--socket-threads=2"][sum % 2]
+}
+
 /// Starts servers, and waits for a leader. Also returns the value for `--cluster`.
 pub(crate) async fn cluster(servers: usize) -> (Cluster, String) {
-    let cluster = Cluster::start(&executable(), servers, &[]).expect("servers");
+    let cluster = Cluster::start(&executable(), servers, &[socket_threads()]).expect("servers");
     cluster.leader(WAIT).await.expect("a leader");
     let all = cluster.addresses().join(",");
     (cluster, all)

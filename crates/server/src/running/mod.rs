@@ -1,5 +1,6 @@
 //! Where the event loop and the calls of resources run: on threads of the server, or on the program's runtime.
 
+mod fairness;
 mod shared_runtime;
 mod sockets;
 mod threads;

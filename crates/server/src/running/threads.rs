@@ -19,8 +19,8 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Notify, oneshot};
 use tracing::{Dispatch, dispatcher};
 
-use super::announce_end;
 use super::sockets::Sockets;
+use super::{announce_end, fairness};
 use crate::driver::Driver;
 use crate::worker::{no_thread, panic_message};
 use crate::{ServerError, ServerOptions};
@@ -153,7 +153,7 @@ impl Shared {
             }
             let Running { driver, runtime, .. } = running(&mut guard)?;
             driver.end_turn()?;
-            runtime.block_on(driver.wait())?;
+            fairness::block_on(runtime, driver.wait())?;
         }
     }
 

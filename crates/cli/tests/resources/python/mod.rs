@@ -19,6 +19,7 @@ use tokio::time::{sleep, timeout};
 
 use self::history::History;
 use crate::support::run::{WAIT, executable, program};
+use crate::support::servers::socket_threads;
 
 const LOCK: &str = include_str!("../../../../../docs/guide/http/lock.py");
 const CALLER: &str = include_str!("caller.py");
@@ -58,7 +59,7 @@ fn start_nginx(folder: &Path, own: &str, servers: &[String]) -> Child {
 
 impl Trial {
     async fn start() -> Self {
-        let cluster = Cluster::prepare(&executable(), 3, &[]).expect("a cluster");
+        let cluster = Cluster::prepare(&executable(), 3, &[socket_threads()]).expect("a cluster");
         let mut http = free_addresses(4).expect("addresses");
         let (own, folder) = (http.pop().expect("four"), tempfile::tempdir().expect("a folder"));
         std::fs::write(folder.path().join("lock.py"), LOCK).expect("a file");
