@@ -160,31 +160,7 @@ impl Hold {
     /// Resolves when the grant is lost: its session has ended, it was revoked, or [`Hold::valid_for`] has
     /// reached zero. It is on time also while the client's runtime stands still.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
-        Joinable::new(self.wait_for_loss())
-    }
-
-    async fn wait_for_loss(&self) {
-        let session = self.session();
-        let mut states = session.states();
-        let expired = async {
-            while !self.valid_for().is_zero() {
-                // A session that is being closed ends before its time is up.
-                let changed = async {
-                    if states.changed().await.is_err() {
-                        pending().await
-                    }
-                };
-                or(changed, session.sleep_until(session.valid_until())).await;
-            }
-        };
-        let mut revocations = self.grant.revoked.clone();
-        let revoked = async {
-            if revocations.wait_for(|revoked| *revoked >= self.grant.index).await.is_err() {
-                pending().await
-            }
-        };
-        or(expired, revoked).await;
-        self.grant.end();
+        Joinable::new(self.downgrade().wait_for_loss())
     }
 
     /// Runs a future as long as the grant is valid. Checks that before each poll, and drops the future as
@@ -193,7 +169,7 @@ impl Hold {
     /// # Errors
     /// [`Lost`], also if the grant was lost before the call, or during the future's last poll.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
-        run_while_valid(|| !self.valid_for().is_zero(), self.wait_for_loss(), work).await
+        run_while_valid(|| !self.valid_for().is_zero(), self.downgrade().wait_for_loss(), work).await
     }
 
     /// Gives the grant back. Returns when the cluster has it. From this call on, the grant is no longer
@@ -251,7 +227,7 @@ impl Grant {
     }
 }
 
-/// A reference to a [`Hold`] that does not keep it. Its methods do nothing after the hold was dropped, or
+/// A reference to a [`Hold`] that does not keep it. It gives nothing back after the hold was dropped, or
 /// while the grant is valid.
 #[derive(Clone, Debug)]
 pub struct WeakHold(Weak<Grant>);
@@ -282,6 +258,52 @@ impl WeakHold {
         // Nothing that can panic runs while the lock is held.
         let guard = grant.guard.lock().unwrap_or_else(PoisonError::into_inner).take();
         drop(guard);
+    }
+
+    /// As [`Hold::run`], for another task than the one that has the hold. It does not rely on that task, which
+    /// may be blocked.
+    ///
+    /// # Errors
+    /// [`Lost`], also after the hold was dropped.
+    #[doc(hidden)]
+    pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
+        run_while_valid(|| self.is_valid(), self.clone().wait_for_loss(), work).await
+    }
+
+    /// As [`Hold::lost`]. Dropping the hold does not wake this future, so the owner of the hold must tell the
+    /// waiting task, or abort it.
+    #[doc(hidden)]
+    pub async fn wait_for_loss(self) {
+        // The wait must not keep the grant, because that would delay the client's next session.
+        let (session, mut revocations, index) = match self.0.upgrade() {
+            Some(grant) => (grant.requests.session().clone(), grant.revoked.clone(), grant.index),
+            None => return,
+        };
+        let mut states = session.states();
+        let expired = async {
+            while self.is_valid() {
+                // A session that is being closed ends before its time is up.
+                let changed = async {
+                    if states.changed().await.is_err() {
+                        pending().await
+                    }
+                };
+                or(changed, session.sleep_until(session.valid_until())).await;
+            }
+        };
+        let revoked = async {
+            if revocations.wait_for(|revoked| *revoked >= index).await.is_err() {
+                pending().await
+            }
+        };
+        or(expired, revoked).await;
+        if let Some(grant) = self.0.upgrade() {
+            grant.end();
+        }
+    }
+
+    fn is_valid(&self) -> bool {
+        self.0.upgrade().is_some_and(|grant| !grant.valid_for().is_zero())
     }
 
     fn lost(&self) -> Option<Arc<Grant>> {

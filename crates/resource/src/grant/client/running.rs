@@ -12,6 +12,9 @@ use super::hold::Lost;
 /// So `is_valid` reads the clock before each poll of the work. It does so again after the last one, which may
 /// have lasted beyond the grant.
 ///
+/// All code of a program that runs under a grant goes through this function, in the task that polls that code.
+/// A check in the task that has spawned it is not enough: that task may be blocked, or wake later after a pause.
+///
 /// # Errors
 /// [`Lost`], after the work was dropped.
 #[doc(hidden)]

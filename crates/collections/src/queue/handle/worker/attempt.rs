@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
+use atomix_resource::grant::WeakHold;
 use atomix_resource::{Handle, Index, Joinable, Sequence, Transaction};
 use tokio::sync::watch;
 
@@ -41,6 +42,7 @@ pub(super) struct Inner {
     /// The queue in the session that has the task. In a later session, `request` could name another task.
     pub(super) queue: Handle<Queue>,
     pub(super) request: Sequence,
+    pub(super) hold: WeakHold,
     pub(super) number: u32,
     pub(super) ticket: Ticket,
     pub(super) extras: Extras,

@@ -77,6 +77,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
             let inner = Inner {
                 queue: present,
                 request: hold.request(),
+                hold: hold.downgrade(),
                 number: item.attempts,
                 ticket,
                 extras: postcard::from_bytes(tail).unwrap_or_default(),

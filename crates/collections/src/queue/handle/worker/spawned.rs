@@ -5,6 +5,7 @@ use std::future::pending;
 use std::panic::resume_unwind;
 use std::sync::Arc;
 
+use atomix_resource::grant::{Lost, WeakHold};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::sync::Semaphore;
@@ -31,8 +32,11 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     /// As [`Worker::run_until`], but each attempt runs a clone of `handler` as a task of tokio's runtime. So
     /// handlers use all its threads, and one that computes or blocks delays no other while a thread is free.
     ///
-    /// The worker aborts such a task where it would drop a handler. A task ends only at an await point. Until then
-    /// it counts for the concurrency, but a worker that stops does not wait for it beyond the grace period.
+    /// Such a task checks its grant before each poll of the handler. So a handler that has lost its task is
+    /// dropped, even while the worker's own future is blocked. Only that future reports results.
+    ///
+    /// A handler can be dropped only at an await point. Until then it counts for the concurrency, but a worker
+    /// that stops does not wait for it beyond the grace period.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -59,9 +63,10 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
         F: Future<Output = Result<(), Failure>> + Send + 'static,
     {
         let places = Arc::new(Semaphore::new(self.concurrency.min(Semaphore::MAX_PERMITS)));
-        let spawning = move |task, attempt| {
+        let spawning = move |task, attempt: Attempt| {
             let (handler, places) = (handler.clone(), places.clone());
-            spawned(async move {
+            let hold = attempt.0.hold.clone();
+            spawned(hold, async move {
                 let _place = places.acquire().await;
                 handler(task, attempt).await
             })
@@ -70,12 +75,22 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     }
 }
 
-/// Runs a handler as a task, which is aborted when this future is dropped.
-async fn spawned(handler: impl Future<Output = Result<(), Failure>> + Send + 'static) -> Result<(), Failure> {
+/// Runs a handler under its grant, as a task that is aborted when this future is dropped.
+///
+/// The worker keeps the hold, so that a handler which blocks for ever delays neither a stop nor a recovery.
+async fn spawned(
+    hold: WeakHold,
+    handler: impl Future<Output = Result<(), Failure>> + Send + 'static,
+) -> Result<(), Failure> {
+    // Each level below would keep room for another copy of an unboxed handler.
+    let handler = Box::pin(handler);
+    let guarded = async move { hold.run(handler).await };
     let mut task = JoinSet::new();
-    task.spawn(handler.in_current_span());
+    task.spawn(guarded.in_current_span());
     match task.join_next().await {
-        Some(Ok(result)) => result,
+        Some(Ok(Ok(result))) => result,
+        // The worker sees the same loss, and drops this future.
+        Some(Ok(Err(Lost))) => pending().await,
         Some(Err(error)) if error.is_panic() => resume_unwind(error.into_panic()),
         // The runtime shuts down, and drops the worker too.
         Some(Err(_)) | None => pending().await,
