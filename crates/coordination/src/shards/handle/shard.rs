@@ -5,8 +5,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use atomix_resource::fencing::{Fencing, FencingToken};
-use atomix_resource::grant::{Hold, Loss, Lost, run_while_valid};
-use atomix_resource::{Index, Joinable, Session};
+use atomix_resource::grant::{Hold, Loss, Lost, WeakHold, run_while_valid};
+use atomix_resource::{Index, Joinable};
 use futures_lite::future::or;
 use tokio::sync::watch;
 
@@ -34,7 +34,8 @@ struct Inner {
     token: FencingToken,
     /// Weak, so that a clone which outlives the handler does not delay the release.
     hold: Weak<Hold>,
-    session: Arc<dyn Session>,
+    /// The same hold, in the form that can wait for the loss.
+    grant: WeakHold,
     signals: watch::Sender<Signals>,
     /// Each call of [`Shard::run`] has a receiver.
     runs: watch::Sender<()>,
@@ -48,9 +49,9 @@ impl Shard {
         signals: watch::Sender<Signals>,
     ) -> Self {
         let token = hold.fencing_token();
-        let session = hold.session().clone();
+        let grant = hold.downgrade();
         let runs = watch::Sender::new(());
-        Shard(Arc::new(Inner { id, count, token, hold: Arc::downgrade(hold), session, signals, runs }))
+        Shard(Arc::new(Inner { id, count, token, hold: Arc::downgrade(hold), grant, signals, runs }))
     }
 
     /// Resolves when no call of [`Shard::run`] is in progress.
@@ -107,15 +108,9 @@ impl Shard {
     /// Resolves when the guard has ended: the shard is lost, or its handler has ended.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         // This does not rely on the member's task, which a handler may block.
-        let lapsed = async {
-            let session = &self.0.session;
-            while let left = self.valid_for()
-                && !left.is_zero()
-            {
-                session.sleep_until(session.now() + left).await;
-            }
-        };
-        Joinable::new(or(self.signalled(|signals| signals.end.is_some()), lapsed))
+        // The box keeps the futures of handlers small.
+        let lost = Box::pin(self.0.grant.clone().wait_for_loss());
+        Joinable::new(or(self.signalled(|signals| signals.end.is_some()), lost))
     }
 
     /// Returns why the shard is lost. `None` while the guard is valid, and after an orderly end.
