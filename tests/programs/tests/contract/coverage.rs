@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::path::Path;
 
-use crate::contract::tables;
+use crate::contract::{grants, tables};
 
 /// Files and folders with handles, below `crates`.
 const SOURCES: &[&str] = &[
@@ -67,8 +67,8 @@ const EXEMPT: &[(&str, &str)] = &[
     ),
 ];
 
-#[test]
-fn each_public_method_has_a_row() {
+/// Returns the public methods of all handles.
+fn all_methods() -> BTreeSet<String> {
     let mut methods = BTreeSet::new();
     let crates = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../crates");
     for source in SOURCES {
@@ -77,6 +77,12 @@ fn each_public_method_has_a_row() {
     methods.extend(generated_methods(
         &fs::read_to_string(crates.join(GENERATOR)).expect("the file is readable"),
     ));
+    methods
+}
+
+#[test]
+fn each_public_method_has_a_row() {
+    let methods = all_methods();
     let rows =
         BTreeSet::from_iter(tables::all().into_iter().flat_map(|table| table.rows).map(|row| row.method));
     let exempt = Vec::from_iter(EXEMPT.iter().flat_map(|(_, methods)| methods.split_whitespace()));
@@ -93,6 +99,18 @@ fn each_public_method_has_a_row() {
     };
     let stale = Vec::from_iter(rows.into_iter().chain(exempt).filter(is_stale));
     assert!(stale.is_empty(), "the source files have none of {stale:#?}");
+}
+
+#[test]
+fn each_method_that_runs_work_is_in_the_table_of_grants() {
+    let mut missing = all_methods();
+    missing.retain(|method| method.contains("::run") || method.ends_with("::work"));
+    // A transaction holds no grant.
+    missing.remove("Transaction::run");
+    for way in grants::ways() {
+        missing.remove(way.name);
+    }
+    assert!(missing.is_empty(), "add a row to the table in `contract/grants.rs` for each of {missing:#?}");
 }
 
 fn matches(pattern: &str, method: &str) -> bool {

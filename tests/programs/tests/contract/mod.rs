@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `tables` | for each handle, a table with one row for each method |
 //! | `lines` | for each line of the contract, one test that runs all rows |
+//! | `grants` | the table of all ways to run work under a grant, and the faults that each must withstand |
 //! | `coverage` | the check that each public method has a row |
 //! | `known_failures` | the rows that break a line today |
 //! | `frame` | what tables and lines are made of |
@@ -17,6 +18,7 @@
 mod frame;
 
 mod coverage;
+mod grants;
 mod known_failures;
 mod lines;
 mod tables;

@@ -1,4 +1,5 @@
-//! Work under each kind of grant, while the runtime of its client stands still.
+//! Threads and handlers of groups learn of a lost lock while its client gets no answers. The contract suite has
+//! the table of all ways to run work under a grant.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -8,38 +9,13 @@ use std::time::Duration;
 
 use atomix::coordination::Lost;
 use atomix::coordination::group::{Task, Tasks};
-use atomix::queue::QueueSettings;
-use atomix::shards::Shard;
-use atomix::{Atomix, Cluster, DistributedTaskQueue, Join, LockGuard, Session};
-use atomix_programs::{in_steps, is_confirmed, simulate};
-use atomix_sim::{Fault, Process, Result, World};
+use atomix::{Cluster, Join, LockGuard};
+use atomix_programs::{is_confirmed, simulate};
+use atomix_sim::{Fault, Result};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 
 const SECOND: Duration = Duration::from_secs(1);
-const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
-
-/// The ways in which the library runs a program's future under a grant.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Way {
-    Lock,
-    Read,
-    Write,
-    Permit,
-    Leadership,
-    ShardHandler,
-    ShardRun,
-    Item,
-    TakenTask,
-    Work,
-    Worker,
-}
-
-#[rustfmt::skip]
-const WAYS: [Way; 11] = [
-    Way::Lock, Way::Read, Way::Write, Way::Permit, Way::Leadership, Way::ShardHandler, Way::ShardRun,
-    Way::Item, Way::TakenTask, Way::Work, Way::Worker,
-];
 
 #[derive(Serialize, Deserialize)]
 struct Job;
@@ -47,137 +23,6 @@ struct Job;
 impl Task for Job {
     const NAME: &'static str = "job";
     type Output = ();
-}
-
-#[derive(Default)]
-struct Progress {
-    has_begun: AtomicBool,
-    is_dropped: AtomicBool,
-}
-
-/// Work that never ends by itself.
-#[derive(Clone)]
-struct Work {
-    process: Process,
-    session: Arc<dyn Session>,
-    progress: Arc<Progress>,
-    /// Without steps, only the library can wake the task.
-    has_steps: bool,
-}
-
-impl Work {
-    async fn run<T>(self) -> T {
-        let _running = Running(&self.progress);
-        self.progress.has_begun.store(true, Ordering::Relaxed);
-        if self.has_steps {
-            in_steps(self.process, || is_confirmed(&*self.session), pending()).await
-        } else {
-            pending().await
-        }
-    }
-}
-
-struct Running<'a>(&'a Progress);
-
-impl Drop for Running<'_> {
-    fn drop(&mut self) {
-        self.0.is_dropped.store(true, Ordering::Relaxed);
-    }
-}
-
-async fn run_in(way: Way, atomix: &Atomix, work: Work) -> Result {
-    let path = &format!("/{way:?}");
-    let tasks = async || {
-        let tasks = atomix.task_queue::<u8>(path, QueueSettings::default()).await?;
-        tasks.submit(&1).await?;
-        Result::<DistributedTaskQueue<u8>>::Ok(tasks)
-    };
-    match way {
-        Way::Lock => atomix.lock(path).await?.lock().await?.run(work.run()).await?,
-        Way::Read => atomix.read_write_lock(path).await?.read().await?.run(work.run()).await?,
-        Way::Write => atomix.read_write_lock(path).await?.write().await?.run(work.run()).await?,
-        Way::Permit => atomix.semaphore(path, 2).await?.acquire(1).await?.run(work.run()).await?,
-        Way::Leadership => {
-            let mut elections = atomix.election(path).await?.on_election().await?;
-            elections.next().await?.run(work.run()).await?
-        }
-        Way::ShardHandler => {
-            let member = atomix.shards::<()>(path, 1).await?.member("a", &());
-            Ok(member.run(async |_| work.clone().run().await).await?)
-        }
-        Way::ShardRun => {
-            let member = atomix.shards::<()>(path, 1).await?.member("a", &()).never_drop_handlers();
-            Ok(member.run(async |shard: Shard| shard.run(work.clone().run()).await?).await?)
-        }
-        Way::Item => {
-            let queue = atomix.queue::<u8>(path).await?;
-            queue.push(&1).await?;
-            queue.take().await?.run(work.run()).await?
-        }
-        Way::TakenTask => tasks().await?.take().await?.run(work.run()).await?,
-        Way::Work => {
-            match tasks().await?.work(async |_| work.clone().run::<Result<(), String>>().await).await? {}
-        }
-        Way::Worker => match tasks().await?.worker().run(async |_, _| work.clone().run().await).await? {},
-    }
-}
-
-/// Starts work in each way, on a machine of that name. Returns when all has run for longer than a session
-/// timeout.
-fn start(world: &mut World, has_steps: bool) -> [(Way, Arc<Progress>); WAYS.len()] {
-    world.cluster(1);
-    world.coarse_timers();
-    let all = WAYS.map(|way| (way, Arc::<Progress>::default()));
-    for (way, progress) in all.clone() {
-        world.processes([format!("{way:?}")], async move |process| {
-            let atomix = process.atomix().await?;
-            let work =
-                Work { process, session: atomix.session().await?, progress: progress.clone(), has_steps };
-            let ended = Box::pin(run_in(way, &atomix, work)).await;
-            assert!(ended.is_err(), "{way:?} has ended with `Ok`");
-            pending().await
-        });
-    }
-    world.run_until(30 * SECOND, || all.iter().all(|(_, work)| work.has_begun.load(Ordering::Relaxed)));
-    world.run_for(SESSION_TIMEOUT + SECOND);
-    assert_eq!(running(&all), WAYS, "work ends only with its grant");
-    all
-}
-
-fn running(all: &[(Way, Arc<Progress>)]) -> Vec<Way> {
-    all.iter().filter(|(_, work)| !work.is_dropped.load(Ordering::Relaxed)).map(|(way, _)| *way).collect()
-}
-
-fn stall_tasks(world: &mut World, has_steps: bool) {
-    let all = start(world, has_steps);
-    for way in WAYS {
-        world.inject(&format!("{way:?}"), Fault::StallTasks, 2 * SESSION_TIMEOUT);
-    }
-    // No session can have expired earlier than its timeout after the last keep-alive.
-    world.run_for(SESSION_TIMEOUT * 19 / 20);
-    assert_eq!(running(&all), []);
-}
-
-#[test]
-fn l2_no_step_begins_after_the_loss_while_the_runtime_stands_still() {
-    simulate(&[], 2, |world| stall_tasks(world, true));
-}
-
-#[test]
-fn l2_waiting_work_is_dropped_on_time_while_the_runtime_stands_still() {
-    simulate(&[], 2, |world| stall_tasks(world, false));
-}
-
-#[test]
-fn work_goes_on_after_its_own_task_has_stood_still() {
-    simulate(&[], 1, |world| {
-        let all = start(world, true);
-        for way in WAYS {
-            world.inject(&format!("{way:?}"), Fault::StallMain, 2 * SESSION_TIMEOUT);
-        }
-        world.run_for(3 * SESSION_TIMEOUT);
-        assert_eq!(running(&all), WAYS);
-    });
 }
 
 #[test]
