@@ -8,6 +8,7 @@ mod holding;
 #[cfg(feature = "http2")]
 mod http2;
 mod idempotency;
+mod numbers;
 mod operators;
 mod options;
 mod ordinary_clients;

@@ -54,7 +54,9 @@ async fn tasks_keep_their_options_and_their_queue_keeps_its_settings() {
     http.post("/v1/tasks/cancel/t?key=late", "").await.ok();
     assert_eq!(http.post("/v1/tasks/cancel/t?key=late", "").await.problem(), (404, "not-found"));
     let long_key = format!("submit/t?key={}", "k".repeat(2_000));
-    for wrong in ["cancel/t", "cancel/t?id=1&key=a", "submit/t?priority=128", &long_key] {
+    for wrong in
+        ["cancel/t", "cancel/t?id=1&key=a", "cancel/t?id=1&id_text=2", "submit/t?priority=128", &long_key]
+    {
         assert_eq!(http.post(&format!("/v1/tasks/{wrong}"), 1).await.problem(), (400, "malformed"));
     }
 }
@@ -80,7 +82,7 @@ async fn dead_tasks_are_listed_in_pages_and_can_be_revived_or_discarded() {
     let revive = format!("/v1/tasks/revive/t?id={}", task["id"]);
     http.post(&revive, "").await.ok();
     assert_eq!(http.post(&revive, "").await.problem(), (404, "not-found"));
-    http.post(&format!("/v1/tasks/discard/t?id={}", first["tasks"][0]["id"]), "").await.ok();
+    http.post(&format!("/v1/tasks/discard/t?id_text={}", first["tasks"][0]["id"]), "").await.ok();
     assert_eq!(http.get("/v1/tasks/list/t?state=waiting").await.ok()["tasks"][0]["id"], task["id"]);
     assert_eq!(tasks.counts().await.unwrap().dead, 2);
     assert_eq!(http.post("/v1/tasks/discard/t", "").await.problem(), (400, "malformed"));

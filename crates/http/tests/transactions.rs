@@ -27,7 +27,8 @@ async fn a_transaction_is_done_as_a_whole_or_names_its_part() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let done = http.post(URI, order(7)).await.ok();
     let version = http.get("/v1/maps/entries/orders").await.ok()["entries"][0]["version"].clone();
-    let then = json!([null, {"value": 3}, {"id": done["then"][2]["id"], "added": true}]);
+    let id = &done["then"][2]["id"];
+    let then = json!([null, {"value": 3}, {"id": id, "id_text": id.to_string(), "added": true}]);
     assert_eq!(done, json!({"done": true, "version": version, "read": [{"value": 0}, []], "then": then}));
 
     let unmet = http.post(URI, order(7)).await;

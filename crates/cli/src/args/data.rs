@@ -280,6 +280,9 @@ pub(crate) enum Ids {
         /// How many numbers to print
         #[arg(long, value_name = "NUMBER", default_value = "1")]
         count: u64,
+        /// Put each number in quotes, so that no parser of JSON rounds it
+        #[arg(long)]
+        quoted: bool,
         /// Print JSON: one number a line, as without this flag
         #[arg(long)]
         json: bool,

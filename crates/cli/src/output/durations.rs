@@ -9,7 +9,7 @@ const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_0
 
 /// Formats a duration as a flag takes it: `90s`.
 pub(crate) fn exact(time: Duration) -> String {
-    let time = milliseconds(time);
+    let time = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let unit = UNITS.into_iter().find(|(_, unit)| time >= *unit && time.is_multiple_of(*unit));
     let (name, unit) = unit.unwrap_or(("s", 1_000));
     format!("{}{name}", time / unit)

@@ -6,9 +6,8 @@ use std::time::Duration;
 use atomix::resource::receipts::{Keyable, KeyedRequest};
 use atomix::{Atomix, QueueSettings, Transaction};
 use atomix_cli::cluster::{Cluster, free_addresses};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
+use crate::support::http::{ask, open_session};
 use crate::support::run::{WAIT, executable};
 use crate::support::shell::Shell;
 
@@ -29,31 +28,9 @@ fn is_refused<T>(result: Result<T, impl Display>) -> bool {
     result.err().inspect(|error| assert!(error.to_string().contains("quota"), "{error}")).is_some()
 }
 
-/// Sends one HTTP request, and returns the whole reply.
-async fn ask(address: &str, request: &str, headers: &str, body: &str) -> String {
-    let mut link = TcpStream::connect(address).await.expect("connected");
-    let head = format!("{request} HTTP/1.1\r\nhost: {address}\r\nconnection: close\r\n{headers}");
-    let whole = format!("{head}content-length: {}\r\n\r\n{body}", body.len());
-    link.write_all(whole.as_bytes()).await.expect("written");
-    let mut answer = String::new();
-    link.read_to_string(&mut answer).await.expect("an answer");
-    answer
-}
-
-/// Returns a new session of the HTTP API. The gateway connects a moment after the server has a leader.
-async fn open_session(address: &str) -> String {
-    let open = async || {
-        Some(ask(address, "POST /v1/sessions", "", "{}").await).filter(|it| !it.starts_with("HTTP/1.1 503"))
-    };
-    let opened = atomix_cli::cluster::until("a session", WAIT, open).await.expect("a gateway");
-    let (_, body) = opened.split_once("\r\n\r\n").expect("a body");
-    let session: serde_json::Value = serde_json::from_str(body).expect("JSON");
-    session["session"].as_str().expect(&opened).into()
-}
-
 /// Asks a server to let a member with an id join a group, in a new session of the HTTP API.
 async fn joins_over_http(address: &str, path: &str) -> bool {
-    let header = format!("atomix-session: {}\r\n", open_session(address).await);
+    let header = format!("atomix-session: {}\r\n", open_session(address, "{}").await);
     let answer = ask(address, &format!("PUT /v1/groups/members{path}"), &header, r#"{"id": "a"}"#).await;
     let has_joined = answer.starts_with("HTTP/1.1 2");
     assert!(has_joined || answer.contains("quota"), "{answer}");
@@ -136,7 +113,7 @@ async fn at_the_memory_quota_a_renewal_passes_only_if_the_entry_has_a_deadline()
 async fn at_the_memory_quota_a_request_with_an_idempotency_key_can_free_memory() -> Test {
     let http = free_addresses(1)?.remove(0);
     let (cluster, atomix) = server(&["--max-state-memory", "100KiB", "--http", &http]).await;
-    open_session(&http).await;
+    open_session(&http, "{}").await;
     let map = atomix.map::<String, String>("/map").await?;
     map.put("small", "x").await?;
     map.put("large", &"x".repeat(200_000)).await?;

@@ -2,6 +2,7 @@
 
 pub(crate) mod curl;
 pub(crate) mod data_directory;
+pub(crate) mod http;
 pub(crate) mod jobs;
 pub(crate) mod members;
 pub(crate) mod namespace;

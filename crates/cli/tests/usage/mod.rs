@@ -4,6 +4,7 @@ mod arguments;
 mod escaping;
 mod habits;
 mod modules;
+mod numbers;
 mod options;
 mod server_lists;
 mod stderr;

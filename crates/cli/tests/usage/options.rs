@@ -9,6 +9,7 @@ use serde_json::Value;
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
+use super::numbers::{assert_exact, restored};
 use crate::support::run::{Output, WAIT, run};
 use crate::support::servers::served;
 use crate::support::shell::Shell;
@@ -147,7 +148,8 @@ async fn run_briefly(shell: &Shell, command: &Command, options: &str) -> Output 
 
 #[tokio::test]
 async fn each_command_uses_its_token_and_prints_only_json_if_asked() {
-    let (cluster, shell) = served().await;
+    let (cluster, shell) = restored(&[]).await;
+    shell.out("tasks submit /tasks later --delay 1h").await;
     shell.write("export.jsonl", EXPORT);
     shell.write("token", shell.out("permit token add operator").await);
     shell.out("permit add operator manage / --token-file token").await;
@@ -165,12 +167,9 @@ async fn each_command_uses_its_token_and_prints_only_json_if_asked() {
         // For some commands, the flag concerns only their input.
         let prints = |line: &str| line.trim().starts_with("--json ") && line.to_lowercase().contains("print");
         let has_json = command.help.lines().any(prints);
-        let ended = run_briefly(
-            &shell,
-            command,
-            if has_json { "--token-file token --json" } else { "--token-file token" },
-        )
-        .await;
+        let json = if has_json { "--json" } else { "" };
+        let quoted = if command.help.contains("  --quoted ") { "--quoted" } else { "" };
+        let ended = run_briefly(&shell, command, &format!("--token-file token {json} {quoted}")).await;
         let name = &command.name;
         assert!(
             !ended.err.contains(refusal) && matches!(ended.code, Some(0 | 1 | 130 | 143) | None),
@@ -181,6 +180,7 @@ async fn each_command_uses_its_token_and_prints_only_json_if_asked() {
             let values = serde_json::Deserializer::from_str(&ended.out).into_iter::<Value>();
             let values: Vec<_> =
                 values.collect::<Result<_, _>>().unwrap_or_else(|_| panic!("{name}: {ended:?}"));
+            values.iter().for_each(|value| assert_exact(name, value));
             printed += usize::from(!values.is_empty());
         }
     }

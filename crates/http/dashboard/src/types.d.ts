@@ -70,6 +70,8 @@ interface Participant {
   role: string;
   detail: string;
   token: number | null;
+  /** Absent if a proxy has passed the request to a server before 0.1.4. */
+  token_text?: string | null;
   revoked: boolean;
   duration_ms: number | null;
   duration_is_lower_bound: boolean;

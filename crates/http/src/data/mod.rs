@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 
 use crate::gateway::Routes;
+use crate::json::milliseconds;
 use crate::problem::{Problem, Result};
 use crate::request::entity_tag;
 use crate::request::json::Json;
@@ -77,7 +78,7 @@ struct Lifetime {
 impl Lifetime {
     /// `None` if there is no value.
     fn of(ttl: Ttl) -> Option<Self> {
-        let ttl_ms = ttl.remaining().map(|time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX));
+        let ttl_ms = ttl.remaining().map(milliseconds);
         (ttl != Ttl::Absent).then_some(Lifetime { ttl_ms })
     }
 }

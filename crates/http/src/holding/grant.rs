@@ -131,6 +131,9 @@ pub(super) struct Grant {
     /// The fencing token of an exclusive lock, a leadership or a task. A later holder has a greater one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) token: Option<u64>,
+    /// The digits of `token`. JavaScript may round the token of a task.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) token_text: Option<String>,
     /// The token as the header `Atomix-Fence` takes it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fence: Option<String>,
@@ -140,6 +143,9 @@ pub(super) struct Grant {
     /// The id of a task. It is the same in all attempts.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) task: Option<u64>,
+    /// The digits of `task`. Prefer them, because JavaScript may round the number.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) task_text: Option<String>,
     /// The key with which a task was submitted.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) key: Option<String>,
@@ -172,9 +178,11 @@ impl Grant {
             path: path.into(),
             valid_for_ms: 0,
             token: fence.map(|fence| fence.token.0),
+            token_text: fence.map(|fence| fence.token.0.to_string()),
             fence: fence.map(|fence| Fence(fence).to_string()),
             member: None,
             task: None,
+            task_text: None,
             key: None,
             group: None,
             headers: None,

@@ -55,6 +55,8 @@ pub struct ClusterParticipant {
     /// The fencing token or the epoch of its grant.
     #[schema(required)]
     token: Option<u64>,
+    /// The digits of `token`. JavaScript may round the token of a task.
+    token_text: Option<String>,
     /// Whether the grant is revoked, but not given back yet.
     revoked: bool,
     /// Time since the grant, or since the wait began. `null` if it is unknown.
@@ -79,6 +81,7 @@ impl From<Participant> for ClusterParticipant {
             role,
             detail: participant.detail,
             token: participant.token.map(|token| token.0),
+            token_text: participant.token.map(|token| token.0.to_string()),
             revoked: participant.is_revoked,
             duration_ms: elapsed_ms(participant.duration),
             duration_is_lower_bound: participant.duration.is_lower_bound,

@@ -1,4 +1,7 @@
 //! The JSON that the HTTP API and the command line share. Where their released names differ, each adds its own.
+//!
+//! A number of Atomix's own stays within [`MAX_EXACT`], or has its digits in a second field `…_text`. Log indexes
+//! stay within it. Ids and tokens of tasks are multiples of indexes, and exceed it after a restore.
 
 mod clients;
 mod data;
@@ -16,10 +19,13 @@ pub use self::data::{Data, twin_in};
 pub use self::shards::{ShardStatus, shard_json};
 pub use self::tasks::{TaskFacts, reason};
 
-/// Returns the whole milliseconds of a duration.
+/// Greatest integer that stays distinct in a parser that reads numbers as floats, such as JavaScript's.
+pub const MAX_EXACT: u64 = (1 << f64::MANTISSA_DIGITS) - 1;
+
+/// Returns the whole milliseconds of a duration, up to [`MAX_EXACT`], which is 285,000 years.
 #[must_use]
 pub fn milliseconds(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(MAX_EXACT)
 }
 
 /// Something that is wrong, with its remedy.

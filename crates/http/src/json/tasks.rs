@@ -12,6 +12,9 @@ use super::milliseconds;
 /// What has happened to a task.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TaskFacts {
+    /// The digits of `id`. Prefer them, because JavaScript may round the number. Servers before 0.1.4 lack them.
+    #[schema(required = false)]
+    id_text: String,
     /// Attempts so far, with one that is in progress.
     attempts: u32,
     /// Why the task has last returned to its queue.
@@ -50,6 +53,7 @@ impl From<&TaskInfo<Any>> for TaskFacts {
             text: error.text.clone(),
         });
         TaskFacts {
+            id_text: task.id.0.to_string(),
             attempts: task.attempts,
             reason: task.returned.is_some().then(|| reason(task.returned)),
             unreadable: task.is_unreadable,

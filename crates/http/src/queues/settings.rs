@@ -12,7 +12,7 @@ use utoipa_axum::routes;
 use super::TaskQueue;
 use crate::callers::Caller;
 use crate::gateway::Routes;
-use crate::json::milliseconds;
+use crate::json::{MAX_EXACT, milliseconds};
 use crate::problem::Result;
 use crate::request::json::Json;
 use crate::request::{At, NoParams};
@@ -67,7 +67,7 @@ impl From<QueueSettings> for TaskSettings {
             time_limit_ms: settings.get_time_limit().map(milliseconds),
             backoff_first_ms: Some(milliseconds(first)),
             backoff_longest_ms: Some(milliseconds(longest)),
-            capacity: settings.get_capacity(),
+            capacity: settings.get_capacity().map(|capacity| capacity.min(MAX_EXACT)),
             rate_limit: settings.get_rate_limit().and_then(rate_limit),
         }
     }
@@ -75,7 +75,9 @@ impl From<QueueSettings> for TaskSettings {
 
 impl From<TaskSettings> for QueueSettings {
     fn from(given: TaskSettings) -> Self {
-        let time = Duration::from_millis;
+        // `Duration::MAX` is shown as `MAX_EXACT`. A caller that sends it back must not change the setting.
+        let uncapped = |number: u64| if number == MAX_EXACT { u64::MAX } else { number };
+        let time = |number: u64| Duration::from_millis(uncapped(number));
         let (first, longest) = QueueSettings::default().get_backoff();
         let mut settings = QueueSettings::default().backoff(
             given.backoff_first_ms.map_or(first, time),
@@ -91,7 +93,7 @@ impl From<TaskSettings> for QueueSettings {
             settings = settings.time_limit(time(limit));
         }
         if let Some(capacity) = given.capacity {
-            settings = settings.capacity(capacity);
+            settings = settings.capacity(uncapped(capacity));
         }
         if let Some(RateLimit { tasks, period_ms }) = given.rate_limit {
             settings = settings.rate_limit(tasks.get(), time(period_ms.get()));

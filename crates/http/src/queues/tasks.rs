@@ -83,13 +83,16 @@ impl Submit {
 pub(super) struct Chosen {
     /// The id of the task.
     id: Option<u64>,
+    /// The id as text, in place of `id`, for a generated client whose numbers would round it.
+    #[param(value_type = Option<String>, pattern = "^[0-9]{1,19}$")]
+    id_text: Option<u64>,
     /// The key of a task that waits or is in progress, in place of `id`.
     key: Option<String>,
 }
 
 impl Chosen {
     pub(super) fn selector(self) -> Result<Selector> {
-        match (self.id, self.key) {
+        match (one_id(self.id, self.id_text)?, self.key) {
             (Some(id), None) => Ok(Selector::Id(Index(id))),
             (None, Some(key)) => Ok(Selector::Key(key)),
             _ => Err(Problem::malformed("name the task by either `id` or `key`")),
@@ -103,6 +106,9 @@ impl Chosen {
 struct Dead {
     /// The id of a dead task.
     id: Option<u64>,
+    /// The id as text, in place of `id`, for a generated client whose numbers would round it.
+    #[param(value_type = Option<String>, pattern = "^[0-9]{1,19}$")]
+    id_text: Option<u64>,
     /// With `true`, all dead tasks, in place of `id`.
     all: Option<bool>,
 }
@@ -110,16 +116,25 @@ struct Dead {
 impl Dead {
     /// Returns the id, or `None` for all tasks.
     fn id(self, is_keyed: bool) -> Result<Option<u64>> {
-        if self.id.is_some() == (self.all == Some(true)) {
+        let id = one_id(self.id, self.id_text)?;
+        if id.is_some() == (self.all == Some(true)) {
             return Err(Problem::malformed("name the dead tasks by either `id` or `all=true`"));
         }
-        if self.id.is_none() && is_keyed {
+        if id.is_none() && is_keyed {
             return Err(Problem::malformed(
                 "`all=true` may take several writes, so leave out the `Idempotency-Key`",
             ));
         }
-        Ok(self.id)
+        Ok(id)
     }
+}
+
+/// Returns the id that a request has in one of its two forms.
+fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u64>> {
+    if number.is_some() && text.is_some() {
+        return Err(Problem::malformed("`id_text` takes the place of `id`: leave out `id`"));
+    }
+    Ok(number.or(text))
 }
 
 /// The result of a submission.
@@ -127,6 +142,9 @@ impl Dead {
 struct SubmittedTask {
     /// The id of the new task, or of the task that has its key.
     id: u64,
+    /// The digits of `id`. Prefer them, because JavaScript may round the number. Servers before 0.1.4 lack them.
+    #[schema(required = false)]
+    id_text: String,
     /// Whether the task was added.
     is_new: bool,
 }
@@ -153,7 +171,8 @@ async fn submit_task(
     let submit = |tasks: TaskQueue| async move { Ok(tasks.submit_with(task, options.clone()).await?) };
     let submitted = caller.create(&path, submit).await?;
     let status = if submitted.is_new { StatusCode::CREATED } else { StatusCode::OK };
-    Ok((status, Json(SubmittedTask { id: submitted.id.0, is_new: submitted.is_new })))
+    let id = submitted.id.0;
+    Ok((status, Json(SubmittedTask { id, id_text: id.to_string(), is_new: submitted.is_new })))
 }
 
 /// Removes a task that waits.

@@ -168,7 +168,11 @@ fn published(subscriptions: u64) -> Answer {
 }
 
 fn submitted(task: Submitted) -> Answer {
-    Answer::One(vec![("id", integer(task.id.0)), ("added", Any::Bool(task.is_new))])
+    Answer::One(vec![
+        ("id", integer(task.id.0)),
+        ("added", Any::Bool(task.is_new)),
+        ("id_text", Any::Text(task.id.0.to_string())),
+    ])
 }
 
 fn cancelled(is_removed: bool) -> Answer {

@@ -38,6 +38,10 @@ async fn a_take_and_its_result_can_be_repeated() {
     let renewal = worker.put(CURRENT, "").await.ok();
     let in_hand = &renewal["grants"][1];
     assert_eq!(json!([in_hand["task"], in_hand["idempotency_key"]]), json!([second["task"], "b"]));
+    for grant in [&second, in_hand] {
+        let digits = json!([grant["task"].to_string(), grant["token"].to_string()]);
+        assert_eq!(json!([grant["task_text"], grant["token_text"]]), digits);
+    }
 
     let fenced = http.with("atomix-fence", first["fence"].as_str().unwrap());
     fenced.put("/v1/maps/entry/m?key=k", 1).await.ok();

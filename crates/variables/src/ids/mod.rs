@@ -5,6 +5,8 @@
 //! are gaps.
 //!
 //! A client reserves 4,096 ids with one entry of the log, and gives them out without asking the cluster.
+//!
+//! After a restore, ids exceed 2^53, above which JavaScript rounds numbers. So put them into JSON as text.
 #![doc = example!(r#"
 let orders = DistributedIdGenerator::open(&session, "/orders").await?;
 assert!(orders.next_id().await? < orders.next_id().await?);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use atomix::collections::queue::{TaskCounts, TaskState};
+use atomix_http::json::MAX_EXACT;
 use serde_json::json;
 
 use super::forms::{self, HEADS, Task};
@@ -124,7 +125,9 @@ pub(super) async fn dead(ResourceQuery { at, json }: &ResourceQuery, long: bool)
         let attempts = dead.attempts;
         let task = field(&dead.task?, *json);
         if *json {
-            say!(r#"{{"id":{id},"attempts":{attempts},"reason":"{reason}","task":{task}}}"#);
+            // Without `--long`, the line stays as it was released, unless a parser may round its id.
+            let text = if id.0 > MAX_EXACT { format!(r#","id_text":"{id}""#) } else { String::new() };
+            say!(r#"{{"id":{id},"attempts":{attempts},"reason":"{reason}","task":{task}{text}}}"#);
         } else {
             say!("{id}\t{attempts}\t{reason}\t{task}");
         }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use atomix::collections::queue::QueueSettings;
 use atomix::{Atomix, Error, ResourceError};
+use atomix_http::json::MAX_EXACT;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -120,7 +121,7 @@ pub(super) fn as_json(settings: &QueueSettings) -> Value {
         "time_limit_ms": settings.get_time_limit().map(milliseconds),
         "backoff_first_ms": milliseconds(first),
         "backoff_longest_ms": milliseconds(longest),
-        "capacity": settings.get_capacity(),
+        "capacity": settings.get_capacity().map(|capacity| capacity.min(MAX_EXACT)),
         "rate_limit": settings.get_rate_limit().map(|(tasks, period)| json!({ "tasks": tasks, "period_ms": milliseconds(period) })),
     })
 }

@@ -12,7 +12,9 @@ pub(super) fn print(report: &Report, is_json: bool) {
     for (list, answers) in [("read", &report.reads), ("then", &report.effects)] {
         for (position, answer) in answers.iter().enumerate() {
             for row in answer.rows() {
-                let fields = Vec::from_iter(row.iter().map(|(_, value)| field(value, false)));
+                // Only JSON needs a number a second time, as text.
+                let columns = row.iter().filter(|(name, _)| !name.ends_with("_text"));
+                let fields = Vec::from_iter(columns.map(|(_, value)| field(value, false)));
                 say!("{list}[{position}]\t{}", fields.join("\t"));
             }
         }

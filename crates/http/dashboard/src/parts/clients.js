@@ -86,7 +86,8 @@ export function participantTable(participants, { hasPaths, hasClients }) {
   const caveat = useManages() === false ? " You need the right manage at this path." : "";
   /** @type {(participant: Participant, index: number, all: Participant[]) => Parameters<typeof table>[2][0]} */
   const row = (participant, index, all) => {
-    const { path, kind, role, detail, token, revoked, session, client } = participant;
+    const { path, kind, role, detail, revoked, session, client } = participant;
+    const token = participant.token_text ?? participant.token;
     const [verb, tone] = ROLES[role] ?? ["uses", "plain"];
     const continues = hasPaths && hasClients && all[index - 1]?.path === path;
     const link = h("a", { href: href("resources", { path }) }, text(path, "mono"));

@@ -118,6 +118,7 @@ impl Held {
         Grant {
             member: if let Held::Membership(_, id) = self { Some(id.clone()) } else { None },
             task: task.map(|attempt| attempt.id().0),
+            task_text: task.map(|attempt| attempt.id().0.to_string()),
             key: task.and_then(|attempt| attempt.key()).map(Into::into),
             group: task.and_then(|attempt| attempt.group()).map(Into::into),
             headers: task

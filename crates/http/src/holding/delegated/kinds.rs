@@ -198,7 +198,8 @@ pub(super) fn describe(kind: Kind, promise: &Promise) -> Result<Grant> {
         if kind == Kind::Task {
             let headers = Some(BTreeMap::from_iter(extras.headers)).filter(|headers| !headers.is_empty());
             let (task, is_last_attempt) = (Some(id.0), Some(is_last));
-            grant = Grant { task, is_last_attempt, key, group: extras.group, headers, ..grant };
+            let task_text = Some(id.0.to_string());
+            grant = Grant { task, task_text, is_last_attempt, key, group: extras.group, headers, ..grant };
         }
     }
     Ok(grant)

@@ -1,0 +1,174 @@
+//! The JSON of a restored cluster, whose ids exceed 2^53, means the same in each language. The test of `--json`
+//! in `options` applies the same check to each command of a client.
+
+use atomix_cli::cluster::{Cluster, free_addresses};
+use atomix_http::json::MAX_EXACT;
+use serde_json::{Value, json};
+use tokio::io::{AsyncBufReadExt, BufReader};
+use tokio::time::timeout;
+
+use crate::support::http::{ask, open_session, send};
+use crate::support::jobs::listed;
+use crate::support::run::{WAIT, executable};
+use crate::support::shell::Shell;
+
+const SUBMISSION: &str = r#"{"then":[{"op":"tasks\u0020submit","path":"/t","value":7}]}"#;
+
+/// Gives each resource a state, and each stream an event with a 7. A path is the noun of its routes.
+const WRITES: [(&str, &str); 14] = [
+    ("PUT /v1/maps/entry/maps?key=k&ttl_ms=18446744073709551615", "7"),
+    ("PUT /v1/values/value/values?ttl_ms=18446744073709551615", "7"),
+    ("POST /v1/numbers/add/numbers", "7"),
+    ("POST /v1/topics/messages/topics", "7"),
+    ("POST /v1/queues/push/queues", "7"),
+    ("POST /v1/tasks/submit/tasks?key=k&delay_ms=18446744073709551615", "7"),
+    ("POST /v1/tasks/submit/tasks", "7"),
+    ("POST /v1/tasks/take/tasks?wait_ms=30000", ""),
+    ("PUT /v1/locks/holder/locks?wait_ms=30000", ""),
+    ("PUT /v1/semaphores/holder/semaphores?permits=2&wait_ms=30000", ""),
+    ("PUT /v1/elections/leader/elections?wait_ms=30000", r#"{"data":7}"#),
+    ("PUT /v1/groups/members/groups", r#"{"data":7}"#),
+    ("POST /v1/transactions", SUBMISSION),
+    ("PUT /v1/sessions/current", ""),
+];
+
+/// Starts a server from a backup, and returns a shell that uses it.
+pub(super) async fn restored(flags: &[&str]) -> (Cluster, Shell) {
+    let mut cluster = Cluster::start(&executable(), 1, flags).expect("a server");
+    cluster.leader(WAIT).await.expect("a leader");
+    let mut shell = Shell::new();
+    shell.export("ATOMIX_CLUSTER", &cluster.addresses().join(","));
+    shell.out("backup first").await;
+    cluster.kill(0).await.expect("killed");
+    std::fs::remove_dir_all(cluster.directory(0)).expect("removed");
+    shell.out(&format!("restore first --data-dir {}", cluster.directory(0).display())).await;
+    cluster.start_server(0).expect("a server");
+    cluster.leader(WAIT).await.expect("a leader");
+    (cluster, shell)
+}
+
+/// Checks that each integer fits into a float, or has its digits beside it.
+pub(super) fn assert_exact(place: &str, json: &Value) {
+    match json {
+        Value::Object(fields) => {
+            for (name, value) in fields {
+                match fields.get(&format!("{name}_text")).and_then(Value::as_str) {
+                    Some(digits) => assert_eq!(digits, value.to_string(), "{place}: {name}"),
+                    // Some file systems claim exabytes.
+                    None if name.starts_with("disk_") => {}
+                    None => assert_exact(&format!("{place}: {name}"), value),
+                }
+            }
+        }
+        Value::Array(items) => items.iter().for_each(|item| assert_exact(place, item)),
+        _ => assert!(json.as_u64() <= Some(MAX_EXACT), "{place}: JavaScript rounds {json}"),
+    }
+}
+
+/// Returns the JSON of a request that must succeed, after its check.
+async fn checked(address: &str, request: &str, headers: &str, body: &str) -> Value {
+    let reply = ask(address, request, headers, body).await;
+    assert!(reply.starts_with("HTTP/1.1 2"), "{request}: {reply}");
+    let (_, body) = reply.split_once("\r\n\r\n").expect("a body");
+    let json: Value = if body.is_empty() { Value::Null } else { serde_json::from_str(body).expect(&reply) };
+    assert_exact(request, &json);
+    json
+}
+
+/// Returns a request for each route that reads.
+fn reads(description: &Value) -> Vec<String> {
+    let mut requests = Vec::new();
+    for (path, item) in description["paths"].as_object().expect("routes") {
+        if item["get"].is_null() {
+            continue;
+        }
+        let noun = path.split('/').nth(2).expect("a noun");
+        let query = match path.trim_end_matches("/{path}") {
+            "/v1/maps/entry" | "/v1/maps/ttl" | "/v1/tasks/task" => "?key=k",
+            "/v1/tasks/list" => "?state=waiting",
+            "/v1/cluster/session" => "?id={session}",
+            _ => "",
+        };
+        requests.push(format!("GET {}{query}", path.replace("{path}", noun)));
+    }
+    requests
+}
+
+#[tokio::test]
+async fn each_read_and_stream_of_a_restored_cluster_is_exact() {
+    let address = &free_addresses(1).expect("a port").remove(0);
+    let (_cluster, shell) = restored(&["--http", address.as_str()]).await;
+    shell.out("set add /cluster 7").await;
+    shell.out("shards set /shards --shards 4").await;
+    let session = open_session(address, r#"{"ttl_ms":600000}"#).await;
+    let reads = reads(&checked(address, "GET /v1/openapi.json", "", "").await);
+    let mut streams = Vec::new();
+    for request in reads.iter().filter(|request| request.contains("/events/")) {
+        let mut lines = BufReader::new(send(address, request, "", "").await).lines();
+        assert_eq!(lines.next_line().await.expect(request).as_deref(), Some("HTTP/1.1 200 OK"), "{request}");
+        streams.push((request, lines));
+    }
+    for (request, body) in WRITES {
+        let key = if request.contains("/take/") { "idempotency-key: 1\r\n" } else { "" };
+        checked(address, request, &format!("atomix-session: {session}\r\n{key}"), body).await;
+    }
+    for (request, mut lines) in streams {
+        loop {
+            let line = timeout(WAIT, lines.next_line()).await.expect(request).expect("read").expect("a line");
+            let Some(data) = line.strip_prefix("data: ") else { continue };
+            assert_exact(request, &serde_json::from_str::<Value>(data).expect("JSON"));
+            if data.contains('7') {
+                break;
+            }
+        }
+    }
+    let lock = checked(address, "GET /v1/locks/holder/locks", "", "").await;
+    let holder = lock["holders"][0]["session"].to_string();
+    for request in reads.iter().filter(|request| !request.contains("/events/")) {
+        checked(address, &request.replace("{session}", &holder), "", "").await;
+    }
+    // These show the token of the task in hand.
+    for line in ["holders", "tasks status /tasks", &format!("session show {holder}")] {
+        assert_exact(line, &shell.json(&format!("{line} --json")).await);
+    }
+}
+
+#[tokio::test]
+async fn the_text_of_an_id_names_one_task_of_a_batch() {
+    let address = &free_addresses(1).expect("a port").remove(0);
+    let (mut cluster, shell) = restored(&["--http", address.as_str()]).await;
+    shell.write("lines", "a\nb\nc\nd\ne\n");
+    shell.out("tasks submit /t --lines lines --attempts 1").await;
+    let tasks = listed(&shell).await;
+    assert!(tasks[0]["id"].as_u64() > Some(MAX_EXACT), "{tasks:?}");
+    let id = |task: usize| tasks[task]["id_text"].as_str().expect("text");
+    // This waits for the gateway.
+    open_session(address, "{}").await;
+    checked(address, &format!("POST /v1/tasks/cancel/t?id={}", id(1)), "", "").await;
+    checked(address, &format!("POST /v1/tasks/cancel/t?id_text={}", id(2)), "", "").await;
+    let cancel = json!({"then": [{"op": "tasks cancel", "path": "/t", "id": id(3)}]});
+    checked(address, "POST /v1/transactions", "", &cancel.to_string()).await;
+    shell.out(&format!("tasks cancel /t {}", id(4))).await;
+    assert_eq!(shell.json("tasks list /t --json").await["task"], "a");
+
+    shell.run("tasks run /t -- false").await;
+    for line in [
+        "tasks dead /t",
+        "tasks dead /t --long",
+        "tasks submit /t f --long",
+        &format!("tasks show /t {}", id(0)),
+        &format!("txn {SUBMISSION}"),
+    ] {
+        assert_exact(line, &shell.json(&format!("{line} -o json")).await);
+    }
+    assert!(shell.out(&format!("txn {SUBMISSION}")).await.contains("\ttrue\n"));
+    shell.run("ids next /ids --json").await.check(0, &["--quoted"]);
+
+    cluster.kill(0).await.expect("killed");
+    for verb in ["inspect", "dump"] {
+        let printed = shell.out(&format!("log {verb} {} --json", cluster.directory(0).display())).await;
+        for json in serde_json::Deserializer::from_str(&printed).into_iter::<Value>() {
+            assert_exact(verb, &json.expect("JSON"));
+        }
+    }
+}
