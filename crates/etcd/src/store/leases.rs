@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix::resource::{Apply, CommandContext, Context, OrdSet};
+use atomix::resource::{Apply, CommandContext, Context, Feature, OrdSet};
 use bytes::Bytes;
 
 use super::keys::Position;
@@ -39,6 +39,11 @@ impl Lease {
     fn lifetime(&self) -> Duration {
         Duration::from_secs(self.seconds.unsigned_abs())
     }
+
+    /// Returns the time that a new leader gives it. All leaders together add no more to its lifetime.
+    fn grace(&self) -> Duration {
+        (self.lifetime() + MARGIN).min(LEADER_CHANGE_GRACE)
+    }
 }
 
 impl Store {
@@ -73,9 +78,14 @@ impl Store {
     /// Handles the deadline of a lease. Returns the weight of the deleted keys.
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.get(&id) else { return 0 };
-        let left = self.least_left(cx, lease);
+        let left = self.least_left(cx, id, lease);
         if left.is_zero() {
-            return self.end_lease(id);
+            return self.end_lease(cx, id);
+        }
+        let is_first_reprieve = self.left_after_import(cx, lease).is_zero()
+            && self.due.remaining(&Due::ReprieveLimit(id), cx.time()).is_none();
+        if is_first_reprieve && cx.is_on(Feature::AbsentCallers) {
+            self.due.set(cx, Due::ReprieveLimit(id), lease.grace());
         }
         self.due.set(cx, Due::Lease(id), left);
         0
@@ -83,20 +93,24 @@ impl Store {
 
     /// Returns the time that a lease has left because its holder could not renew it: during the import, or at a
     /// leader that hung.
-    fn least_left(&self, cx: &Context<'_>, lease: &Lease) -> Duration {
-        let opened = if self.import.is_some() { cx.time() } else { self.opened };
-        let since_import = Duration::from_millis(cx.time().0.saturating_sub(opened.0));
+    fn least_left(&self, cx: &Context<'_>, id: i64, lease: &Lease) -> Duration {
         let since_change = LEADER_CHANGE_GRACE
             .saturating_sub(self.due.remaining(&Due::Reprieve, cx.time()).unwrap_or_default());
-        let lifetime = lease.lifetime();
-        lifetime
-            .saturating_sub(since_import)
-            .max((lifetime + MARGIN).min(LEADER_CHANGE_GRACE).saturating_sub(since_change))
+        let limit = self.due.remaining(&Due::ReprieveLimit(id), cx.time()).unwrap_or(Duration::MAX);
+        let reprieve = lease.grace().saturating_sub(since_change).min(limit);
+        self.left_after_import(cx, lease).max(reprieve)
+    }
+
+    fn left_after_import(&self, cx: &Context<'_>, lease: &Lease) -> Duration {
+        let opened = if self.import.is_some() { cx.time() } else { self.opened };
+        let since_import = Duration::from_millis(cx.time().0.saturating_sub(opened.0));
+        lease.lifetime().saturating_sub(since_import)
     }
 
     /// Deletes a lease, and its keys in one revision. Returns their weight.
-    fn end_lease(&mut self, id: i64) -> usize {
+    fn end_lease(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.remove(&id) else { return 0 };
+        self.due.clear(cx, &Due::ReprieveLimit(id));
         self.delete(lease.keys.iter().cloned(), &mut Position::after(self.revision));
         lease.weight
     }
@@ -104,7 +118,7 @@ impl Store {
     fn report(&self, cx: &Context<'_>, id: i64) -> LeaseReport {
         let seconds = self.leases.get(&id).map(|lease| {
             let left = self.due.remaining(&Due::Lease(id), cx.time()).unwrap_or_default();
-            (lease.seconds, left.max(self.least_left(cx, lease)).as_secs().cast_signed())
+            (lease.seconds, left.max(self.least_left(cx, id, lease)).as_secs().cast_signed())
         });
         LeaseReport { revision: self.revision, id, seconds }
     }
@@ -137,7 +151,7 @@ impl Apply<Revoke> for Store {
         if !self.due.clear(cx, &Due::Lease(id)) {
             return Err(Refusal::LeaseNotFound);
         }
-        self.end_lease(id);
+        self.end_lease(cx, id);
         Ok(self.revision)
     }
 }
@@ -151,6 +165,7 @@ impl Apply<KeepAlive> for Store {
         self.check_open()?;
         if let Some(lease) = self.leases.get(&id) {
             self.due.set(cx, Due::Lease(id), lease.lifetime());
+            self.due.clear(cx, &Due::ReprieveLimit(id));
         }
         Ok(self.report(cx, id))
     }

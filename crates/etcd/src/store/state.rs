@@ -41,6 +41,9 @@ pub(super) enum Due {
     Prune(i64),
     /// The end of the time after a change of leader in which leases are spared.
     Reprieve,
+    /// The time beyond which no leader spares the lease with this id. Only a lease that has outlived its lifetime
+    /// has one. Invariant: it is not before that lease's end.
+    ReprieveLimit(i64),
 }
 
 /// The key space.
@@ -146,7 +149,7 @@ impl Resource for Store {
             let deleted = match due {
                 Due::Lease(id) => self.expire(cx, id),
                 Due::Prune(revision) => return self.prune(cx, revision),
-                Due::Reprieve => 0,
+                Due::Reprieve | Due::ReprieveLimit(_) => 0,
             };
             // The timer fires again for what is left, at the next entry.
             if deleted >= PRUNED_PER_ENTRY {

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix::resource::{Apply, Handle, Operation, Resource as _, Session, Sharing};
+use atomix::resource::{Apply, Feature, Handle, Operation, Resource as _, Session, Sharing};
 use atomix::{Consistency, Registry};
 use atomix_testkit::loopback::{Loopback, ready};
 use atomix_testkit::sim;
@@ -235,14 +235,23 @@ fn long_keys_and_compared_values_count_as_many_keys() {
 /// A store behind a loop-back, which has a clock.
 struct Clocked {
     cluster: Loopback,
+    registry: Registry,
     store: Handle<Store>,
 }
 
 impl Clocked {
     fn new() -> Self {
-        let cluster = Loopback::new(register(Registry::new())).audit::<Store>();
+        Clocked::of(register(Registry::new()))
+    }
+
+    fn of(registry: Registry) -> Self {
+        let cluster = Loopback::new(registry.clone()).audit::<Store>();
         let session: Arc<dyn Session> = cluster.session();
-        Clocked { store: ready(Handle::open(&session, PATH, &(), Sharing::Shared)).unwrap(), cluster }
+        Clocked {
+            store: ready(Handle::open(&session, PATH, &(), Sharing::Shared)).unwrap(),
+            cluster,
+            registry,
+        }
     }
 
     fn run<O: Operation>(&self, command: O) -> O::Reply
@@ -250,7 +259,7 @@ impl Clocked {
         Store: Apply<O>,
     {
         let (_, reply) = ready(self.store.command(&command)).unwrap();
-        self.cluster.snapshot_and_restore(register(Registry::new()));
+        self.cluster.snapshot_and_restore(self.registry.clone());
         reply
     }
 
@@ -304,6 +313,30 @@ fn a_change_of_leader_spares_each_lease_for_a_limited_time() {
     it.pass(2);
     assert_eq!(it.seconds_left(2), None);
     assert!(it.seconds_left(3) <= Some(600 - 30), "a long lease is prolonged");
+}
+
+#[test]
+fn changing_leaders_spare_a_lease_once_after_each_renewal() {
+    assert_eq!(postcard::to_allocvec(&super::state::Due::ReprieveLimit(1)).unwrap(), [3, 2]);
+    for level in [0, 1] {
+        let it = Clocked::of(register(Registry::new()).as_of(Feature::AbsentCallers.name(), level));
+        let survives = |seconds: u64| {
+            for _ in 0..seconds {
+                it.cluster.change_leader();
+                it.pass(1);
+            }
+            it.seconds_left(1).is_some()
+        };
+        let grant = || it.run(Grant { id: 1, seconds: 2, quota: NO_QUOTA }).unwrap();
+        grant();
+        assert!(survives(5));
+        it.run(Revoke { id: 1 }).unwrap();
+        grant();
+        assert!(survives(5), "the limit of an earlier lease counts");
+        it.run(KeepAlive { id: 1 }).unwrap();
+        assert!(survives(5), "the limit outlasts a renewal");
+        assert_eq!(survives(2), level == 0);
+    }
 }
 
 #[test]
