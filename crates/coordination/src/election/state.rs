@@ -63,6 +63,7 @@ impl Resource for Election {
                 endings: &[Leave::NUMBER],
             },
         }),
+        presence_changed: Some(|election, cx| election.change(cx, Grants::serve)),
         ..Hooks::NONE
     };
     type Operations = ElectionOperations;

@@ -34,6 +34,7 @@ impl Resource for Lock {
                 endings: &[Leave::NUMBER],
             },
         }),
+        presence_changed: Some(|lock, cx| lock.0.serve(cx)),
         ..Hooks::NONE
     };
     type Operations = LockOperations;

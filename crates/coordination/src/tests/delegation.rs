@@ -7,18 +7,19 @@ use atomix_resource::delegation::{
     Action, Answer, Ask, Call, Command, Key, Name, Origin, Poll, REQUEST, Terms, send,
 };
 use atomix_resource::grant::Wait;
-use atomix_resource::{Registry, Resource, Session};
+use atomix_resource::{Feature, Registry, Resource, Session};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Leave, Share};
-use crate::{DistributedLock, register};
+use crate::{DistributedLock, DistributedReadWriteLock, register};
 
 const TTL: Duration = Duration::from_secs(3);
 const POLL: Poll = Poll { number: 1, wait_ms: 1_000 };
 
 struct Scene {
     cluster: Loopback,
+    registry: Registry,
     gateway: Arc<dyn Session>,
     key: Key,
     _delegated: Arc<dyn Session>,
@@ -50,7 +51,13 @@ fn acquire() -> Call {
 
 impl Scene {
     fn new() -> Self {
-        let cluster = Loopback::new(register(Registry::new())).audit::<Lock>();
+        Scene::at_level(1)
+    }
+
+    /// With level zero, the cluster has the rules of 0.1.3.
+    fn at_level(level: u16) -> Self {
+        let registry = register(Registry::new()).as_of(Feature::AbsentCallers.name(), level);
+        let cluster = Loopback::new(registry.clone()).audit::<Lock>();
         let (gateway, delegated) = (cluster.session(), cluster.session());
         let key = Key { session: delegated.id(), secret: [1; 16], caller: [2; 16] };
         let terms = Terms {
@@ -62,13 +69,31 @@ impl Scene {
             caller_sessions: 1,
         };
         ready(send(&*delegated, &Command::Delegate(terms))).unwrap();
-        Scene { cluster, gateway, key, _delegated: delegated }
+        Scene { cluster, registry, gateway, key, _delegated: delegated }
     }
 
     fn act(&self, action: Action) -> Answer {
         let (_, answer) = ready(send(&*self.gateway, &Command::Act(self.key, action))).unwrap();
-        self.cluster.snapshot_and_restore(register(Registry::new()));
+        self.cluster.snapshot_and_restore(self.registry.clone());
         answer
+    }
+
+    /// Waits for the lock, and gets the answer that another client has it.
+    fn wait_in_vain(&self) {
+        assert_eq!(self.act(ask(acquire(), 0)), Answer::Waiting);
+        assert_eq!(self.end_poll(), Answer::Busy);
+    }
+
+    fn end_poll(&self) -> Answer {
+        self.act(Action::Resume(name(), [0; 16], Poll { wait_ms: 0, ..POLL }))
+    }
+
+    /// Changes the leader once a second.
+    fn change_leaders(&self, seconds: u64) {
+        for _ in 0..seconds {
+            self.cluster.change_leader();
+            self.cluster.advance(Duration::from_secs(1));
+        }
     }
 
     fn lock(&self) -> DistributedLock {
@@ -134,4 +159,88 @@ fn l31_a_new_leader_gives_a_session_time_but_revives_none() {
     scene.cluster.advance(TTL);
     scene.cluster.change_leader();
     assert_eq!(scene.act(Action::Renew), Answer::Ended);
+}
+
+#[test]
+fn l31_changing_leaders_protect_a_session_once_after_each_request() {
+    for level in [0, 1] {
+        let scene = Scene::at_level(level);
+        for _ in 0..2 {
+            scene.change_leaders(7);
+            assert!(matches!(scene.act(Action::Renew), Answer::Renewed(_)));
+        }
+        scene.change_leaders(9);
+        assert_eq!(scene.act(Action::Renew) == Answer::Ended, level == 1);
+    }
+}
+
+#[test]
+fn l31_changing_leaders_keep_no_forgotten_request_of_a_live_session() {
+    for is_absent in [false, true] {
+        let scene = Scene::new();
+        let lock = scene.lock();
+        let _guard = ready(lock.lock()).unwrap();
+        assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
+        if is_absent {
+            assert_eq!(scene.end_poll(), Answer::Busy);
+        }
+        for (seconds, waiting) in [(4, 1), (5, 0)] {
+            scene.change_leaders(seconds);
+            assert!(matches!(scene.act(Action::Renew), Answer::Renewed(_)));
+            assert_eq!(ready(lock.queue_len()).unwrap(), waiting);
+        }
+    }
+}
+
+#[test]
+fn l31_an_absent_request_is_passed_over_and_keeps_its_place() {
+    let scene = Scene::new();
+    let lock = scene.lock();
+    let first = ready(lock.lock()).unwrap();
+    scene.wait_in_vain();
+    let second = lock.lock();
+    let _third = lock.lock();
+    ready(first.unlock()).unwrap();
+    let second = ready(second).unwrap();
+    assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
+    ready(second.unlock()).unwrap();
+    assert!(matches!(scene.end_poll(), Answer::Granted(..)));
+}
+
+#[test]
+fn l31_a_lock_stays_free_until_an_absent_caller_returns() {
+    for level in [0, 1] {
+        let scene = Scene::at_level(level);
+        let lock = scene.lock();
+        let guard = ready(lock.lock()).unwrap();
+        scene.wait_in_vain();
+        ready(guard.unlock()).unwrap();
+        assert_eq!(ready(lock.holder()).unwrap().is_none(), level == 1);
+        assert!(matches!(scene.act(ask(acquire(), 0)), Answer::Granted(..)));
+    }
+}
+
+#[test]
+fn l31_a_writer_holds_readers_back_only_while_it_polls() {
+    let scene = Scene::new();
+    let lock = ready(DistributedReadWriteLock::open(&scene.gateway, "/l")).unwrap();
+    let _first = ready(lock.read()).unwrap();
+    assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
+    let second = lock.read();
+    assert_eq!(ready(lock.readers()).unwrap(), 1);
+    assert_eq!(scene.end_poll(), Answer::Busy);
+    let _second = ready(second).unwrap();
+    assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
+    assert!(ready(lock.try_read()).unwrap().is_none());
+}
+
+#[test]
+fn l31_a_grant_passes_on_if_its_caller_has_just_left() {
+    let scene = Scene::new();
+    let lock = scene.lock();
+    let guard = ready(lock.lock()).unwrap();
+    assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
+    ready(guard.unlock()).unwrap();
+    assert_eq!(scene.act(Action::Abandon(name(), POLL.number)), Answer::Done);
+    assert_eq!(ready(lock.holder()).unwrap(), None);
 }

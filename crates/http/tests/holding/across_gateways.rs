@@ -37,8 +37,12 @@ async fn l31_grants_tasks_and_places_outlive_their_gateway() {
         Box::new(behind)
     };
     let poll = format!("{LOCK}?wait_ms=30000");
-    let (stopped, _behind) = tokio::join!(first.put(&poll, ""), stop);
+    let (stopped, behind) = tokio::join!(first.put(&poll, ""), stop);
     assert_eq!(stopped.problem(), (503, "unavailable"));
+    assert_eq!(second.put(&format!("{LOCK}?wait_ms=1"), "").await.problem(), (409, "held"));
+    let first_waiter = second.get(LOCK).await.ok()["waiters"][0]["session"].clone();
+    assert_eq!(first_waiter, second.get("/v1/elections/leader/e").await.ok()["session"]);
+    drop(behind);
     let (granted, unlocked) = tokio::join!(second.put(&poll, ""), guard.unlock());
     unlocked.unwrap();
     granted.ok();
@@ -163,6 +167,14 @@ async fn a_lock_of_the_first_release_can_be_held() {
     };
     let poll = format!("{LOCK}?wait_ms=30000");
     assert!(tokio::join!(rival.put(&poll, ""), release).0.ok()["token"].as_u64() > grant["token"].as_u64());
+
+    // The lock passes over an absent caller, and goes to it when it returns.
+    assert_eq!(holder.put(&format!("{LOCK}?wait_ms=1"), "").await.problem(), (409, "held"));
+    for _ in 0..2 {
+        let grant = rival.put(LOCK, "").await.ok();
+        rival.delete(&format!("{LOCK}?grant={}", grant["grant"])).await.ok();
+    }
+    holder.put(LOCK, "").await.ok();
 }
 
 #[tokio::test]

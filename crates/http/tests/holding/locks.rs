@@ -74,9 +74,10 @@ async fn a_waiter_keeps_its_place_between_polls() {
     let poll = format!("{LOCK}?wait_ms=20");
     assert_eq!(waiter.put(&poll, "").await.problem(), (409, "held"));
     until_waiters(&atomix, "/l", 1).await;
-    let _behind = lock.lock();
+    let behind = lock.lock();
     assert_eq!(waiter.put(&poll, "").await.problem(), (409, "held"));
     assert_eq!(http.get(LOCK).await.ok()["waiters"][0]["session"], number);
+    drop(behind);
     guard.unlock().await.unwrap();
     waiter.put(&format!("{LOCK}?wait_ms=30000"), "").await.ok();
 }

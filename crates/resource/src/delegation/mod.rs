@@ -7,8 +7,11 @@
 //! session of its own. So gateways keep nothing.
 //!
 //! Each holding has an instance of its own, and its request has the sequence [`REQUEST`]. So a gateway can encode
-//! the commands that end a holding in advance, and the registry needs only one hook of a kind:
+//! the commands that end a holding in advance, and the registry needs to know little of a kind: see
 //! [`Holdable`].
+//!
+//! A request is *absent* between two polls. It keeps its place, but its resource passes over it, because the caller
+//! has had its answer and may never ask again.
 //!
 //! | module | job |
 //! |---|---|
@@ -18,10 +21,12 @@
 //! | `agent` | acts for one session at its resources |
 //! | `registry` | applies commands, timers and the end of a session |
 //! | `admission` | what a leader asks before it logs a command |
+//! | `legacy` | frozen rules for the entries of earlier releases |
 
 mod admission;
 mod agent;
 mod client;
+mod legacy;
 mod registry;
 mod session;
 mod table;

@@ -3,10 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use atomix_protocol::client::EndReason;
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, InstanceId, SessionId, limits};
 use atomix_session::{Context as EntryContext, TimerId};
 
 use super::agent::Agent;
+use super::legacy;
 use super::session::{Delegate, LINGER, Stage};
 use super::wire::{Action, Answer, Command, Key, Shortage, Terms};
 use crate::registry::Registry;
@@ -125,10 +127,18 @@ impl Registry {
         self.state.delegations.set_timer(cx);
     }
 
+    /// Handles the first entry of a leader.
+    pub(crate) fn postpone_delegations(&mut self, cx: &mut EntryContext<'_>) {
+        let postpone =
+            if self.is_on(cx, Feature::AbsentCallers) { Delegate::postpone } else { legacy::postpone };
+        self.state.delegations.postpone_deadlines(cx, postpone);
+    }
+
     /// Removes a session that has ended, if it was delegated. The ordinary clean-up follows.
     pub(crate) fn end_delegation(&mut self, cx: &mut EntryContext<'_>, id: SessionId) {
         if let Some(mut session) = self.state.delegations.take(id) {
             Agent { registry: self, cx, id, session: &mut session }.dissolve();
+            self.state.delegations.note_absences(id, &session);
             self.state.delegations.set_timer(cx);
         }
     }

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
-use atomix_protocol::{ClusterTime, InstanceId, SessionId, codec};
+use atomix_protocol::{ClusterTime, InstanceId, SessionId, codec, limits};
 use atomix_session::Context as EntryContext;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
@@ -12,8 +12,11 @@ use super::wire::{Call, Name, Origin, wake_address};
 use crate::receipts::wire::{Hash, hash};
 
 /// Maximum time for which a request keeps its place, or a grant waits, without a poll. Other clients may wait
-/// that long for a caller that has gone.
+/// that long for a gateway that has died.
 pub(super) const LINGER: Duration = Duration::from_secs(2);
+/// Time that a new leader gives sessions and waits. Within that time, a gateway has either reconnected or lost its
+/// own session.
+pub(super) const LEADER_CHANGE_GRACE: Duration = limits::SESSION_TIMEOUT;
 /// Number of ended takes for which a session recognises a repeated request. As many empty ones come on top.
 const REMEMBERED: usize = 1_024;
 /// Maximum number of polls of one request. A poll that is displaced gets no event, and learns the result when it resumes.
@@ -141,9 +144,37 @@ impl Delegate {
         if self.is_cut_off {
             return self.horizon();
         }
-        let polls = self.holdings.values().filter_map(Holding::asked).flat_map(|asked| &asked.polls);
-        let last = polls.map(|(_, until)| *until).fold(self.last_request, Ord::max);
-        last.plus(self.ttl()).max(self.kept_until)
+        self.silent_from().plus(self.ttl()).max(self.kept_until)
+    }
+
+    /// Returns the time of the last request, or the end of the last poll.
+    fn silent_from(&self) -> ClusterTime {
+        let polls = self.holdings.values().filter_map(|holding| holding.asked()?.polled_until());
+        polls.fold(self.last_request, Ord::max)
+    }
+
+    /// Gives gateways the time to find a new leader. All leaders together add at most one grace period to a
+    /// deadline, so a dead caller ends although leaders keep changing. A deadline that has passed stays, because
+    /// the caller may have learned of it.
+    pub(super) fn postpone(&mut self, now: ClusterTime) {
+        let postponed = |own_deadline: ClusterTime| now.min(own_deadline).plus(LEADER_CHANGE_GRACE);
+        let is_protected = now < self.kept_until;
+        if now < self.end() {
+            self.kept_until = self.kept_until.max(postponed(self.silent_from().plus(self.ttl())));
+        }
+        for holding in self.holdings.values_mut() {
+            if let Stage::Asked(asked) = &mut holding.stage
+                && now < asked.until
+            {
+                let until = match asked.polled_until() {
+                    Some(polled_until) => postponed(polled_until.plus(LINGER)),
+                    // The time of the last poll is not kept, so only the first leader of a series counts.
+                    None if is_protected => continue,
+                    None => postponed(now),
+                };
+                asked.until = asked.until.max(until);
+            }
+        }
     }
 
     /// Returns the next time at which the session or one of its holdings needs the registry.
@@ -205,6 +236,11 @@ impl Holding {
         if let Stage::Asked(asked) = &self.stage { Some(asked) } else { None }
     }
 
+    /// Returns whether this is a request for which no poll waits.
+    pub(super) fn is_absent(&self) -> bool {
+        self.asked().is_some_and(|asked| asked.polls.is_empty())
+    }
+
     pub(super) fn promised(&self) -> Option<&Promised> {
         if let Stage::Promised(promised) = &self.stage { Some(promised) } else { None }
     }
@@ -245,6 +281,11 @@ impl Holding {
 }
 
 impl Asked {
+    /// Returns the end of the last poll in progress.
+    fn polled_until(&self) -> Option<ClusterTime> {
+        self.polls.iter().map(|(_, until)| *until).max()
+    }
+
     /// Continues a poll until a time, or ends it. The request outlasts its last poll by `linger`.
     pub(super) fn set_poll(
         &mut self,

@@ -1,21 +1,16 @@
 //! All delegated sessions, and the timer for the earliest of their deadlines.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use atomix_protocol::client::EndReason;
-use atomix_protocol::{ClusterTime, SessionId, limits};
+use atomix_protocol::{ClusterTime, InstanceId, SessionId};
 use atomix_session::{Context as EntryContext, TimerId};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::session::{Delegate, Stage};
+use super::session::Delegate;
 use super::wire::Origin;
 use crate::state::ordered::Ordered;
-
-/// Time for which a new leader ends no session and no wait. Within that time, a gateway has either reconnected or
-/// lost its own session.
-const LEADER_CHANGE_GRACE: Duration = limits::SESSION_TIMEOUT;
 
 /// The delegated sessions.
 #[derive(Clone, Debug, Default)]
@@ -27,6 +22,9 @@ pub(crate) struct Delegations {
     deadlines: OrdSet<(ClusterTime, SessionId)>,
     /// The sessions that count for the limits of gateways. Invariant: derived from `sessions`.
     origins: OrdSet<(Origin, SessionId)>,
+    /// The absent requests of each session that has any, in ascending order. They stay while their session is taken
+    /// out, because resources ask for them then. Invariant: between entries, derived from `sessions`.
+    absent: OrdMap<SessionId, Vec<InstanceId>>,
     /// The session that the present entry ends. `None` between entries.
     ending: Option<(SessionId, EndReason)>,
 }
@@ -56,6 +54,23 @@ impl Delegations {
         of_gateway.fold((0, 0), |(all, own), (other, _)| (all + 1, own + u64::from(*other == origin)))
     }
 
+    /// Returns whether a request only keeps its place, because no poll waits for it.
+    #[inline]
+    pub(crate) fn is_absent(&self, session: SessionId, instance: InstanceId) -> bool {
+        self.absent.get(&session).is_some_and(|absent| absent.binary_search(&instance).is_ok())
+    }
+
+    /// Updates the absent requests of a session.
+    pub(super) fn note_absences(&mut self, session: SessionId, delegate: &Delegate) {
+        let absent = delegate.holdings.iter().filter(|(_, holding)| holding.is_absent());
+        let absent = Vec::from_iter(absent.map(|(instance, _)| *instance));
+        if absent.is_empty() {
+            self.absent.remove(&session);
+        } else {
+            self.absent.insert(session, absent);
+        }
+    }
+
     /// Takes a session out for a change.
     pub(super) fn take(&mut self, session: SessionId) -> Option<Delegate> {
         let delegate = self.sessions.remove(&session)?;
@@ -66,6 +81,7 @@ impl Delegations {
 
     /// Adds a session. [`Delegations::set_timer`] must follow.
     pub(super) fn put(&mut self, session: SessionId, delegate: Delegate) {
+        self.note_absences(session, &delegate);
         self.deadlines.insert((delegate.due(), session));
         if !delegate.is_cut_off {
             self.origins.insert((delegate.origin, session));
@@ -132,22 +148,14 @@ impl Delegations {
         self.change_all(|delegate| delegate.is_cut_off = true);
     }
 
-    /// Gives gateways the time to find a new leader. A deadline that has passed stays, because a caller may have
-    /// learned of it.
-    pub(crate) fn postpone_deadlines(&mut self, cx: &mut EntryContext<'_>) {
-        let (now, until) = (cx.time(), cx.time().plus(LEADER_CHANGE_GRACE));
-        self.change_all(|delegate| {
-            if now < delegate.end() {
-                delegate.kept_until = delegate.kept_until.max(until);
-            }
-            for holding in delegate.holdings.values_mut() {
-                if let Stage::Asked(asked) = &mut holding.stage
-                    && now < asked.until
-                {
-                    asked.until = asked.until.max(until);
-                }
-            }
-        });
+    /// Gives gateways the time to find a new leader.
+    pub(super) fn postpone_deadlines(
+        &mut self,
+        cx: &mut EntryContext<'_>,
+        postpone: fn(&mut Delegate, ClusterTime),
+    ) {
+        let now = cx.time();
+        self.change_all(|delegate| postpone(delegate, now));
         self.set_timer(cx);
     }
 }
@@ -172,9 +180,9 @@ impl<'de> Deserialize<'de> for Delegations {
 
 #[cfg(test)]
 mod tests {
-    use atomix_protocol::{InstanceId, codec};
+    use atomix_protocol::codec;
 
-    use super::super::session::{Asked, Holding, Lost, PollId, Promised};
+    use super::super::session::{Asked, Holding, Lost, PollId, Promised, Stage};
     use super::super::wire::{Call, Name};
     use super::*;
 

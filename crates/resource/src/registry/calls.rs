@@ -111,6 +111,7 @@ impl State {
             timers: &mut self.timers,
             ending: &self.ending,
             revocations: &self.revocations,
+            delegations: &self.delegations,
             finished: &mut is_finished,
             has_granted: &mut has_granted,
             overdue: &mut overdue,

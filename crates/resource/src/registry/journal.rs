@@ -15,6 +15,7 @@ use imbl::{OrdMap, OrdSet, Vector};
 
 use super::machine::{AnyMachine, Machine, unshared};
 use super::stopped::{Notification, guarded};
+use crate::delegation::Delegations;
 use crate::fencing::TokenCheck;
 use crate::revocation::Revocations;
 use crate::state::context::{Caller, CommandContext, Context, Work, with_query_revision};
@@ -129,6 +130,7 @@ impl Record {
             timers: &mut OrdMap::new(),
             ending: &OrdMap::new(),
             revocations: &Revocations::default(),
+            delegations: &Delegations::default(),
             finished: &mut false,
             has_granted: &mut false,
             overdue: &mut Vec::new(),

@@ -84,6 +84,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn opened_unused(&mut self, configuration: &Bytes, is_on: &dyn Fn(Feature) -> bool);
     fn session_closes(&mut self, session: SessionId);
     fn leader_changed(&mut self, cx: &mut Context<'_>);
+    fn presence_changed(&mut self, cx: &mut Context<'_>);
     fn queue_gauges(&self, now: ClusterTime) -> Option<QueueGauges>;
     fn size_change(&self, measure: Measure, caller: Caller, number: u16, body: &Bytes) -> Option<SizeChange>;
     fn standing(&self, request: Caller) -> Standing;
@@ -172,6 +173,12 @@ impl<R: Resource> Machine for R {
     fn leader_changed(&mut self, cx: &mut Context<'_>) {
         if let Some(leader_changed) = R::HOOKS.leader_changed {
             leader_changed(self, cx);
+        }
+    }
+
+    fn presence_changed(&mut self, cx: &mut Context<'_>) {
+        if let Some(presence_changed) = R::HOOKS.presence_changed {
+            presence_changed(self, cx);
         }
     }
 

@@ -246,7 +246,7 @@ impl StateMachine for Registry {
     }
 
     fn leader_changed(&mut self, cx: &mut EntryContext<'_>) {
-        self.state.delegations.postpone_deadlines(cx);
+        self.postpone_delegations(cx);
         if self.is_on(cx, Feature::LeaderChanges) {
             self.note_leader(cx);
         }

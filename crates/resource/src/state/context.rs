@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::garbage::Garbage;
 use super::recorder::Recorder;
+use crate::delegation::Delegations;
 use crate::encoding::Encoding;
 use crate::fencing::TokenCheck;
 use crate::revocation::Revocations;
@@ -132,6 +133,8 @@ pub struct Context<'a> {
     pub(crate) ending: &'a OrdMap<SessionId, Option<ResourceId>>,
     /// Knows the sessions that are expelled.
     pub(crate) revocations: &'a Revocations,
+    /// Knows the requests that are absent.
+    pub(crate) delegations: &'a Delegations,
     /// Set to `true` if the resource is to be deleted after this call.
     pub(crate) finished: &'a mut bool,
     /// Set to `true` if the resource grants a fencing token in this call.
@@ -338,6 +341,11 @@ impl Context<'_> {
     #[must_use]
     pub fn is_on(&self, feature: Feature) -> bool {
         self.entry.is_on(feature)
+    }
+
+    /// Returns whether a grant must pass over a waiting request, because it is [absent](crate::delegation).
+    pub(crate) fn is_absent(&self, request: Caller) -> bool {
+        self.delegations.is_absent(request.session, request.instance) && self.is_on(Feature::AbsentCallers)
     }
 
     /// Returns the requests that the present transaction completes. If one of them has lost its grant, the

@@ -73,6 +73,9 @@ pub struct Hooks<R: Resource> {
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
     /// Lets [delegated sessions](crate::delegation) hold the kind's grants.
     pub holdable: Option<Holdable<R>>,
+    /// Learns that a waiting request has become [absent](crate::delegation), or has returned. Grants what is
+    /// possible now. A holdable kind needs it if its requests wait in [`Grants`](crate::grant::Grants).
+    pub presence_changed: Option<fn(&mut R, &mut Context<'_>)>,
     /// [`Hooks::IN_PIECES`] for a kind whose state can be large. It takes the place of [`Resource::restore`].
     pub read_in_pieces: Option<ReadInPieces<R>>,
 }
@@ -101,6 +104,7 @@ impl<R: Resource> Hooks<R> {
         restored_at: None,
         queue_gauges: |_, _| None,
         holdable: None,
+        presence_changed: None,
         read_in_pieces: None,
     };
 

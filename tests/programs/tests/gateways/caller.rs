@@ -207,6 +207,11 @@ impl Session<'_> {
                 break reply;
             }
             assert_eq!(reply.code(), "held", "{reply:?}");
+            if wait_ms > 0 && self.model.phase() == Phase::Faults && self.one_in(2) {
+                // Other requests pass this one. The caller returns before or after it has lost its place.
+                mark("turn skipped");
+                sleep(self.millis(3_000)).await;
+            }
             sleep(self.millis(100)).await;
         };
         mark(name);

@@ -9,7 +9,9 @@
 //! | `caller` | what a caller does, and what it may expect of each answer |
 //! | `rival` | the Rust client |
 //! | `model` | the checker |
+//! | `absence` | scripts in which a caller that has gone must not delay the others |
 
+mod absence;
 mod caller;
 mod model;
 mod request;
@@ -37,6 +39,7 @@ const MARKS: &[&str] = &[
     "task",
     "granted after a wait",
     "renewed at another gateway",
+    "turn skipped",
     "revoked",
     "late release refused",
     "take repeated",

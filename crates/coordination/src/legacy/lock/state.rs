@@ -18,8 +18,8 @@ use super::op::{Acquire, Acquired, Cancel, Inspect, Inspection, LockEvent, LockO
 /// The holder of a lock, and the requests that wait. A request is named by the command that made it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LockState {
-    /// The holder and its token. Invariant: without a holder no request waits, and the lock is not being
-    /// deleted.
+    /// The holder and its token. Invariant: without a holder only absent requests wait, and the lock is not
+    /// being deleted.
     holder: Option<(Caller, Index)>,
     queue: WaitQueue<()>,
     /// Set by a forced deletion: the lock is deleted when its holder has given it back.
@@ -42,12 +42,19 @@ impl LockState {
         if self.deleting {
             cx.finish_deletion();
         }
-        if let Some((next, ())) = self.queue.next_holder(cx) {
+        self.serve(cx);
+        true
+    }
+
+    /// Gives a free lock to the next request.
+    fn serve(&mut self, cx: &mut Context<'_>) {
+        if self.holder.is_none()
+            && let Some((next, ())) = self.queue.next_holder(cx)
+        {
             self.queue.leave(cx, next);
             let token = self.grant(cx, next);
             cx.publish([next], &LockEvent::Granted { contender: next.sequence, token });
         }
-        true
     }
 }
 
@@ -60,6 +67,7 @@ impl Resource for LockState {
             standing: Self::standing,
             commands: Commands { requests: &[Acquire::NUMBER], changes: &[], endings: &[Cancel::NUMBER] },
         }),
+        presence_changed: Some(Self::serve),
         ..Hooks::NONE
     };
     type Operations = LockOperations;

@@ -32,6 +32,7 @@ impl Resource for Semaphore {
             standing: Self::standing,
             commands: Commands { requests: &[Acquire::NUMBER], changes: &[], endings: &[Leave::NUMBER] },
         }),
+        presence_changed: Some(|semaphore, cx| semaphore.0.serve(cx)),
         ..Hooks::NONE
     };
     type Operations = SemaphoreOperations;

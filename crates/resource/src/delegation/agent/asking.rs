@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use atomix_protocol::envelope::{OpenReply, OpenResource, Sharing};
+use atomix_protocol::feature::Feature;
 use atomix_protocol::{InstanceId, SessionId, limits};
 use bytes::Bytes;
 
@@ -88,8 +89,45 @@ impl Agent<'_, '_> {
         };
         if is_unwanted {
             self.cancel(instance);
+        } else {
+            self.begin_absence(instance);
         }
         Answer::Done
+    }
+
+    /// Lets other requests pass a request, if its last poll has ended.
+    fn begin_absence(&mut self, instance: InstanceId) {
+        let is_absent = self.session.holdings.get(&instance).is_some_and(Holding::is_absent);
+        if !is_absent || !self.registry.is_on(self.cx, Feature::AbsentCallers) {
+            return;
+        }
+        if self.standing(instance) == Standing::Waiting {
+            self.report_presence(instance);
+        } else {
+            // A grant may have come just before the caller left.
+            self.cancel(instance);
+        }
+    }
+
+    /// Lets an absent request compete again from its place, because a poll has come.
+    fn end_absence(&mut self, instance: InstanceId, poll: PollId) {
+        let (now, linger) = (self.cx.time(), self.linger());
+        if self.registry.state.delegations.is_absent(self.id, instance)
+            && self.registry.is_on(self.cx, Feature::AbsentCallers)
+            && let Some(Holding { stage: Stage::Asked(asked), .. }) = self.session.holdings.get_mut(&instance)
+        {
+            asked.set_poll(poll, Some(now), now, linger);
+            self.report_presence(instance);
+        }
+    }
+
+    /// Tells the resource of a request that an absence has begun or ended.
+    fn report_presence(&mut self, instance: InstanceId) {
+        let state = &mut self.registry.state;
+        state.delegations.note_absences(self.id, self.session);
+        if let Some(resource) = state.instance_of(self.id, instance) {
+            state.change(self.cx, resource, |machine, mut context| machine.presence_changed(&mut context));
+        }
     }
 
     /// Ends a request that waits. It never ends a grant, because a late repetition could hit a later one.
@@ -139,6 +177,7 @@ impl Agent<'_, '_> {
     ) -> Answer {
         let (now, ttl, linger) = (self.cx.time(), self.session.ttl(), self.linger());
         let id = PollId(gateway, poll.number);
+        self.end_absence(instance, id);
         let standing = self.standing(instance);
         let Some(Holding { name, stage, .. }) = self.session.holdings.get_mut(&instance) else {
             return Answer::Lost;
@@ -165,6 +204,7 @@ impl Agent<'_, '_> {
             }
             (Stage::Asked(asked), Standing::Waiting) if name.key.is_none() => {
                 asked.set_poll(id, None, now, linger);
+                self.begin_absence(instance);
                 Answer::Busy
             }
             (Stage::Asked(_), Standing::Waiting) => {

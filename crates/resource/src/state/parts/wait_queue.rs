@@ -132,14 +132,43 @@ impl<T: Clone> WaitQueue<T> {
     }
 
     /// As [`WaitQueue::first`], and also removes the commands of [expelled](crate::revocation) sessions. Such
-    /// a session would keep a grant unused until its timeout has passed.
+    /// a session would keep a grant unused until its timeout has passed. A caller over HTTP keeps its place
+    /// between two of its requests, but is passed over meanwhile.
     pub fn next_holder(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
+        self.next_holder_from(cx, &mut Index(0))
+    }
+
+    /// As [`WaitQueue::next_holder`]. The commands before `place` were passed over already. It advances, so a
+    /// series of grants looks at each absent command once.
+    pub(crate) fn next_holder_from(
+        &mut self,
+        cx: &mut Context<'_>,
+        place: &mut Index,
+    ) -> Option<(Caller, &T)> {
         while let Some((command, _)) = self.first(cx)
             && cx.is_expelled(command.session)
         {
             self.leave(cx, command);
         }
-        self.queue.get_min().map(|(_, (command, wants))| (*command, wants))
+        self.first_present(cx, place)
+    }
+
+    /// Returns whether a command waits that a new one must not pass.
+    pub(crate) fn has_present(&mut self, cx: &mut Context<'_>) -> bool {
+        self.first(cx).is_some() && self.first_present(cx, &mut Index(0)).is_some()
+    }
+
+    /// Returns the first command. If that is absent, returns the first one from `place` on that can use a grant.
+    fn first_present(&self, cx: &Context<'_>, place: &mut Index) -> Option<(Caller, &T)> {
+        let (_, (first, wants)) = self.queue.get_min()?;
+        if !cx.is_absent(*first) {
+            return Some((*first, wants));
+        }
+        let (found, (command, wants)) = self.queue.range(*place..).find(|(_, (command, _))| {
+            !cx.is_absent(*command) && !cx.has_ended(command.session) && !cx.is_expelled(command.session)
+        })?;
+        *place = *found;
+        Some((*command, wants))
     }
 
     /// Moves the commands of a session behind all others. Returns whether it has any.
