@@ -131,3 +131,11 @@ pub const PORT: u16 = 8_700;
 pub const READ_WAIT: Duration = Duration::from_secs(5);
 /// Time after which a server regards a call of a resource as hung.
 pub const RESOURCE_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Returns the size of the longest command that a server accepts with this setting: 8 KiB more for each MiB. An
+/// import needs them, because it sends a value with its history, such as the errors of a task.
+#[doc(hidden)]
+#[must_use]
+pub const fn with_headroom(command_bytes: usize) -> usize {
+    command_bytes.saturating_add(command_bytes / 128)
+}

@@ -116,7 +116,7 @@ pub(crate) fn engine_options(
     }
     engine.session_timeouts = options.session_timeouts;
     engine.reader_session_timeout = options.reader_session_timeout;
-    engine.command_bytes = options.command_bytes;
+    engine.command_bytes = limits::with_headroom(options.command_bytes);
     engine.reply_bytes =
         transport.frame_bytes().min(options.link_bytes).saturating_sub(oversize::HEADER_BYTES);
     engine.snapshot_log_bytes = options.snapshot_log_bytes;

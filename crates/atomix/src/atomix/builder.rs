@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_client::ClientOptions;
-use atomix_protocol::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN};
+use atomix_protocol::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN, with_headroom};
 use atomix_protocol::{Address, ClientId};
 use atomix_transport::Transport;
 
@@ -222,7 +222,10 @@ impl AtomixBuilder {
 
     /// Returns a client that connects when it is first used.
     pub(crate) fn lazy(mut self, servers: Vec<Address>) -> Result<Atomix, Error> {
-        check_command_bytes(self.options.command_bytes)?;
+        // An import sends all that any server accepts.
+        if self.options.command_bytes != with_headroom(COMMAND_BYTES_MAX) {
+            check_command_bytes(self.options.command_bytes)?;
+        }
         self.options.servers = servers;
         let (transport, renewal) = self.credentials.renewable()?;
         Ok(Atomix::lazy(self.options, transport, GuestRoutes::of(&renewal)))
