@@ -59,7 +59,7 @@ pub(crate) struct Import {
     /// Add the tasks also to a queue that has some
     #[arg(long)]
     pub(crate) append: bool,
-    /// Import also if this cluster's fencing tokens and ids are lower than those of the exported one
+    /// Don't raise this cluster's fencing tokens and ids above those of the exported one
     #[arg(long)]
     pub(crate) allow_lower_tokens: bool,
     /// Print JSON

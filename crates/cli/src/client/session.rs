@@ -48,7 +48,7 @@ impl At {
 
 /// Connects, runs a command, and closes the session.
 pub(crate) async fn with<T>(cluster: &Cluster, command: impl AsyncFnOnce(&Atomix) -> Result<T>) -> Result<T> {
-    with_client(cluster, false, command).await
+    with_settings(cluster, std::convert::identity, command).await
 }
 
 /// As [`with`], over a client that may recover: see [`connect`].
@@ -57,23 +57,37 @@ pub(crate) async fn with_client<T>(
     recovers: bool,
     command: impl AsyncFnOnce(&Atomix) -> Result<T>,
 ) -> Result<T> {
+    with_settings(cluster, |builder| if recovers { builder.recover() } else { builder }, command).await
+}
+
+/// As [`with`], over a client whose settings `adjust` has changed.
+pub(crate) async fn with_settings<T>(
+    cluster: &Cluster,
+    adjust: impl Fn(AtomixBuilder) -> AtomixBuilder,
+    command: impl AsyncFnOnce(&Atomix) -> Result<T>,
+) -> Result<T> {
     let mut value = None;
     let keep = &mut value;
     let command = move |atomix: Atomix| {
         async move { command(&atomix).await.map(|value| *keep = Some(value)) }.boxed_local()
     };
-    run(cluster, recovers, Box::new(command)).await?;
+    run(cluster, &adjust, Box::new(command)).await?;
     Ok(value.expect("a command that succeeds has a value"))
 }
 
 /// A command of any type.
 type Command<'a> = Box<dyn FnOnce(Atomix) -> LocalBoxFuture<'a, Result<()>> + 'a>;
 
-/// The body of [`with_client`]. It has no type parameter, so that it is compiled once.
-async fn run(cluster: &Cluster, recovers: bool, command: Command<'_>) -> Result<()> {
+/// The body of [`with_settings`]. It has no type parameter, so that it is compiled once.
+async fn run(
+    cluster: &Cluster,
+    adjust: &dyn Fn(AtomixBuilder) -> AtomixBuilder,
+    command: Command<'_>,
+) -> Result<()> {
     let mut parent_ended = pin!(signals::parent_ended(cluster.exit_with_stdin));
+    let settings = adjust(builder(cluster, TIMEOUT)?);
     let atomix = tokio::select! {
-        connected = connect(cluster, TIMEOUT, recovers) => connected?,
+        connected = connect_with(settings, cluster) => connected?,
         failure = &mut parent_ended => return Err(failure),
     };
     let (result, limit) = tokio::select! {

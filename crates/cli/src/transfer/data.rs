@@ -7,7 +7,7 @@ use base64::Engine as _;
 use base64::prelude::BASE64_STANDARD;
 
 /// Greatest integer that a float of 64 bits holds along with all smaller ones.
-const EXACT_INTEGER: u128 = (1 << 53) - 1;
+pub(super) const EXACT_INTEGER: u128 = (1 << 53) - 1;
 /// Maximum nesting that is written as JSON. A tagged map takes three levels, and parsers allow about 128.
 const MAX_DEPTH: usize = 32;
 const ENCODED: &str = "$encoded";
@@ -86,7 +86,7 @@ fn with_tags(data: Any, depth: usize) -> Option<Any> {
         Any::Bytes(bytes) => as_text("$bytes", BASE64_STANDARD.encode(bytes)),
         Any::Some(content) => tagged("$some", inner(*content)?),
         Any::List(elements) => Any::List(elements.into_iter().map(inner).collect::<Option<_>>()?),
-        Any::Map(entries) if is_plain(&entries) => {
+        Any::Map(entries) if is_plain(&entries) && keeps_order(&entries) => {
             let entries = entries.into_iter().map(|(key, value)| Some((key, inner(value)?)));
             Any::Map(entries.collect::<Option<_>>()?)
         }
@@ -103,6 +103,17 @@ fn with_tags(data: Any, depth: usize) -> Option<Any> {
 fn is_plain(entries: &[(Any, Any)]) -> bool {
     let mut keys = std::collections::HashSet::new();
     !has_tag(entries) && entries.iter().all(|(key, _)| matches!(key, Any::Text(key) if keys.insert(key)))
+}
+
+/// Returns whether JavaScript keeps the order of these fields. It moves names that are numbers to the front, and
+/// sorts them.
+fn keeps_order(entries: &[(Any, Any)]) -> bool {
+    entries.is_sorted_by_key(|(key, _)| match key {
+        Any::Text(name) => {
+            name.parse::<u32>().ok().filter(|number| number.to_string() == *name).unwrap_or(u32::MAX)
+        }
+        _ => u32::MAX,
+    })
 }
 
 fn without_tags(json: Any) -> Result<Any, String> {
@@ -167,6 +178,7 @@ mod tests {
             (Any::Map(vec![(text("z"), Any::Null), (text("$a"), Any::Null)]), r#"{"z":null,"$a":null}"#),
             (Any::Map(vec![(text("$bytes"), text(""))]), r#"{"$map":[["$bytes",""]]}"#),
             (Any::Map(vec![(Any::Unsigned(1), Any::Bool(true))]), r#"{"$map":[[1,true]]}"#),
+            (Any::Map(vec![(text("10"), Any::Null), (text("9"), Any::Null)]), r#"{"$map":[["10",null],"#),
             (deep, r#"{"$encoded":"kZGR"#),
         ] {
             let bytes = encoding::encode_value(&data).unwrap();

@@ -9,13 +9,15 @@ use atomix::collections::tables::op::Entry;
 use atomix::collections::tables::stored_entries;
 use atomix::coordination::latch::Latch;
 use atomix::coordination::semaphore::Semaphore;
+use atomix::queue::op::Origin;
 use atomix::queue::stored_queue;
-use atomix::resource::{Bytes, ClusterTime, RestoreError, Stored, StoredResource};
+use atomix::resource::{Bytes, ClusterTime, Index, RestoreError, Stored, StoredResource};
 use atomix::shards::Shards;
 use atomix::variables::long::Long;
 use atomix::variables::value::Value;
 use atomix::{Error, QueueSettings};
 use indicatif::ProgressDrawTarget;
+use sha2::{Digest, Sha256};
 
 use super::line::{FORMAT, Header, Line};
 use super::record::{Kind, QueueSetup, Record, milliseconds, short_name};
@@ -64,7 +66,7 @@ pub(crate) async fn run(args: &Export) -> Result {
             .and_then(|time| jiff::Timestamp::try_from(time).ok())
             .map(|time| time.to_string()),
     }));
-    write_resources(resources, now, &mut output)?;
+    write_resources(resources, &header.cluster().to_string(), now, &mut output)?;
     output.line(&Line::End {});
     write(&output.0);
     Ok(())
@@ -85,7 +87,12 @@ impl Output {
     }
 }
 
-fn write_resources(resources: Vec<StoredResource>, now: ClusterTime, output: &mut Output) -> Result {
+fn write_resources(
+    resources: Vec<StoredResource>,
+    cluster: &str,
+    now: ClusterTime,
+    output: &mut Output,
+) -> Result {
     let length = |resource: &StoredResource| resource.state.range().end - resource.state.range().start;
     let bar = progress::step("exporting", Some(resources.iter().map(length).sum()));
     if io::stdout().is_terminal() {
@@ -98,14 +105,16 @@ fn write_resources(resources: Vec<StoredResource>, now: ClusterTime, output: &mu
             bar.set_position(end);
             continue;
         };
-        let StoredResource { path, state, .. } = resource;
+        let StoredResource { id, path, state, .. } = resource;
+        let hash = Sha256::digest(format!("{cluster} {}", id.0));
+        let source = u64::from_le_bytes(std::array::from_fn(|place| hash[place]));
         let unreadable = |RestoreError(reason)| {
             failure!(
                 DataDirectory,
                 "can't read {path}: {reason}; use the version of atomix that the servers run"
             )
         };
-        for record in records(kind, state, now).map_err(unreadable)? {
+        for record in records(kind, source, state, now).map_err(unreadable)? {
             let record = record.map_err(unreadable)?;
             // A record has about as many bytes in the snapshot.
             let bytes = postcard::experimental::serialized_size(&record).unwrap_or_default();
@@ -121,7 +130,8 @@ fn exportable(resource: &StoredResource) -> Option<Kind> {
     Kind::named(&resource.kind).filter(|_| resource.version == STATE_VERSION)
 }
 
-fn records(kind: Kind, mut state: Stored, now: ClusterTime) -> Result<Records, RestoreError> {
+/// `source` identifies the resource among those of all clusters.
+fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Result<Records, RestoreError> {
     let single = match kind {
         Kind::Map | Kind::Set | Kind::MultiMap => {
             let record = move |(key, value, deadline): (_, _, Option<ClusterTime>)| Record::Entry {
@@ -142,7 +152,15 @@ fn records(kind: Kind, mut state: Stored, now: ClusterTime) -> Result<Records, R
             let has_setup = is_configured || is_paused || queue.settings != QueueSettings::default();
             let setup = QueueSetup { settings: queue.settings.into(), is_configured, is_paused };
             let first = has_setup.then_some(Ok(Record::Settings(setup))).into_iter();
-            return Ok(Box::new(first.chain(queue.records.map(|record| record.map(Record::Queued)))));
+            let mut previous: Option<Index> = None;
+            let mut origin = move |id: Index| {
+                let first = previous.replace(id).map_or(id, |previous| previous.plus(1));
+                Origin { queue: source, first, id }
+            };
+            let queued = queue
+                .records
+                .map(move |read| read.map(|(id, record)| Record::Queued(record, id.map(&mut origin))));
+            return Ok(Box::new(first.chain(queued)));
         }
         Kind::Value => {
             let held = state.whole::<Value>()?.exported(now);

@@ -4,6 +4,8 @@ use atomix::queue::Returned;
 use atomix::resource::encoding::Any;
 use serde::{Deserialize, Serialize};
 
+use super::exact;
+
 /// Version of the format.
 pub(super) const FORMAT: u32 = 1;
 
@@ -34,7 +36,9 @@ pub(super) enum Line {
     },
     Latch {
         path: String,
+        #[serde(with = "exact")]
         count: u64,
+        #[serde(with = "exact")]
         left: u64,
     },
     Shards {
@@ -50,6 +54,7 @@ pub(super) struct Header {
     pub(super) format: u32,
     pub(super) path: String,
     pub(super) cluster: String,
+    #[serde(with = "exact")]
     pub(super) index: u64,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) time: Option<String>,
@@ -61,7 +66,7 @@ pub(super) struct Entry {
     pub(super) path: String,
     pub(super) key: Any,
     pub(super) value: Any,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) ttl_ms: Option<u64>,
 }
 
@@ -70,7 +75,7 @@ pub(super) struct Entry {
 pub(super) struct Element {
     pub(super) path: String,
     pub(super) value: Any,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) ttl_ms: Option<u64>,
 }
 
@@ -80,13 +85,13 @@ pub(super) struct Settings {
     pub(super) path: String,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) attempts: Option<u32>,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) patience_ms: Option<u64>,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) capacity: Option<u64>,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) backoff_ms: Option<(u64, u64)>,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) time_limit_ms: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) rate_limit: Option<RateLimit>,
@@ -100,6 +105,7 @@ pub(super) struct Settings {
 #[serde(deny_unknown_fields)]
 pub(super) struct RateLimit {
     pub(super) tasks: u32,
+    #[serde(with = "exact")]
     pub(super) period_ms: u64,
 }
 
@@ -118,11 +124,11 @@ pub(super) struct Task {
     pub(super) headers: Vec<(String, String)>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) priority: i8,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) delay_ms: u64,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) age_ms: u64,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) tick: Option<u64>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) dead: bool,
@@ -132,6 +138,8 @@ pub(super) struct Task {
     pub(super) returned: Option<Returned>,
     #[serde(default, skip_serializing_if = "is_default")]
     pub(super) errors: Vec<TaskError>,
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub(super) origin: Option<String>,
 }
 
 #[derive(PartialEq, Serialize, Deserialize)]
@@ -140,7 +148,7 @@ pub(super) struct TaskError {
     pub(super) attempt: u32,
     pub(super) reason: Returned,
     pub(super) text: String,
-    #[serde(default)]
+    #[serde(default, with = "exact")]
     pub(super) age_ms: u64,
 }
 
@@ -150,10 +158,11 @@ pub(super) struct Schedule {
     pub(super) path: String,
     pub(super) name: String,
     pub(super) text: String,
+    #[serde(with = "exact")]
     pub(super) covered: Vec<(u64, u64)>,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) covered_local: Vec<(u64, u64)>,
-    #[serde(default, skip_serializing_if = "is_default")]
+    #[serde(default, with = "exact", skip_serializing_if = "is_default")]
     pub(super) last_tick: Option<u64>,
 }
 

@@ -5,6 +5,7 @@
 //! time, and keep what they must read twice in a temporary file.
 
 mod data;
+mod exact;
 pub(crate) mod export;
 pub(crate) mod import;
 mod line;

@@ -10,10 +10,10 @@ use atomix::coordination::latch::Latch;
 use atomix::coordination::semaphore::Semaphore;
 use atomix::queue::Queue;
 use atomix::queue::op::{
-    AttemptEnd, Extras, NewTask, QueueRecord, RatedSettings, ScheduleRecord, Span, TaskRecord,
+    AttemptEnd, Extras, NewTask, Origin, QueueRecord, RatedSettings, ScheduleRecord, Span, TaskRecord,
 };
 use atomix::resource::encoding::{Any, decode_value, encode_value};
-use atomix::resource::{Bytes, Resource, limits};
+use atomix::resource::{Bytes, Index, Resource, limits};
 use atomix::shards::{Layout, Shards};
 use atomix::variables::long::Long;
 use atomix::variables::value::Value;
@@ -71,7 +71,7 @@ pub(super) enum Record {
     Value { value: Bytes, ttl_ms: Option<u64> },
     Long(i64),
     Settings(QueueSetup),
-    Queued(QueueRecord),
+    Queued(QueueRecord, Option<Origin>),
     Permits(u32),
     Latch { count: u64, left: u64 },
     Layout { layout: Layout, is_set: bool },
@@ -90,17 +90,17 @@ impl Record {
     pub(super) fn identity(&self) -> Option<(u8, &[u8])> {
         match self {
             Record::Entry { key, .. } => Some((0, key)),
-            Record::Queued(QueueRecord::Task(record)) => {
+            Record::Queued(QueueRecord::Task(record), _) => {
                 let key = record.task.key.as_ref().filter(|_| !record.is_dead)?;
                 Some((1, key.as_bytes()))
             }
-            Record::Queued(QueueRecord::Schedule(name, ..)) => Some((2, name.as_bytes())),
+            Record::Queued(QueueRecord::Schedule(name, ..), _) => Some((2, name.as_bytes())),
             _ => Some((0, &[])),
         }
     }
 
     pub(super) fn is_rerun(&self) -> bool {
-        matches!(self, Record::Queued(QueueRecord::Task(record)) if record.extras.is_rerun)
+        matches!(self, Record::Queued(QueueRecord::Task(record), _) if record.extras.is_rerun)
     }
 
     pub(super) fn into_line(self, kind: Kind, path: String) -> Line {
@@ -114,12 +114,11 @@ impl Record {
                 Line::Long { path, value: Form::Value.written(&bytes) }
             }
             Record::Settings(setup) => Line::Queue(settings_line(path, setup)),
-            Record::Queued(QueueRecord::Task(record)) => Line::Task(task_line(path, record)),
-            Record::Queued(QueueRecord::Schedule(
-                name,
-                ScheduleRecord { text, covered, last_tick },
-                local,
-            )) => {
+            Record::Queued(QueueRecord::Task(record), origin) => Line::Task(task_line(path, record, origin)),
+            Record::Queued(
+                QueueRecord::Schedule(name, ScheduleRecord { text, covered, last_tick }, local),
+                _,
+            ) => {
                 let pairs = |spans: Vec<Span>| spans.iter().map(|span| (span.from, span.to)).collect();
                 let (covered, covered_local) = (pairs(covered), pairs(local));
                 Line::Schedule(line::Schedule { path, name, text, covered, covered_local, last_tick })
@@ -168,12 +167,13 @@ impl Record {
                 (path, Kind::Long, Record::Long(number.map_err(|_| "a `long` is an integer of 64 bits")?))
             }
             Line::Queue(line) => (line.path.clone(), Kind::Queue, Record::Settings(setup_of(&line))),
-            Line::Task(line) => (line.path.clone(), Kind::Queue, Record::Queued(task_of(line)?)),
+            Line::Task(line) => (line.path.clone(), Kind::Queue, task_of(line)?),
             Line::Schedule(line::Schedule { path, name, text, covered, covered_local, last_tick }) => {
                 let spans =
                     |pairs: Vec<(u64, u64)>| pairs.into_iter().map(|(from, to)| Span { from, to }).collect();
                 let record = ScheduleRecord { text, covered: spans(covered), last_tick };
-                (path, Kind::Queue, Record::Queued(QueueRecord::Schedule(name, record, spans(covered_local))))
+                let schedule = QueueRecord::Schedule(name, record, spans(covered_local));
+                (path, Kind::Queue, Record::Queued(schedule, None))
             }
             Line::Semaphore { path, permits } => (path, Kind::Semaphore, Record::Permits(permits)),
             Line::Latch { path, count, left } => (path, Kind::Latch, Record::Latch { count, left }),
@@ -196,7 +196,7 @@ impl Record {
             Record::Entry { key, .. } if key.len() > key_bytes => {
                 Err(format!("the key has {} bytes, and the maximum is {key_bytes}", key.len()))
             }
-            Record::Queued(record) => record.check().map_err(|refusal| refusal.to_string()),
+            Record::Queued(record, _) => record.check().map_err(|refusal| refusal.to_string()),
             Record::Latch { count, left } if left > count => Err("`left` is greater than `count`".into()),
             Record::Layout { layout, .. } => layout.check().map_err(|refusal| refusal.to_string()),
             _ => Ok(()),
@@ -257,7 +257,7 @@ fn setup_of(line: &line::Settings) -> QueueSetup {
     QueueSetup { settings: settings.into(), is_configured: line.configured, is_paused: line.paused }
 }
 
-fn task_line(path: String, record: TaskRecord) -> line::Task {
+fn task_line(path: String, record: TaskRecord, origin: Option<Origin>) -> line::Task {
     let TaskRecord { task, extras, is_dead, attempts, returned, age_ms, tick, errors } = record;
     let error =
         |(age_ms, AttemptEnd { attempt, reason, text })| line::TaskError { attempt, reason, text, age_ms };
@@ -276,14 +276,17 @@ fn task_line(path: String, record: TaskRecord) -> line::Task {
         attempts,
         returned,
         errors: errors.into_iter().map(error).collect(),
+        origin: origin.map(|Origin { queue, first, id }| format!("{queue:016x}:{}-{}", first.0, id.0)),
     }
 }
 
-fn task_of(line: line::Task) -> Result<QueueRecord, String> {
+fn task_of(line: line::Task) -> Result<Record, String> {
     let error =
         |line::TaskError { attempt, reason, text, age_ms }| (age_ms, AttemptEnd { attempt, reason, text });
     let value = Form::Value.read(line.value)?;
-    Ok(QueueRecord::Task(TaskRecord {
+    let wrong = "`origin` is not as an export has written it; remove the field";
+    let origin = line.origin.map(|text| origin_of(&text).ok_or(wrong)).transpose()?;
+    let record = TaskRecord {
         task: NewTask { value, delay_ms: line.delay_ms, priority: line.priority, key: line.key },
         extras: Extras { group: line.group, headers: line.headers, is_rerun: line.rerun },
         is_dead: line.dead,
@@ -292,5 +295,13 @@ fn task_of(line: line::Task) -> Result<QueueRecord, String> {
         age_ms: line.age_ms,
         tick: line.tick,
         errors: line.errors.into_iter().map(error).collect(),
-    }))
+    };
+    Ok(Record::Queued(QueueRecord::Task(record), origin))
+}
+
+fn origin_of(text: &str) -> Option<Origin> {
+    let (queue, ids) = text.split_once(':')?;
+    let (first, id) = ids.split_once('-')?;
+    let queue = u64::from_str_radix(queue, 16).ok()?;
+    Some(Origin { queue, first: Index(first.parse().ok()?), id: Index(id.parse().ok()?) })
 }

@@ -64,6 +64,24 @@ async fn a_queue_in_use_keeps_its_settings_and_its_keys() {
 }
 
 #[tokio::test]
+async fn a_later_export_adds_only_the_tasks_that_are_missing() {
+    let (_cluster, shell) = served().await;
+    import(&shell, ITEMS, "", 0).await;
+    let export = shell.out("export /inbox").await;
+    let lines = Vec::from_iter(export.lines());
+    let [header, _, second, end] = lines[..] else { panic!("{export}") };
+    shell.write("copied", [header, second, second, end].join("\n"));
+    shell.run("import copied --to /out").await.check(2, &["lines 2 and 3"]);
+    assert_eq!(import(&shell, &[header, second, end].join("\n"), "--to /out", 0).await, [1, 0, 0, 0, 0]);
+    assert_eq!(shell.out("queue pop /out").await, "second\n");
+    shell.out("queue push /inbox third").await;
+    assert_eq!(import(&shell, &shell.out("export /inbox").await, "--to /out", 0).await, [2, 1, 0, 0, 0]);
+    for item in ["first\n", "third\n"] {
+        assert_eq!(shell.out("queue pop /out").await, item);
+    }
+}
+
+#[tokio::test]
 async fn a_later_export_with_equal_items_is_another_import() {
     let (_cluster, shell) = served().await;
     for _ in 0..2 {
@@ -75,21 +93,26 @@ async fn a_later_export_with_equal_items_is_another_import() {
 }
 
 #[tokio::test]
-async fn an_export_names_what_it_leaves_out_and_an_import_guards_the_tokens() {
+async fn an_export_names_what_it_leaves_out_and_an_import_keeps_ids_rising() {
     let ((source, first), (_target, second)) = tokio::join!(served(), served());
     let atomix = client(&source).await;
     let number = atomix.long("/team/count").await.expect("a number");
     for _ in 0..100 {
         number.add_and_get(1).await.expect("a sum");
     }
+    let last: u64 = first.out("ids next /team/ids").await.trim().parse().expect("an id");
     second.write("plain", first.out("export /team").await);
     let _guard = atomix.lock("/team/lock").await.expect("a lock").lock().await.expect("a grant");
     let export = first.run("export team/").await;
     export.check(0, &["/team/lock (lock)"]);
-    second.write("locked", export.out);
-    second.run("import locked").await.check(1, &["/team/lock", "fencing tokens", "--allow-lower-tokens"]);
-    second.run("import plain --to /other").await.check(0, &["warning", "fencing tokens"]);
+    // The index of a cluster that was restored.
+    second.write("far", export.out.replace(r#""index":"#, r#""index":220000000000"#));
+    second.run("import far").await.check(1, &["atomix restore", "--allow-lower-tokens"]);
+    second.run("import far --to /other --allow-lower-tokens").await.check(0, &[]);
+    second.run("import plain --to /other").await.check(0, &["empty entries"]);
     assert_eq!(second.out("list").await, "/other/count\tlong\n");
+    let next: u64 = second.out("ids next /other/ids").await.trim().parse().expect("an id");
+    assert!(next > last, "{next} after {last}");
 
     first.run("export /tea").await.check(1, &["nothing at /tea"]);
     first.out("permit token add alice").await;

@@ -39,6 +39,7 @@ async fn a_fault_in_the_last_line_imports_nothing() {
         (entry(r#""key":1,"value":18446744073709551616"#), 2, "$int"),
         (entry(&format!(r#""key":"{long}","value":1"#)), 2, "the maximum is"),
         (entry(&format!(r#""key":1,"value":"{long}""#)), 1, "max-command-bytes"),
+        (entry(&format!(r#""key":1,"value":"{}""#, &long[..1_100_000])), 1, "this cluster's"),
         (format!("{}\n{TASK}", TASK.replace('}', r#","rerun":true}"#)), 2, "line 4: line 3"),
         (r#"{"type":"multimap","path":"/n","key":{"$encoded":""},"value":1}"#.into(), 2, "is no tag here"),
         (r#"{"type":"shards","path":"/s","layout":0}"#.into(), 2, "line 3"),
@@ -63,4 +64,31 @@ async fn an_old_export_warns_of_entries_that_would_have_expired() {
     let expiring = r#"{"type":"value","path":"/v","value":1,"ttl_ms":60000}"#;
     shell.write("input", [&header, GOOD, expiring, r#"{"type":"end"}"#].join("\n"));
     shell.run("import input --dry-run").await.check(0, &["1 of the entries would have expired"]);
+}
+
+#[tokio::test]
+async fn a_delay_counts_from_the_export() {
+    let (_cluster, shell) = served().await;
+    let delayed = r#"{"type":"task","path":"/t","value":"call","delay_ms":86400000}"#;
+    let file = |header: &str| [header, delayed, r#"{"type":"end"}"#].join("\n");
+    shell.write("input", file(HEADER));
+    shell.run("import input --dry-run").await.check(0, &["warning", "begin anew"]);
+    shell.write("input", file(&HEADER.replace('}', r#","time":"2020-01-01T00:00:00Z"}"#)));
+    shell.out("import input").await;
+    assert_eq!(shell.out("queue pop /t").await, "call\n");
+}
+
+#[tokio::test]
+async fn the_largest_task_and_the_largest_number_are_imported() {
+    let (_cluster, shell) = served().await;
+    let value = "x".repeat((1 << 20) - 16);
+    let error = format!(r#"{{"attempt":1,"reason":"Failed","text":"{}"}}"#, &value[..1_024]);
+    let errors = [error.as_str(); 5].join(",");
+    let task = format!(r#"{{"type":"task","path":"/t","value":"{value}","errors":[{errors}]}}"#);
+    let latch =
+        r#"{"type":"latch","path":"/l","count":{"$int":"18446744073709551615"},"left":9007199254740993}"#;
+    shell.write("input", format!("{task}\n{latch}"));
+    shell.out("import input").await;
+    let export = shell.out("export /l").await;
+    assert!(export.contains(r#""left":{"$int":"9007199254740993"}"#), "{export}");
 }

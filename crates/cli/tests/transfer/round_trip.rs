@@ -139,11 +139,12 @@ async fn fill_singles(atomix: &Atomix, folder: &str, random: &mut Random) {
     Handle::<Shards>::open(&session, &path("shards"), &Some(layout), Sharing::Shared).await.expect("shards");
 }
 
-/// Returns the lines without what the passing of time changes.
+/// Returns the lines without what the passing of time or another cluster changes.
 fn content(export: &str) -> Vec<String> {
     fn strip(json: &mut Value) {
         let Some(fields) = json.as_object_mut() else { return };
         fields.remove("age_ms");
+        fields.remove("origin");
         for name in ["ttl_ms", "delay_ms"] {
             if let Some(time) = fields.get_mut(name) {
                 *time = (time.as_u64() > Some(DAY.as_millis() as u64 / 2)).into();

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use atomix_protocol::client::Consistency;
-use atomix_protocol::codec;
 use atomix_protocol::envelope::{DeleteReply, DeleteResource, Envelope};
 use atomix_protocol::question::List;
 pub use atomix_protocol::question::Listed;
@@ -11,6 +10,7 @@ pub use atomix_protocol::sizes::ResourceSize;
 use atomix_protocol::stop::{Resume, ResumeReply};
 pub use atomix_protocol::trouble::Trouble;
 use atomix_protocol::trouble::{FindTroubles, TroublePage};
+use atomix_protocol::{Index, codec};
 use atomix_session::Session;
 
 pub use super::sizes::sizes;
@@ -120,6 +120,17 @@ pub fn exists(
         let outcome = query?.await?;
         codec::from_bytes(&outcome.body).map_err(|_| ResourceError::Undecodable)
     }
+}
+
+/// Logs a command without an effect, and returns its index. It needs the right to read the path.
+#[doc(hidden)]
+pub fn no_op(
+    session: &Arc<dyn Session>,
+    path: &str,
+) -> impl Future<Output = Result<Index, ResourceError>> + Send + use<> {
+    // Servers of all releases log a query that comes as a command, and apply nothing.
+    let logged = session.submit(Envelope::Exists(path.into()).encode(), &mut |_| ());
+    async move { Ok(logged.await?.index) }
 }
 
 /// Returns the resources at a path and below it, in the order of their paths. `/` stands for all. Each part

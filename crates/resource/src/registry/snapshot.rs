@@ -278,6 +278,8 @@ impl Registry {
 /// A resource in a stored snapshot.
 #[derive(Debug)]
 pub struct StoredResource {
+    /// Its id.
+    pub id: ResourceId,
     /// Its path.
     pub path: String,
     /// Its kind.
@@ -299,9 +301,9 @@ pub fn stored_resources(mut snapshot: Stored, under: &str) -> Result<Vec<StoredR
         let mut part = snapshot.split_off_front(length)?;
         let (name, version): (String, u16) = part.read()?;
         if name == RESOURCE {
-            let ResourceHeader { path, kind, .. } = part.read()?;
+            let ResourceHeader { id, path, kind } = part.read()?;
             if is_below(&path, under) {
-                resources.push(StoredResource { path, kind, version, state: part.at(part.range()) });
+                resources.push(StoredResource { id, path, kind, version, state: part.at(part.range()) });
             }
         }
     }

@@ -8,12 +8,14 @@ use std::ops::Range;
 use std::os::unix::fs::FileExt;
 
 use atomix::json;
+use atomix::queue::op::QueueRecord;
 use atomix::resource::encoding::Any;
 use atomix::resource::{Stored, full_path, is_below, is_valid_path};
 use encoding_rs_io::DecodeReaderBytesBuilder;
 use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
+use super::sizes;
 use crate::exit::{Result, bail, failure};
 use crate::output::text::excerpt;
 use crate::resources::values::JSON_BYTES;
@@ -21,8 +23,8 @@ use crate::transfer::line::{FORMAT, Header, Line};
 use crate::transfer::record::{Kind, Record};
 use crate::transfer::{temporary_file, temporary_file_failed};
 
-/// The kinds that hand out fencing tokens or ids as their main work.
-const NUMBERING_KINDS: [&str; 5] = ["lock", "std/lock", "std/election", "std/shards", "std/ids"];
+/// The time of an export is rounded down to this many milliseconds.
+const TIME_PRECISION_MS: u64 = 1_000;
 
 /// An input without a fault.
 pub(super) struct Input {
@@ -36,19 +38,32 @@ pub(super) struct Input {
 pub(super) struct Facts {
     /// Highest log index of the exported clusters.
     pub(super) index: u64,
-    /// A resource that has handed out fencing tokens or ids.
-    pub(super) numbering: Option<String>,
+    /// Where the last export is imported. `None` if the input has no export.
+    pub(super) folder: Option<String>,
+    /// The time of the export from each of these lines on.
+    times: BTreeMap<u64, Option<Timestamp>>,
+    /// Number of delays and times to live in exports of unknown age.
+    pub(super) undated: u64,
     /// Number of records whose time to live is shorter than the age of their export.
     pub(super) expired: u64,
     /// Length and line of the longest record.
     pub(super) longest: (usize, u64),
 }
 
+impl Facts {
+    /// Returns the milliseconds that have certainly passed since the export of a line, if that is known.
+    pub(super) fn age_ms(&self, line: u64) -> Option<u64> {
+        let time = (*self.times.range(..=line).next_back()?.1)?;
+        let age = u64::try_from(Timestamp::now().as_millisecond() - time.as_millisecond()).ok()?;
+        Some(age.saturating_sub(TIME_PRECISION_MS))
+    }
+}
+
 pub(super) struct Resource {
     pub(super) kind: Kind,
     pub(super) records: u64,
     /// A hash of the export and of the path in it. Two exports of a queue can have equal items.
-    pub(super) origin: [u8; 16],
+    pub(super) export_hash: [u8; 16],
     /// The places of its records in the temporary file.
     places: Vec<Range<u64>>,
     /// Whether two of its records may have the same identity.
@@ -71,6 +86,9 @@ impl Input {
             }
             reading.number += 1;
             let number = reading.number;
+            if line.len() <= JSON_BYTES {
+                sizes::check_unparsed(&line, number)?;
+            }
             let record = parse(&line).and_then(|line| line.map_or(Ok(None), |line| reading.understand(line)));
             let wrong = |fault| failure!(Usage, "{name}, line {number}: {fault}; nothing was imported");
             if let Some((path, record)) = record.map_err(wrong)? {
@@ -87,6 +105,11 @@ impl Input {
             }
         }
         Ok(input)
+    }
+
+    /// Returns a path that the import has the right to read.
+    pub(super) fn any_path(&self) -> &str {
+        self.resources.keys().next().or(self.facts.folder.as_ref()).map_or("/", String::as_str)
     }
 
     /// Returns the records of a resource, each with the number of its line.
@@ -125,9 +148,6 @@ struct Reading<'a> {
     number: u64,
     /// The export that has begun and not ended.
     open: Option<Header>,
-    /// Milliseconds since its snapshot, or zero if that is unknown.
-    age_ms: u64,
-    has_export: bool,
     resources: BTreeMap<String, Resource>,
     facts: Facts,
     file: BufWriter<File>,
@@ -142,8 +162,6 @@ impl<'a> Reading<'a> {
             to,
             number: 0,
             open: None,
-            age_ms: 0,
-            has_export: false,
             resources: BTreeMap::new(),
             facts: Facts::default(),
             file: BufWriter::new(temporary_file()?),
@@ -164,21 +182,17 @@ impl<'a> Reading<'a> {
                 self.facts.index = self.facts.index.max(header.index);
                 self.open = Some(header.clone());
                 let time = header.time.as_ref().and_then(|time| time.parse::<Timestamp>().ok());
-                let age = time.map(|time| Timestamp::now().as_millisecond() - time.as_millisecond());
-                self.age_ms = age.and_then(|age| age.try_into().ok()).unwrap_or_default();
-                self.has_export = true;
+                self.facts.times.insert(self.number, time);
+                self.facts.folder = Some(self.to.unwrap_or(header.path.as_str()).to_owned());
             }
-            Line::End {} => self.open = None,
-            Line::Skipped { path, kind } if NUMBERING_KINDS.contains(&kind.as_str()) => {
-                self.facts.numbering = Some(path.clone());
+            Line::End {} => {
+                self.open = None;
+                self.facts.times.insert(self.number, None);
             }
-            Line::Shards { path, .. } => self.facts.numbering = Some(path.clone()),
             _ => {}
         }
         let Some((path, kind, record)) = Record::of(line)? else { return Ok(None) };
-        if let Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } = record {
-            self.facts.expired += u64::from(left < self.age_ms);
-        }
+        self.count_deadline(&record);
         let target = self.target_of(&full_path(&path))?;
         match self.resources.get(&target) {
             Some(other) if other.kind != kind => {
@@ -188,12 +202,30 @@ impl<'a> Reading<'a> {
             None => {
                 let export = self.open.as_ref().map(|export| format!("{} {}", export.cluster, export.index));
                 let hash = Sha256::digest(export.unwrap_or_default() + &path);
-                let origin = std::array::from_fn(|place| hash[place]);
-                let resource = Resource { kind, records: 0, origin, places: Vec::new(), may_repeat: false };
+                let export_hash = std::array::from_fn(|place| hash[place]);
+                let resource =
+                    Resource { kind, records: 0, export_hash, places: Vec::new(), may_repeat: false };
                 self.resources.insert(target.clone(), resource);
             }
         }
         Ok(Some((target, record)))
+    }
+
+    /// Counts a record whose deadline will be later than in the exported cluster.
+    fn count_deadline(&mut self, record: &Record) {
+        let ttl_ms = match record {
+            Record::Entry { ttl_ms: Some(left), .. } | Record::Value { ttl_ms: Some(left), .. } => {
+                Some(*left)
+            }
+            Record::Queued(QueueRecord::Task(record), _) if record.task.delay_ms > 0 => None,
+            _ => return,
+        };
+        match self.facts.age_ms(self.number) {
+            Some(age) => {
+                self.facts.expired += u64::from(ttl_ms.is_some_and(|left| left < age + TIME_PRECISION_MS))
+            }
+            None => self.facts.undated += u64::from(self.open.is_some()),
+        }
     }
 
     fn target_of(&self, path: &str) -> Result<String, String> {
@@ -243,7 +275,7 @@ impl<'a> Reading<'a> {
                 "{name} is cut off: it lacks the last line of an export, {{\"type\":\"end\"}}; export it again; nothing was imported"
             );
         }
-        if self.resources.is_empty() && !self.has_export {
+        if self.resources.is_empty() && self.facts.folder.is_none() {
             bail!(Usage, "{name} is empty: has the export failed? Nothing was imported");
         }
         let file = self.file.into_inner().map_err(temporary_file_failed)?;

@@ -1,16 +1,18 @@
 //! `atomix import`: checks the input, compares it with the cluster, and only then writes.
 
 mod input;
+mod numbers;
 mod pass;
 mod queues;
 mod singles;
+mod sizes;
 mod tables;
 
 use std::fs::File;
 use std::io::{self, IsTerminal};
 use std::path::Path;
 
-use atomix::Atomix;
+use atomix::AtomixBuilder;
 use atomix::host::files::{self, Need};
 use serde_json::json;
 
@@ -22,21 +24,19 @@ use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, failure, note, print_report};
 use crate::output::table::Table;
 
-/// Bytes that a command has beside its record.
-const ENVELOPE_BYTES: usize = 16;
-
 pub(crate) async fn run(args: &Import) -> Result {
     let input = read(&args.file, args.to.as_deref())?;
-    session::with(&args.cluster, async |atomix| {
-        check_cluster(atomix, &input, args).await?;
-        if let expired @ 1.. = input.facts.expired {
-            note(&format!(
-                "warning: {expired} of the entries would have expired since the export; each gets the time that it had left then"
-            ));
+    let settings = |builder: AtomixBuilder| builder.command_bytes(sizes::COMMAND_BYTES);
+    session::with_settings(&args.cluster, settings, async |atomix| {
+        let session = atomix.session().await?;
+        if !args.allow_lower_tokens {
+            numbers::check(&session, &input)?;
         }
+        warn_of_times(&input);
         let compared = Pass::run(atomix, &input, args, false).await;
         let compared =
             compared.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
+        sizes::check(&session, &input).await?;
         let conflicts: u64 = compared.iter().map(|tally| tally.conflicts).sum();
         if args.dry_run || conflicts > 0 {
             report(&input, &compared, args.json);
@@ -47,6 +47,11 @@ pub(crate) async fn run(args: &Import) -> Result {
             bail!("nothing was imported, because the cluster has other content for {conflicts} of the lines");
         }
         if !args.dry_run {
+            if !args.allow_lower_tokens {
+                // This comes first, so that no program sees the data while ids can still repeat.
+                let raised = numbers::raise(&session, &input).await;
+                raised.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
+            }
             let effect = "a part may be imported: run the same command again to import the rest";
             let written = Pass::run(atomix, &input, args, true).await;
             let written = written.map_err(|failure| with_effect(&failure, Exit::OutcomeUnknown, effect))?;
@@ -83,29 +88,17 @@ fn read(file: &Path, to: Option<&str>) -> Result<Input> {
     Input::read(progress::step("checking", length).wrap_read(opened), &name, to)
 }
 
-/// Refuses an input that is valid, but does not suit this cluster.
-async fn check_cluster(atomix: &Atomix, input: &Input, args: &Import) -> Result {
-    let session = atomix.session().await?;
-    let (bytes, line) = input.facts.longest;
-    let limit = session.command_bytes();
-    if bytes + ENVELOPE_BYTES > limit {
-        bail!(
-            "line {line} needs {} bytes, and this cluster's max-command-bytes is {limit}; raise it, or remove the line; nothing was imported",
-            bytes + ENVELOPE_BYTES
-        );
+fn warn_of_times(input: &Input) {
+    if let expired @ 1.. = input.facts.expired {
+        note(&format!(
+            "warning: {expired} of the entries would have expired since the export; each gets the time that it had left then"
+        ));
     }
-    // Fencing tokens and ids come from the log's index, and a session's id is the index of its first entry.
-    if input.facts.index <= session.id().0 || args.allow_lower_tokens {
-        return Ok(());
+    if let undated @ 1.. = input.facts.undated {
+        note(&format!(
+            "warning: the export has no time, or one in the future, so {undated} of its delays and times to live begin anew"
+        ));
     }
-    let danger = "the exported cluster has a longer log, so this one may repeat its ids and hand out lower fencing tokens";
-    match &input.facts.numbering {
-        Some(path) => bail!(
-            "{danger}, and {path} uses them; move with `atomix restore`, which keeps both growing, or accept that with --allow-lower-tokens; nothing was imported"
-        ),
-        None => note(&format!("warning: {danger}; that matters if you keep such numbers anywhere")),
-    }
-    Ok(())
 }
 
 fn report(input: &Input, tallies: &[Tally], is_json: bool) {

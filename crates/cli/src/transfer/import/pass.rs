@@ -57,7 +57,7 @@ pub(super) struct Pass<'a> {
     pub(super) tally: Tally,
     pub(super) bar: &'a ProgressBar,
     session: &'a Arc<dyn Session>,
-    input: &'a Input,
+    pub(super) input: &'a Input,
     pub(super) resource: &'a Resource,
 }
 

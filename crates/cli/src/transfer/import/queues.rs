@@ -1,12 +1,13 @@
-//! Imports queues. A queue counts the records that it got of an import, so a repeated import adds only the rest.
+//! Imports queues, and adds no task twice. A queue knows an exported task by its origin. Of other records, it counts
+//! how many it got of this input.
 
 use atomix::queue::Queue;
 use atomix::queue::op::{
-    Agree, Find, Import, ImportId, Imported, Pause, QueueRecord, QueueStatus, Reconfigure, SCHEDULES,
-    Selector, Status,
+    Agree, Find, HasOrigins, Import, ImportId, ImportOnce, Imported, Origin, Pause, QueueRecord, QueueStatus,
+    Reconfigure, SCHEDULES, Selector, Status,
 };
 use atomix::resource::Handle;
-use atomix::{Consistency, QueueSettings};
+use atomix::{Consistency, QueueSettings, ResourceError};
 use sha2::{Digest, Sha256};
 
 use super::pass::{Found, Pass};
@@ -16,18 +17,35 @@ use crate::transfer::record::{QueueSetup, Record};
 /// What the input has of a queue.
 struct Summary {
     setup: Option<(u64, QueueSetup)>,
-    /// The hash of the origin, the tasks and the schedules.
-    id: ImportId,
+    /// The hash of the export and of the records without an origin. Queues remember it from released versions.
+    id_of_rest: ImportId,
+    /// A hash of all records that is equal for two exports with the same tasks.
+    id_of_all: ImportId,
     records: u64,
+    tasks: u64,
+    /// Number of tasks with an origin.
+    origins: u64,
     /// Line of the first task.
     first_task: Option<u64>,
 }
 
+/// How far earlier imports have got.
+struct Progress {
+    /// Whether tasks are sent with their origins.
+    uses_origins: bool,
+    /// The id under which the queue counts the other records.
+    import: ImportId,
+    counted: u64,
+    known_origins: u64,
+}
+
 pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
-    let Summary { setup, id, records, first_task } = summarize(pass)?;
+    let summary = summarize(pass)?;
+    let Summary { setup, records, first_task, .. } = summary;
     let queue = pass.open::<Queue>(&None).await?;
     let status = queue.query(&Status {}, Consistency::Linearizable).await?.1;
-    let imported = queue.query(&Imported { import: id }, Consistency::Linearizable).await?.1.min(records);
+    let progress = find_progress(pass, &queue, &summary).await?;
+    let imported = progress.counted.saturating_add(progress.known_origins).min(records);
     // The settings come first, because workers may be waiting for the tasks.
     if let Some((line, setup)) = setup {
         set_up(pass, &queue, &status, line, setup).await?;
@@ -38,29 +56,71 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
         pass.bar.inc(records);
         return Ok(());
     }
-    if imported > 0 && !pass.is_writing {
-        let path = pass.path;
-        pass.bar.suspend(|| {
-            note(&format!(
-                "{path} got {imported} of these lines earlier; to import them again, delete the queue first"
-            ));
-        });
+    if !pass.is_writing {
+        let counts_tasks = summary.tasks > if progress.uses_origins { summary.origins } else { 0 };
+        pass.bar.suspend(|| tell_of_repeats(pass, imported, counts_tasks));
     }
     let taken = if has_others { taken_keys(pass, &queue).await? } else { 0 };
     pass.tally.same += imported;
     pass.tally.skipped += taken;
     pass.tally.new += records - imported - taken;
     if pass.is_writing {
-        return add(pass, &queue, id, imported).await;
+        return add(pass, &queue, &progress).await;
     }
     pass.bar.inc(records);
     Ok(())
 }
 
+fn tell_of_repeats(pass: &Pass<'_>, imported: u64, counts_tasks: bool) {
+    let path = pass.path;
+    if imported > 0 {
+        note(&format!(
+            "{path} got {imported} of these lines earlier; to import them again, delete the queue first"
+        ));
+    }
+    let is_piped_export = pass.args.file.as_os_str() == "-" && pass.input.facts.folder.is_some();
+    if counts_tasks && is_piped_export {
+        note(&format!(
+            "warning: a second export may add the tasks of {path} again, because the export or this cluster has a version before 0.1.4; only the import of one file is safe to repeat"
+        ));
+    }
+}
+
+async fn find_progress(pass: &Pass<'_>, queue: &Handle<Queue>, summary: &Summary) -> Result<Progress> {
+    let count = |import| queue.query(&Imported { import }, Consistency::Linearizable);
+    let mut known_origins = 0;
+    if summary.origins > 0 {
+        let counted = count(summary.id_of_all).await?.1;
+        // An import that began before the upgrade of the servers goes on in the same way.
+        if counted > 0 || !knows_origins(queue).await? {
+            return Ok(Progress { uses_origins: false, import: summary.id_of_all, counted, known_origins });
+        }
+        for batch in pass.batches() {
+            let origins = batch?.iter().filter_map(|(_, record)| origin_of(record)).collect();
+            let known = queue.query(&HasOrigins { origins }, Consistency::Linearizable).await?.1;
+            known_origins += known.into_iter().map(u64::from).sum::<u64>();
+        }
+    }
+    let counted = count(summary.id_of_rest).await?.1;
+    Ok(Progress { uses_origins: true, import: summary.id_of_rest, counted, known_origins })
+}
+
+async fn knows_origins(queue: &Handle<Queue>) -> Result<bool> {
+    match queue.query(&HasOrigins { origins: Vec::new() }, Consistency::Linearizable).await {
+        Ok(_) => Ok(true),
+        Err(ResourceError::NotUnderstood { .. }) => Ok(false),
+        Err(error) => Err(error.into()),
+    }
+}
+
+fn origin_of(record: &Record) -> Option<Origin> {
+    if let Record::Queued(_, origin) = record { *origin } else { None }
+}
+
 /// Counts the tasks that the queue will leave out, because it has one with their key.
 async fn taken_keys(pass: &Pass<'_>, queue: &Handle<Queue>) -> Result<u64> {
     let find = |(_, record)| match record {
-        Record::Queued(QueueRecord::Task(record)) if !record.is_dead && !record.extras.is_rerun => {
+        Record::Queued(QueueRecord::Task(record), _) if !record.is_dead && !record.extras.is_rerun => {
             Some(queue.query(&Find { task: Selector::Key(record.task.key?) }, Consistency::Linearizable))
         }
         _ => None,
@@ -75,28 +135,69 @@ async fn taken_keys(pass: &Pass<'_>, queue: &Handle<Queue>) -> Result<u64> {
 }
 
 fn summarize(pass: &Pass<'_>) -> Result<Summary> {
-    let mut summary = Summary { setup: None, id: ImportId([0; 16]), records: 0, first_task: None };
-    let mut hash = Sha256::new_with_prefix(pass.resource.origin);
-    let mut schedules = 0;
+    let mut rest = Sha256::new_with_prefix(pass.resource.export_hash);
+    let mut all = Sha256::new();
+    let mut setup = None;
+    let mut first_task = None;
+    let [mut records, mut tasks, mut origins] = [0_u64; 3];
+    let mut last_origin = None;
+    let mut ascends = true;
     for record in pass.records() {
-        match record? {
-            (line, Record::Settings(setup)) => summary.setup = Some((line, setup)),
-            (line, Record::Queued(record)) => {
-                hash.update(postcard::to_allocvec(&record).map_err(|error| failure!("{error}"))?);
-                summary.records += 1;
-                match record {
-                    QueueRecord::Task(_) => _ = summary.first_task.get_or_insert(line),
-                    QueueRecord::Schedule(..) => schedules += 1,
-                }
-            }
-            _ => {}
+        let (line, record) = record?;
+        if let Record::Settings(settings) = record {
+            setup = Some((line, settings));
+        }
+        let Record::Queued(record, origin) = record else { continue };
+        records += 1;
+        if matches!(record, QueueRecord::Task(_)) {
+            tasks += 1;
+            first_task = first_task.or(Some(line));
+        }
+        if let Some(Origin { queue, id, .. }) = origin {
+            origins += 1;
+            ascends &= last_origin.replace((queue, id)) < Some((queue, id));
+            all.update(queue.to_le_bytes());
+            all.update(id.0.to_le_bytes());
+            continue;
+        }
+        let bytes = postcard::to_allocvec(&record).map_err(|error| failure!("{error}"))?;
+        rest.update(&bytes);
+        match &record {
+            QueueRecord::Task(_) => all.update(&bytes),
+            QueueRecord::Schedule(name, ..) => all.update(name),
         }
     }
-    if schedules > SCHEDULES {
+    let schedules = records - tasks;
+    if schedules > SCHEDULES as u64 {
         bail!(Usage, "the input has {schedules} schedules, and the maximum is {SCHEDULES}");
     }
-    let hash = hash.finalize();
-    Ok(Summary { id: ImportId(std::array::from_fn(|place| hash[place])), ..summary })
+    if !ascends {
+        check_origins(pass)?;
+    }
+    let [id_of_rest, id_of_all] = [rest, all].map(|hash| {
+        let hash = hash.finalize();
+        ImportId(std::array::from_fn(|place| hash[place]))
+    });
+    Ok(Summary { setup, id_of_rest, id_of_all, records, tasks, origins, first_task })
+}
+
+/// Refuses two lines whose origins overlap, such as a copied one. The queue would skip the second.
+fn check_origins(pass: &Pass<'_>) -> Result {
+    let mut origins = Vec::new();
+    for record in pass.records() {
+        let (line, record) = record?;
+        origins.extend(origin_of(&record).map(|origin| (origin, line)));
+    }
+    origins.sort_unstable_by_key(|(origin, line): &(Origin, u64)| (origin.queue, origin.id, *line));
+    for [(one, first), (next, second)] in origins.array_windows::<2>() {
+        if one.queue == next.queue && next.first <= one.id {
+            bail!(
+                Usage,
+                "the origins of lines {first} and {second} overlap; remove `origin` from a copied line, and import exports of one queue one by one"
+            );
+        }
+    }
+    Ok(())
 }
 
 async fn set_up(
@@ -131,20 +232,56 @@ async fn set_up(
     Ok(())
 }
 
-async fn add(pass: &Pass<'_>, queue: &Handle<Queue>, import: ImportId, imported: u64) -> Result {
+async fn add(pass: &Pass<'_>, queue: &Handle<Queue>, progress: &Progress) -> Result {
     let mut first = 0;
     for batch in pass.batches() {
-        let queued = |(_, record)| if let Record::Queued(record) = record { Some(record) } else { None };
-        let records = Vec::from_iter(batch?.into_iter().filter_map(queued));
-        let end = first + records.len() as u64;
-        if end > imported {
-            let total = queue.command(&Import { import, first, records }).await?.1;
-            if total.map_err(|refusal| failure!("{refusal}"))? < end {
-                bail!("the queue has forgotten this import, because many others ran meanwhile");
+        let mut queued = Vec::new();
+        for (line, record) in batch? {
+            let Record::Queued(mut record, origin) = record else { continue };
+            if let QueueRecord::Task(record) = &mut record {
+                let passed = pass.input.facts.age_ms(line).unwrap_or_default();
+                record.task.delay_ms = record.task.delay_ms.saturating_sub(passed);
+            }
+            queued.push((origin.filter(|_| progress.uses_origins), record));
+        }
+        for run in queued.chunk_by(|one, next| one.0.is_some() == next.0.is_some()) {
+            let origins = Vec::from_iter(run.iter().filter_map(|(origin, _)| *origin));
+            let records = Vec::from_iter(run.iter().map(|(_, record)| record.clone()));
+            if origins.is_empty() {
+                add_counted(queue, progress, first, records).await?;
+                first += run.len() as u64;
+            } else {
+                add_once(queue, origins, records).await?;
             }
         }
-        pass.bar.inc(end - first);
-        first = end;
+        pass.bar.inc(queued.len() as u64);
+    }
+    Ok(())
+}
+
+async fn add_counted(
+    queue: &Handle<Queue>,
+    progress: &Progress,
+    first: u64,
+    records: Vec<QueueRecord>,
+) -> Result {
+    let end = first + records.len() as u64;
+    if end > progress.counted {
+        let total = queue.command(&Import { import: progress.import, first, records }).await?.1;
+        if total.map_err(|refusal| failure!("{refusal}"))? < end {
+            bail!("the queue has forgotten this import, because many others ran meanwhile");
+        }
+    }
+    Ok(())
+}
+
+async fn add_once(queue: &Handle<Queue>, origins: Vec<Origin>, records: Vec<QueueRecord>) -> Result {
+    // The queue skips known tasks by itself, but a full quota would refuse the command that brings them.
+    let known = queue.query(&HasOrigins { origins: origins.clone() }, Consistency::Linearizable).await?.1;
+    let new = origins.into_iter().zip(records).zip(known).filter(|(_, is_known)| !is_known);
+    let records = Vec::from_iter(new.map(|(record, _)| record));
+    if !records.is_empty() {
+        queue.command(&ImportOnce { records }).await?.1.map_err(|refusal| failure!("{refusal}"))?;
     }
     Ok(())
 }

@@ -1,5 +1,6 @@
 //! The content of a queue, as an export reads it and an import writes it.
 
+use atomix_resource::Index;
 use serde::{Deserialize, Serialize};
 
 use super::{AttemptEnd, Extras, NewTask, Returned, ScheduleRecord, Span};
@@ -7,6 +8,17 @@ use super::{AttemptEnd, Extras, NewTask, Returned, ScheduleRecord, Span};
 /// Identifies the input of an import, usually by a hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportId(pub [u8; 16]);
+
+/// Identifies a task in all exports of its queue.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Origin {
+    /// A hash that identifies the exported queue and its cluster.
+    pub queue: u64,
+    /// The export has no other task from this id up to `id`. So the origins of an export join to one range.
+    pub first: Index,
+    /// Id of the task in that queue.
+    pub id: Index,
+}
 
 /// A part of a queue's content.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -90,6 +90,8 @@ operations! {
         /// Adds the records of an import from position `first` on, except those that the queue got before. It adds
         /// nothing after a gap, and ignores the capacity. Replies how many records the queue has got in total.
         43: Import(import: ImportId, first: u64, records: Vec<QueueRecord>) -> Result<u64, Rejected>,
+        /// As [`Import`], but adds the records whose origins are new to the queue.
+        45: ImportOnce(records: Vec<(Origin, QueueRecord)>) -> Result<(), Rejected>,
     }
     queries {
         /// Returns the first item.
@@ -119,6 +121,8 @@ operations! {
         42: FindExtras(task: Selector) -> Option<(Summary, Extras)>,
         /// Returns how many records of an import the queue has got.
         44: Imported(import: ImportId) -> u64,
+        /// Returns for each origin whether [`ImportOnce`] would skip it. Answers for at most [`BATCH_TASKS`].
+        46: HasOrigins(origins: Vec<Origin>) -> Vec<bool>,
     }
     close { 17 }
 }

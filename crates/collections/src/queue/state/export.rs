@@ -15,6 +15,8 @@ use crate::queue::op::{Item, QueueRecord, Span};
 use crate::queue::settings::Timing;
 
 type Read<T> = Result<T, RestoreError>;
+/// A task with its id, or a schedule.
+type Record = (Option<Index>, QueueRecord);
 type Items = Box<dyn Iterator<Item = Read<(Index, Item)>>>;
 
 /// A queue in a snapshot.
@@ -58,14 +60,14 @@ impl Tasks {
         Some(self.items.peek()?.as_ref().map_or(Index::ZERO, |(id, _)| *id))
     }
 
-    fn next(&mut self, now: ClusterTime) -> Read<Option<QueueRecord>> {
+    fn next(&mut self, now: ClusterTime) -> Read<Option<Record>> {
         let Some((id, item)) = self.items.next().transpose()? else { return Ok(None) };
         let mut task = Task { item, details: self.details.next().transpose()?.unwrap_or_default() };
         let additions = self.additions.next_if(|next| !next.as_ref().is_ok_and(|(later, _)| *later > id));
         if let Some((_, additions)) = additions.transpose()? {
             *task.additions_mut() = additions;
         }
-        Ok(Some(QueueRecord::Task(task.exported(self.is_dead, now))))
+        Ok(Some((Some(id), QueueRecord::Task(task.exported(self.is_dead, now)))))
     }
 }
 
@@ -76,7 +78,7 @@ impl Tasks {
 pub fn stored_queue(
     mut queue: Stored,
     now: ClusterTime,
-) -> Read<StoredQueue<impl Iterator<Item = Read<QueueRecord>>>> {
+) -> Read<StoredQueue<impl Iterator<Item = Read<Record>>>> {
     let mut settings = QueueSettings { limits: queue.read()?, timing: Timing::default(), rate: None };
     let waiting = queue.list()?;
     let in_hand: Vec<(Caller, (Index, Item))> = queue.read()?;
@@ -113,7 +115,7 @@ pub fn stored_queue(
     });
     let schedules = extension.schedules.into_iter().map(move |(name, record)| {
         let local = local_ticks.remove(&name).unwrap_or_default();
-        Ok(QueueRecord::Schedule(name, record, local))
+        Ok((None, QueueRecord::Schedule(name, record, local)))
     });
     let is_configured = extension.is_configured;
     Ok(StoredQueue { settings, is_configured, is_paused: pacing.is_paused, records: tasks.chain(schedules) })

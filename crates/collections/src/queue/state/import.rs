@@ -1,24 +1,75 @@
 //! Imports tasks and schedules.
 //!
-//! A task has no name by which a repeated import could find it, and a worker may have done it meanwhile. So the
-//! queue counts the records that it got of each import, and skips them from then on.
+//! A repeated import can't look for its tasks, because a worker may have done them meanwhile. So the queue keeps
+//! their origins. For records without an origin, it counts how many it got of each input.
 
-use atomix_resource::{Answer, Apply, CommandContext, Context, QueryContext};
+use atomix_resource::{Answer, Apply, CommandContext, Context, Index, QueryContext, memory};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
 
 use super::Queue;
 use super::keys::Admission;
 use super::task::Task;
 use crate::queue::op::{
-    BATCH_TASKS, Import, ImportId, Imported, QueueRecord, Rejected, SCHEDULES, ScheduleRecord, Span,
-    TaskRecord,
+    BATCH_TASKS, HasOrigins, Import, ImportId, ImportOnce, Imported, Origin, QueueRecord, Rejected,
+    SCHEDULES, ScheduleRecord, Span, TaskRecord,
 };
 
 /// Number of imports that a queue remembers.
 const KEPT_IMPORTS: usize = 16;
 
+/// The ranges of ids that a queue has imported: the first id of each, by the exported queue and the last id.
+/// Invariant: the ranges of one queue neither overlap nor touch.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Origins(#[serde(with = "atomix_resource::ordered")] OrdMap<(u64, Index), Index>);
+
+impl Origins {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(super) fn memory(&self) -> usize {
+        self.0.len() * memory::item::<Origin>()
+    }
+
+    /// Returns the first range that has one of the ids `from..=to`.
+    fn overlapping(&self, queue: u64, from: u64, to: u64) -> Option<(Index, Index)> {
+        let (&(found, last), &first) = self.0.range((queue, Index(from))..).next()?;
+        (found == queue && first.0 <= to).then_some((first, last))
+    }
+
+    fn contains(&self, origin: Origin) -> bool {
+        self.overlapping(origin.queue, origin.id.0, origin.id.0).is_some()
+    }
+
+    fn insert(&mut self, Origin { queue, first, id }: Origin) {
+        let mut first = first.min(id);
+        let mut last = id;
+        while let Some((from, to)) =
+            self.overlapping(queue, first.0.saturating_sub(1), last.0.saturating_add(1))
+        {
+            self.0.remove(&(queue, to));
+            first = first.min(from);
+            last = last.max(to);
+        }
+        self.0.insert((queue, last), first);
+    }
+}
+
 impl Queue {
+    pub(super) fn has_imported(&self) -> bool {
+        !self.imports.is_empty() || !self.origins.is_empty()
+    }
+
     fn imported(&self, import: ImportId) -> u64 {
         self.imports.iter().find(|(id, _)| *id == import).map_or(0, |(_, records)| *records)
+    }
+
+    fn import_record(&mut self, cx: &mut Context<'_>, record: QueueRecord) {
+        match record {
+            QueueRecord::Task(task) => self.import_task(cx, task),
+            QueueRecord::Schedule(name, record, local) => self.import_schedule(name, record, local),
+        }
     }
 
     fn import_task(&mut self, cx: &mut Context<'_>, record: TaskRecord) {
@@ -82,10 +133,7 @@ impl Apply<Import> for Queue {
         };
         let total = first.saturating_add(records.len() as u64);
         for record in records.into_iter().skip(repeated as usize) {
-            match record {
-                QueueRecord::Task(task) => self.import_task(cx, task),
-                QueueRecord::Schedule(name, record, local) => self.import_schedule(name, record, local),
-            }
+            self.import_record(cx, record);
         }
         self.imports.retain(|(id, _)| *id != import);
         self.imports.insert(0, (import, total));
@@ -98,5 +146,31 @@ impl Apply<Import> for Queue {
 impl Answer<Imported> for Queue {
     fn answer(&self, _: &QueryContext, Imported { import }: Imported) -> u64 {
         self.imported(import)
+    }
+}
+
+impl Apply<ImportOnce> for Queue {
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        ImportOnce { records }: ImportOnce,
+    ) -> Result<(), Rejected> {
+        self.extend();
+        let (origins, records): (Vec<Origin>, Vec<QueueRecord>) = records.into_iter().unzip();
+        self.check_import(&records)?;
+        for (origin, record) in origins.into_iter().zip(records) {
+            if !self.origins.contains(origin) {
+                self.origins.insert(origin);
+                self.import_record(cx, record);
+            }
+        }
+        self.serve(cx);
+        Ok(())
+    }
+}
+
+impl Answer<HasOrigins> for Queue {
+    fn answer(&self, _: &QueryContext, HasOrigins { origins }: HasOrigins) -> Vec<bool> {
+        origins.into_iter().take(BATCH_TASKS).map(|origin| self.origins.contains(origin)).collect()
     }
 }

@@ -35,6 +35,7 @@ use serde::{Deserialize, Serialize};
 
 use self::grants::Grant;
 use self::groups::Groups;
+use self::import::Origins;
 use self::keys::TaskKeys;
 use self::pacing::Pacing;
 use self::task::Task;
@@ -74,6 +75,7 @@ pub struct Queue {
     local_ticks: OrdMap<String, Vec<Span>>,
     /// The last imports, newest first, each with the number of records that it has added.
     imports: Vec<(ImportId, u64)>,
+    origins: Origins,
     /// Requests for an item. Invariant: none waits while it can get an item, unless `rest` or the alarm is
     /// set.
     takers: WaitQueue<()>,

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::grants::Grant;
 use super::groups::Groups;
+use super::import::Origins;
 use super::keys::TaskKeys;
 use super::pacing::Pacing;
 use super::task::{Additions, Details, Task};
@@ -61,6 +62,9 @@ struct AdditionsForm<'a> {
     tasks: [Vec<(Index, Cow<'a, Additions>)>; 3],
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     imports: Option<Vec<(ImportId, u64)>>,
+    /// Only its position names a field, so this one needs `imports` before it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    origins: Option<Origins>,
 }
 
 fn additions_of(tasks: &OrdMap<Index, Task>) -> Vec<(Index, Cow<'_, Additions>)> {
@@ -108,7 +112,8 @@ impl Serialize for Queue {
                 pacing: self.pacing.clone(),
                 local_ticks: self.local_ticks.clone(),
                 tasks: [self.waiting.tasks(), &self.in_hand, &self.dead].map(additions_of),
-                imports: (!self.imports.is_empty()).then(|| self.imports.clone()),
+                imports: self.has_imported().then(|| self.imports.clone()),
+                origins: (!self.origins.is_empty()).then(|| self.origins.clone()),
             })
             .filter(|additions| *additions != AdditionsForm::default()),
         });
@@ -145,8 +150,14 @@ impl<'de> Deserialize<'de> for Queue {
             details: Default::default(),
             additions: None,
         });
-        let AdditionsForm { rate, pacing, local_ticks, tasks: [to_waiting, to_in_hand, to_dead], imports } =
-            additions.unwrap_or_default();
+        let AdditionsForm {
+            rate,
+            pacing,
+            local_ticks,
+            tasks: [to_waiting, to_in_hand, to_dead],
+            imports,
+            origins,
+        } = additions.unwrap_or_default();
         let mut queue = Queue {
             settings: QueueSettings { limits: written.settings, timing, rate },
             in_hand: tasks(written.in_hand.values().cloned().collect(), of_in_hand, to_in_hand).collect(),
@@ -161,6 +172,7 @@ impl<'de> Deserialize<'de> for Queue {
             pacing,
             local_ticks,
             imports: imports.unwrap_or_default(),
+            origins: origins.unwrap_or_default(),
             ..Queue::default()
         };
         for (id, task) in tasks(written.ready.0, of_waiting, to_waiting) {

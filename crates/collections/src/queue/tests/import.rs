@@ -1,5 +1,6 @@
 //! Imports, and the bytes of their operations.
 
+use atomix_resource::Index;
 use atomix_testkit::loopback::ready;
 
 use super::loopback;
@@ -55,4 +56,15 @@ fn golden_bytes_of_an_import() {
     let loopback = loopback();
     ready(numbers(&loopback, defaults()).handle().command(&import)).unwrap().1.unwrap();
     assert!(loopback.snapshot().windows(19).any(|bytes| bytes == b"\x01\x010123456789abcdef\x02"));
+}
+
+#[test]
+fn golden_bytes_of_origins_that_join_to_one_range() {
+    let origin = |first, id| Origin { queue: 99, first: Index(first), id: Index(id) };
+    assert_eq!(postcard::to_allocvec(&HasOrigins { origins: vec![origin(3, 4)] }).unwrap(), [1, 99, 3, 4]);
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults());
+    let records = [(3, 4), (8, 9), (5, 7)].map(|(first, id)| (origin(first, id), QueueRecord::Task(task(0))));
+    ready(tasks.handle().command(&ImportOnce { records: records.into() })).unwrap().1.unwrap();
+    assert!(loopback.snapshot().windows(7).any(|bytes| bytes == [1, 0, 1, 1, 99, 9, 3]));
 }

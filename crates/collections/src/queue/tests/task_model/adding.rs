@@ -23,6 +23,19 @@ impl Draft {
         NewTask { value: self.value.clone(), delay_ms, priority, key: self.key.map(String::from) }
     }
 
+    fn record(&self) -> QueueRecord {
+        QueueRecord::Task(TaskRecord {
+            task: self.task(),
+            extras: self.extras(),
+            is_dead: self.is_dead,
+            attempts: 0,
+            returned: None,
+            age_ms: 0,
+            tick: None,
+            errors: Vec::new(),
+        })
+    }
+
     fn extras(&self) -> Extras {
         Extras { group: self.group.map(String::from), headers: Vec::new(), is_rerun: self.is_rerun }
     }
@@ -31,7 +44,7 @@ impl Draft {
 impl World {
     fn draft(&self, step: &Step) -> Draft {
         let has_extras = !matches!(step.name, "Enqueue" | "Tick");
-        let is_import = matches!(step.name, "Import" | "Imported");
+        let is_import = matches!(step.name, "Import" | "Imported" | "ImportOnce" | "HasOrigins");
         Draft {
             value: step.pick(&self.values),
             delay_ms: step.pick(&[0, 0, 1, 2]),
@@ -172,24 +185,32 @@ impl World {
         self.local_ticks.clear();
     }
 
+    /// Imports a task whose origin may repeat, touch or enclose earlier ones.
+    pub(super) fn import_once(&mut self, step: &Step) {
+        let draft = self.draft(step);
+        let queue = step.below(2);
+        let first = step.below(8);
+        let id = first + step.below(3);
+        let origin = Origin { queue, first: Index(first), id: Index(id) };
+        let is_known = self.origins.contains(&(queue, id));
+        assert_eq!(self.client.ask(HasOrigins { origins: vec![origin] }), [is_known]);
+        assert_eq!(self.client.run(ImportOnce { records: vec![(origin, draft.record())] }), Ok(()));
+        if !is_known {
+            self.origins.extend((first..=id).map(|id| (queue, id)));
+            self.admit(&draft);
+        }
+        self.learn_ids();
+    }
+
     /// Imports two records, which may repeat earlier ones or leave a gap.
     pub(super) fn import(&mut self, step: &Step) {
         let drafts = [self.draft(step), self.draft(step)];
-        let record = |draft: &Draft| {
-            QueueRecord::Task(TaskRecord {
-                task: draft.task(),
-                extras: draft.extras(),
-                is_dead: draft.is_dead,
-                attempts: 0,
-                returned: None,
-                age_ms: 0,
-                tick: None,
-                errors: Vec::new(),
-            })
-        };
         let first = (self.imported + 1).saturating_sub(step.below(4));
-        let reply =
-            self.client.run(Import { import: IMPORT, first, records: drafts.iter().map(record).collect() });
+        let reply = self.client.run(Import {
+            import: IMPORT,
+            first,
+            records: drafts.iter().map(Draft::record).collect(),
+        });
         for (position, draft) in (first..).zip(&drafts) {
             if position == self.imported {
                 self.admit(draft);

@@ -100,6 +100,8 @@ struct World {
     local_ticks: BTreeSet<u64>,
     /// Number of records of the only import.
     imported: u64,
+    /// The ids that count as imported, each with its exported queue.
+    origins: BTreeSet<(u64, u64)>,
 }
 
 /// Draws limits that a history reaches often.
@@ -131,6 +133,7 @@ impl World {
             ticks: BTreeSet::new(),
             local_ticks: BTreeSet::new(),
             imported: 0,
+            origins: BTreeSet::new(),
         }
     }
 
@@ -143,6 +146,7 @@ impl World {
             "Unschedule" => self.unschedule(),
             "Schedules" => self.compare_schedule(),
             "Import" | "Imported" => self.import(step),
+            "ImportOnce" | "HasOrigins" => self.import_once(step),
             "Claim" if step.one_in(8) => self.toggle_waiter(),
             "Claim" => self.claim(),
             "Take" => self.take(step),

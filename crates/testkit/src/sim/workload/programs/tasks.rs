@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use atomix_collections::queue::op::{
-    Acquit, Declare, Extras, Find, Import, ImportId, Imported, List, LocalTick, NewTask, QueueRecord,
-    Selector, Span, Survey, TaskRecord, Tick,
+    Acquit, Declare, Extras, Find, HasOrigins, Import, ImportId, ImportOnce, Imported, List, LocalTick,
+    NewTask, Origin, QueueRecord, Selector, Span, Survey, TaskRecord, Tick,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
@@ -130,7 +130,7 @@ impl User {
     }
 
     /// Imports three tasks into a queue of its own, in batches that overlap, as after an interruption. Each must
-    /// arrive once.
+    /// arrive once, and so must a fourth that has an origin.
     async fn import(&mut self) -> Pass {
         let number = self.random.next();
         let path = format!("{QUEUE}-{number}");
@@ -142,9 +142,12 @@ impl User {
             totals.push(queue.command(&Import { import, first, records }).await?.1?);
         }
         totals.push(queue.query(&Imported { import }, Consistency::Linearizable).await?.1);
+        let origin = Origin { queue: number, first: Index(1), id: Index(2) };
+        queue.command(&ImportOnce { records: vec![(origin, imported_task(3)); 2] }).await?.1?;
+        let known = queue.query(&HasOrigins { origins: vec![origin] }, Consistency::Linearizable).await?.1;
         let tasks = queue.query(&Survey {}, Consistency::Linearizable).await?.1.tasks;
         management::delete(&self.session, &path, false).await?;
-        let is_right = totals == [2, 2, 3, 3] && tasks == [2, 0, 1];
+        let is_right = totals == [2, 2, 3, 3] && known == [true] && tasks == [3, 0, 1];
         Ok(check!(
             Invariant::ResourceGuarantees,
             is_right,
