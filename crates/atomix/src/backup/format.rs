@@ -76,6 +76,26 @@ impl Header {
     pub fn time(&self) -> Option<SystemTime> {
         self.time
     }
+
+    /// Returns whether this state can have grown out of the `earlier` one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn may_continue(&self, earlier: &Header) -> bool {
+        self.cluster() == earlier.cluster()
+            && self.index() >= earlier.index()
+            && self.meta.last.term >= earlier.meta.last.term
+    }
+
+    /// Returns whether both backups name one data directory at one address. If not, all servers have moved or
+    /// were replaced, or one cluster runs on copies of the other's directories.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn shares_member(&self, other: &Header) -> bool {
+        self.meta.configuration.members.iter().any(|ours| {
+            let theirs = other.meta.configuration.member_by_incarnation(ours.incarnation);
+            theirs.is_some_and(|theirs| theirs.peer_address == ours.peer_address)
+        })
+    }
 }
 
 /// Returns the bytes before a snapshot that begins with `head`.
@@ -166,16 +186,32 @@ fn corrupt(how: &str) -> BackupError {
 
 #[cfg(test)]
 pub(super) mod tests {
-    use atomix_protocol::{ClusterId, ClusterTime, Configuration, EntryId, Index, Term};
+    use atomix_protocol::{
+        Address, ClusterId, ClusterTime, Configuration, EntryId, Incarnation, Index, Member, MemberKind,
+        ServerId, Term,
+    };
 
     use super::*;
 
     /// Returns a whole backup with a state of five bytes.
     pub(in crate::backup) fn backup(cluster: u128, index: u64) -> Vec<u8> {
+        backup_at("production", cluster, 1, index)
+    }
+
+    /// As [`backup`], with the address of the only member, and a term.
+    pub(in crate::backup) fn backup_at(address: &str, cluster: u128, term: u64, index: u64) -> Vec<u8> {
+        let members = vec![Member {
+            id: ServerId(1),
+            incarnation: Incarnation(1),
+            peer_address: Address::new(address),
+            client_address: Address::new(address),
+            kind: MemberKind::Voter,
+            priority: 0,
+        }];
         let meta = SnapshotMeta {
-            last: EntryId::new(Term(1), Index(index)),
+            last: EntryId::new(Term(term), Index(index)),
             time: ClusterTime::ZERO,
-            configuration: Configuration { cluster: ClusterId(cluster), ..Configuration::default() },
+            configuration: Configuration { cluster: ClusterId(cluster), members, ..Configuration::default() },
             size: 5,
             checksum: crc32c::crc32c(b"state"),
         };

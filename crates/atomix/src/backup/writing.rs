@@ -67,14 +67,14 @@ impl Atomix {
     /// existing one keeps its owner, group and mode.
     ///
     /// The backup replaces an existing file after it was synced and verified. Several calls and processes may
-    /// write to the same file at once. No backup that reaches further is destroyed: see [`Saved`].
+    /// write to the same file at once. A backup of another history is kept: see [`Saved::set_aside`].
     ///
     /// # Errors
     /// If no server sends its state. [`Error::Settings`] if the file can't be written.
     pub async fn back_up(&self, file: impl AsRef<Path>) -> Result<Index, Error> {
         let saved = self.save_backup(file).await?;
         if let Some(aside) = saved.set_aside() {
-            tracing::warn!(file = %aside.display(), "an earlier backup reaches further than the cluster's log, so it is kept");
+            tracing::warn!(file = %aside.display(), "an earlier backup is of other servers, or reaches further than the cluster's log, so it is kept");
         }
         if let Some(loss) = saved.lost_access() {
             tracing::warn!("{loss}");
@@ -195,8 +195,9 @@ impl Atomix {
         through: Index,
     ) -> Result<(&'a Address, Backup), Fault> {
         let (options, transport) = self.reach();
-        let is_ours =
-            |meta: &SnapshotMeta| options.cluster.is_none_or(|ours| ours == meta.configuration.cluster);
+        // A stale address may lead to another cluster than the one that has named the index.
+        let cluster = self.session().await.map_err(Fault::Cluster)?.cluster().or(options.cluster);
+        let is_ours = |meta: &SnapshotMeta| cluster.is_none_or(|ours| ours == meta.configuration.cluster);
         let mut refused = ClientError::Settings("no server address was given".into());
         for server in servers {
             refused = match Backup::begin(transport.clone(), server, through, options.connect_timeout).await {

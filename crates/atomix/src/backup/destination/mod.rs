@@ -11,10 +11,9 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use atomix_host::files::{follow_links, inherit};
-use atomix_protocol::peer::SnapshotMeta;
 
 use super::locked_file::LockedFile;
-use super::{BackupError, format};
+use super::{BackupError, Header};
 use crate::Index;
 
 /// Start of the names of drafts and locks.
@@ -45,8 +44,8 @@ impl Saved {
         self.is_overtaken
     }
 
-    /// Returns the new name of the file's earlier backup, if that reaches further than the cluster's log. The
-    /// cluster has then lost its state or is another one, so the earlier backup may be the only copy.
+    /// Returns the new name of the file's earlier backup, if that may be the only copy of its state. It is then of
+    /// another cluster, reaches further than this cluster's log, or names none of the present members.
     #[must_use]
     pub fn set_aside(&self) -> Option<&Path> {
         self.set_aside.as_deref()
@@ -66,7 +65,7 @@ pub(super) struct Target {
     /// Absolute, and no symbolic link.
     path: PathBuf,
     /// Description of the backup that was in the file when this run began.
-    before: Option<SnapshotMeta>,
+    before: Option<Header>,
     /// Maximum wait for another run.
     limit: Duration,
 }
@@ -114,20 +113,21 @@ impl Target {
         Ok(Saved { lost_access: lost_access.filter(|_| !saved.is_overtaken), ..saved })
     }
 
-    fn replace(&self, draft: &LockedFile, ours: &SnapshotMeta) -> io::Result<Saved> {
+    fn replace(&self, draft: &LockedFile, ours: &Header) -> io::Result<Saved> {
         let mut saved =
-            Saved { index: ours.last.index, is_overtaken: false, set_aside: None, lost_access: None };
+            Saved { index: ours.index(), is_overtaken: false, set_aside: None, lost_access: None };
         if let Some(theirs) = description(&self.path) {
             let is_new = self.before.as_ref() != Some(&theirs);
-            if is_new && theirs.configuration.cluster != ours.configuration.cluster {
+            if is_new && theirs.cluster() != ours.cluster() {
                 let reason = "another run has written a backup of another cluster to it; give each cluster its own file";
                 return Err(io::Error::other(reason));
             }
-            if theirs.last.index > ours.last.index && verify(&File::open(&self.path)?).is_ok() {
-                if is_new {
-                    return Ok(Saved { index: theirs.last.index, is_overtaken: true, ..saved });
+            let is_superseded = ours.may_continue(&theirs) && ours.shares_member(&theirs);
+            if !is_superseded && verify(&File::open(&self.path)?).is_ok() {
+                if is_new && theirs.index() > ours.index() {
+                    return Ok(Saved { index: theirs.index(), is_overtaken: true, ..saved });
                 }
-                saved.set_aside = Some(self.set_aside(&theirs)?);
+                saved.set_aside = Some(self.set_aside(&theirs, ours)?);
             }
         }
         fs::rename(&draft.path, &self.path)?;
@@ -135,11 +135,15 @@ impl Target {
     }
 
     /// Gives the file a second name, durably.
-    fn set_aside(&self, meta: &SnapshotMeta) -> io::Result<PathBuf> {
-        // With the checksum in it, the name can't be that of a different backup.
-        let aside =
-            self.path.with_added_extension(format!("entry-{}-{:08x}", meta.last.index, meta.checksum));
-        // Some file systems have no hard links.
+    fn set_aside(&self, theirs: &Header, ours: &Header) -> io::Result<PathBuf> {
+        let aside = self.path.with_added_extension(if ours.may_continue(theirs) {
+            // Each deployment may replace all members, so only the latest of these backups stays.
+            "other-members".into()
+        } else {
+            // With the checksum in it, the name can't be that of a different backup.
+            format!("entry-{}-{:08x}", theirs.index(), theirs.meta.checksum)
+        });
+        // Some file systems have no hard links, and a link replaces no file.
         fs::hard_link(&self.path, &aside).or_else(|_| fs::rename(&self.path, &aside))?;
         File::open(self.directory())?.sync_all()?;
         Ok(aside)
@@ -176,13 +180,13 @@ fn is_temporary(name: &str) -> bool {
 }
 
 /// Returns the description of the backup at a path. `None` if there is no backup, or this user can't read it.
-fn description(path: &Path) -> Option<SnapshotMeta> {
-    Some(format::Header::read(File::open(path).ok()?).ok()?.meta)
+fn description(path: &Path) -> Option<Header> {
+    Header::read(File::open(path).ok()?).ok()
 }
 
-fn verify(mut file: &File) -> Result<SnapshotMeta, BackupError> {
+fn verify(mut file: &File) -> Result<Header, BackupError> {
     file.rewind()?;
-    Ok(format::read(&mut BufReader::with_capacity(1 << 20, file), &mut io::sink())?.meta)
+    Header::read_checked(BufReader::with_capacity(1 << 20, file))
 }
 
 #[cfg(test)]

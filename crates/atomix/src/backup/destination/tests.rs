@@ -2,7 +2,7 @@ use std::io::Write;
 use std::os::unix::fs::symlink;
 
 use super::*;
-use crate::backup::format::tests::backup;
+use crate::backup::format::tests::{backup, backup_at};
 
 /// A run that has written its draft.
 struct Run(Target, LockedFile);
@@ -65,14 +65,31 @@ fn a_slow_run_does_not_replace_the_new_backup_of_another_cluster() {
 }
 
 #[test]
-fn a_cluster_that_lost_its_state_destroys_no_backup() {
-    for cluster in [7, 8] {
+fn another_history_destroys_no_backup() {
+    for (address, cluster, term, index) in [
+        ("production", 7, 1, 2),
+        ("production", 8, 1, 2),
+        ("production", 8, 1, 90),
+        ("production", 7, 0, 90),
+        ("staging", 7, 2, 90),
+    ] {
         let (_directory, path) = place();
-        let saved = Run::new(&path, &backup(cluster, 2)).end().unwrap();
+        let [first, second] = [index, index + 1].map(|index| backup_at(address, cluster, term, index));
+        let saved = Run::new(&path, &first).end().unwrap();
+        assert_eq!(fs::read(&path).unwrap(), first);
+        assert_eq!(Run::new(&path, &second).end().unwrap().set_aside(), None);
         assert_eq!(fs::read(saved.set_aside().unwrap()).unwrap(), backup(7, 5));
-        assert_eq!(fs::read(&path).unwrap(), backup(cluster, 2));
-        assert_eq!(Run::new(&path, &backup(cluster, 3)).end().unwrap().set_aside(), None);
     }
+}
+
+#[test]
+fn a_cluster_that_keeps_moving_does_not_fill_the_disk() {
+    let (directory, path) = place();
+    for (address, index) in [("a", 6), ("b", 7), ("c", 8)] {
+        Run::new(&path, &backup_at(address, 7, 1, index)).end().unwrap();
+    }
+    let kept = fs::read(path.with_extension("other-members")).unwrap();
+    assert_eq!((kept, files(&directory)), (backup_at("b", 7, 1, 7), 2));
 }
 
 #[test]

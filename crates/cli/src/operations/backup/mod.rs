@@ -8,7 +8,7 @@ use std::fs::File;
 use std::io::{self, IsTerminal, Read};
 use std::path::Path;
 
-use atomix::backup::{BackupError, Checked, restore_between, restore_from, restore_into};
+use atomix::backup::{BackupError, Checked, Saved, restore_between, restore_from, restore_into};
 use atomix::host::files::{self, Need};
 use atomix::resource::Registry;
 use atomix::{DirectoryProblem, Error};
@@ -57,12 +57,7 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
     if saved.is_overtaken() {
         note("another run has written a later backup to the file meanwhile, and that one stays");
     }
-    if let Some(aside) = saved.set_aside() {
-        let aside = aside.display();
-        note(&format!(
-            "the earlier backup reaches further than the log of this cluster, so it is kept as {aside}; has the cluster lost its state?"
-        ));
-    }
+    note_set_aside(&saved);
     if let Some(loss) = saved.lost_access() {
         note(&format!("warning: the backup is complete, but {loss}"));
     }
@@ -73,6 +68,15 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
     let text = format!("{file}: the state through entry {index}\n");
     print_report(is_json, serde_json::json!({ "file": file, "index": index.0 }), text);
     Ok(())
+}
+
+fn note_set_aside(saved: &Saved) {
+    if let Some(aside) = saved.set_aside() {
+        let aside = aside.display();
+        note(&format!(
+            "the earlier backup is of other servers, or reaches further than the log of this cluster, so it is kept as {aside}; is --cluster wrong, or has the cluster lost its state?"
+        ));
+    }
 }
 
 fn not_written(error: Error) -> Failure {

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::fs::{self, File, TryLockError};
 use std::io::{BufReader, ErrorKind};
 use std::num::NonZeroUsize;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use atomix::backup::Header;
@@ -12,7 +12,7 @@ use atomix::resource::Registry;
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 
-use super::{check, not_written, refused};
+use super::{check, not_written, note_set_aside, refused};
 use crate::args::Backup;
 use crate::client::session;
 use crate::exit::{Result, bail, failure, note, say};
@@ -37,17 +37,20 @@ pub(super) async fn run(
     }
     let _turn = wait_for_turn(directory).await?;
     let unverified = directory.join(UNVERIFIED);
-    let new = directory.join(Timestamp::now().strftime(NAME).to_string());
+    let begin = Timestamp::now();
     let saved = session::with(&args.cluster, async |atomix| {
         signals::unless_interrupted(async { atomix.save_unreported(&unverified).await.map_err(not_written) })
             .await
     });
     let (saved, cluster) = saved.await?;
+    note_set_aside(&saved);
     check(&unverified, args.allow_unknown_kinds, register)?;
+    let ours = Header::read(File::open(&unverified)?).map_err(|error| refused(&unverified, error))?;
+    let new = path_for(&ours, directory, begin);
     fs::rename(&unverified, &new)?;
     File::open(directory)?.sync_all()?;
     say!("{}: the state through entry {}, verified", new.display(), saved.index());
-    remove_older(&new, keep)?;
+    remove_older(&new, &ours, keep)?;
     let reported = session::with(&args.cluster, async |atomix| {
         atomix.report_backup(cluster).await;
         Ok(())
@@ -72,10 +75,25 @@ async fn wait_for_turn(directory: &Path) -> Result<File> {
     Ok(lock)
 }
 
+/// Returns the path of a new backup. The job of another cluster may have run in the same second, so a name is
+/// skipped unless the new backup supersedes its file.
+fn path_for(ours: &Header, directory: &Path, mut time: Timestamp) -> PathBuf {
+    loop {
+        let path = directory.join(time.strftime(NAME).to_string());
+        let theirs = File::open(&path).map_err(Into::into).and_then(Header::read);
+        let is_superseded =
+            theirs.is_ok_and(|theirs| ours.may_continue(&theirs) && ours.shares_member(&theirs));
+        if is_superseded || !path.exists() {
+            return path;
+        }
+        time += Duration::from_secs(1);
+    }
+}
+
 /// Removes the backups beside a new one, but for the latest ones. Those of other clusters stay: if the cluster has lost
-/// its state, they are the only copies.
-fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
-    let ours = Header::read(File::open(new)?).map_err(|error| refused(new, error))?;
+/// its state, they are the only copies. So does the latest one of other members, because the new backup may be of a
+/// copy of the cluster.
+fn remove_older(new: &Path, ours: &Header, keep: NonZeroUsize) -> Result {
     let mut older = Vec::new();
     for entry in fs::read_dir(new.parent().unwrap_or(new))? {
         let entry = entry?;
@@ -89,10 +107,10 @@ fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
             Ok(theirs) if theirs.cluster() != ours.cluster() => {
                 note(&format!("{} stays, because it is a backup of another cluster", path.display()));
             }
-            Ok(theirs) if theirs.index() > ours.index() => {
+            Ok(theirs) if !ours.may_continue(&theirs) => {
                 note(&format!("{} stays, because it reaches further than the new backup", path.display()));
             }
-            Ok(theirs) => older.push((Reverse(theirs.index()), path)),
+            Ok(theirs) => older.push((Reverse(theirs.index()), path, !ours.shares_member(&theirs))),
             Err(error) => note(&format!("{} stays, because it can't be read: {error}", path.display())),
         }
     }
@@ -102,14 +120,24 @@ fn remove_older(new: &Path, keep: NonZeroUsize) -> Result {
         return Ok(());
     }
     let mut kept = 1;
-    for (_, path) in &older {
+    let mut keeps_other_members = false;
+    for (_, path, has_other_members) in &older {
         // A backup that was corrupted on the disk must not push a whole one out.
-        if kept < keep.get() {
+        if kept < keep.get() || (*has_other_members && !keeps_other_members) {
             match File::open(path)
                 .map_err(Into::into)
                 .and_then(|file| Header::read_checked(BufReader::new(file)))
             {
-                Ok(_) => kept += 1,
+                Ok(_) => {
+                    kept += 1;
+                    keeps_other_members |= *has_other_members;
+                    if kept > keep.get() {
+                        note(&format!(
+                            "{} stays, because it is the last backup of other members",
+                            path.display()
+                        ));
+                    }
+                }
                 Err(error) => note(&format!("{} stays, but does not count: {error}", path.display())),
             }
             continue;

@@ -2,9 +2,10 @@
 
 use std::fs;
 
-use atomix_cli::cluster::until;
+use atomix_cli::cluster::{free_addresses, until};
 use serde_json::Value;
 
+use super::support::Workspace;
 use crate::support::run::WAIT;
 use crate::support::servers::{cluster, served};
 use crate::support::shell::Shell;
@@ -71,6 +72,30 @@ async fn a_damaged_backup_pushes_no_whole_one_out_and_runs_may_overlap() {
         run.ended().await.check(0, &[]);
     }
     assert!(!shell.path("nights/atomix-unverified.backup").exists());
+}
+
+#[tokio::test]
+async fn a_copy_of_the_cluster_neither_overwrites_nor_pushes_out_the_last_backup() {
+    let mut place = Workspace::new().await;
+    let address = free_addresses(1).expect("a port").remove(0);
+    place.server.kill().await.expect("killed");
+    place.out("cp -a data copy && mkdir nights").await;
+    place.server = super::serve(&address, &place.path("copy"));
+    place.address = address;
+    place.out("until atomix member list | grep -F $ATOMIX_CLUSTER; do sleep 0.1; done").await;
+    // The run finds its name taken.
+    let now = jiff::Timestamp::now();
+    let names = Vec::from_iter((0..30).map(|seconds| {
+        let time = now + std::time::Duration::from_secs(seconds);
+        time.strftime("nights/atomix-%Y-%m-%dT%H-%M-%SZ.backup").to_string()
+    }));
+    for name in &names {
+        fs::copy(place.path("good"), place.path(name)).expect("a copy");
+    }
+    let ended = place.run("atomix backup nights --keep 1").await;
+    ended.check(0, &["the last backup of other members"]);
+    assert_eq!(ended.out.matches(": removed").count(), names.len() - 1, "{ended:?}");
+    place.out(&format!("cmp good {}", names[0])).await;
 }
 
 async fn report(shell: &Shell) -> Value {

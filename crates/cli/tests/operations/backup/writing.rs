@@ -1,5 +1,7 @@
 //! `atomix backup` with files and streams, and `atomix backup verify`.
 
+use atomix::Atomix;
+use atomix_cli::cluster::free_addresses;
 use tokio::io::{AsyncReadExt, copy};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -95,6 +97,19 @@ async fn the_next_server_takes_over_from_one_that_fails_midway() {
     place.run("atomix backup verify cut").await.check(6, &["cut off"]);
     place.out(&format!("cmp good before && atomix backup good --cluster {failing},$ATOMIX_CLUSTER")).await;
     place.out("! cmp good before && atomix backup verify good").await;
+}
+
+#[tokio::test]
+async fn another_cluster_at_a_stale_address_gives_no_backup() {
+    let place = Workspace::new().await;
+    let stale = free_addresses(1).expect("a port").remove(0);
+    let client = Atomix::connect([stale.as_str(), place.address.as_str()]).await.expect("a session");
+    // A restored cluster has higher indexes, so it has a snapshot for any request.
+    place.out("atomix restore good --data-dir other").await;
+    let _other = super::serve(&stale, &place.path("other"));
+    place.out(&format!("atomix map get /m key --cluster {stale} --timeout 50s")).await;
+    let saved = client.save_backup(place.path("good")).await.expect("a backup");
+    assert_eq!(saved.set_aside(), None);
 }
 
 #[tokio::test]
