@@ -26,7 +26,7 @@ pub(crate) const UNFINISHED_RESTORE: &str = "unfinished-restore.snap";
 /// Marks a directory whose data is being set aside. Its extension makes earlier versions refuse the directory.
 pub(crate) const SETTING_ASIDE: &str = "setting-aside.snap";
 /// Ends the name of a file that was set aside.
-pub(crate) const SET_ASIDE: &str = ".removed";
+const SET_ASIDE: &str = ".removed";
 /// Empty. It exists before the log or a snapshot has the [`mark`](atomix_protocol::mark). Its extension makes
 /// versions before 0.1.3 refuse the directory, and their error shows its name.
 pub(crate) const VERSION_MARK: &str = "keep-this-file-and-start-atomix-0.1.3-or-later.snap";
@@ -43,6 +43,21 @@ pub(crate) fn is_segment(name: &str) -> bool {
 /// Returns the name of a published snapshot.
 pub(crate) fn snapshot(last: EntryId) -> String {
     format!("snapshot-{:016x}-{:016x}.snap", last.index.0, last.term.0)
+}
+
+/// Returns the name that a file gets in a set of files that are set aside. The first set has no number.
+pub(crate) fn set_aside(name: &str, set: u64) -> String {
+    if set == 1 { format!("{name}{SET_ASIDE}") } else { format!("{name}.{set}{SET_ASIDE}") }
+}
+
+/// Returns the set of a file that was set aside.
+pub(crate) fn set_of(name: &str) -> Option<u64> {
+    let name = name.strip_suffix(SET_ASIDE)?;
+    if has_data(name) {
+        return Some(1);
+    }
+    let (name, set) = name.rsplit_once('.')?;
+    set.parse::<u32>().ok().filter(|_| has_data(name)).map(u64::from)
 }
 
 /// The files of a data directory, by purpose.

@@ -108,6 +108,11 @@ impl Shared {
         self.home.set_aside()
     }
 
+    /// See [`DatabaseDirectory::keep_corrupt`].
+    pub(crate) fn keep_corrupt(&self) -> Result<(), StorageError> {
+        self.home.keep_corrupt()
+    }
+
     /// Runs a read transaction, which sees what was durable when it began.
     pub(crate) fn read<T>(
         &self,

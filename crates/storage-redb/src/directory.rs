@@ -18,8 +18,10 @@ const LOCK: &str = "lock";
 const DATABASE: &str = "atomix.redb";
 /// A database that is being created.
 const UNFINISHED: &str = "atomix.redb.new";
-/// The database of a member that the leader has removed.
-const SET_ASIDE: &str = "atomix.redb.removed";
+/// Ends the name of the database of a member that the leader has removed.
+const SET_ASIDE: &str = ".removed";
+/// Ends the name of a copy of the database from before recovery has cut its log.
+const CORRUPT: &str = ".corrupt";
 /// Space for writes on a full disk.
 const RESERVE: &str = "reserve";
 
@@ -33,6 +35,9 @@ pub(crate) trait DatabaseDirectory: fmt::Debug + Send + Sync {
 
     /// Gives the closed database another name, so that [`DatabaseDirectory::file`] creates a new one.
     fn set_aside(&self) -> Result<(), StorageError>;
+
+    /// Copies the database durably. No transaction may run meanwhile.
+    fn keep_corrupt(&self) -> Result<(), StorageError>;
 
     /// Returns whether `bytes` can be written. Called while the disk is full, because a failed write would
     /// close the database.
@@ -103,16 +108,38 @@ impl Directory {
     /// Refuses a directory with unknown files. They may belong to another storage that contains this server's
     /// vote.
     fn refuse_unknown_files(&self) -> Result<(), StorageError> {
-        for item in std::fs::read_dir(&self.path).map_err(failed("list", "the data directory"))? {
-            let name = item.map_err(failed("list", "the data directory"))?.file_name();
-            if ![LOCK, UNFINISHED, SET_ASIDE, RESERVE].iter().any(|ours| name == **ours) {
-                let name = name.to_string_lossy();
+        for name in self.names()? {
+            let is_kept = [SET_ASIDE, CORRUPT].iter().any(|ending| number_of(&name, ending).is_some());
+            if !is_kept && ![LOCK, UNFINISHED, RESERVE].contains(&name.as_str()) {
                 return Err(StorageError::Foreign(format!(
                     "the directory has no {DATABASE}, but contains {name}: choose an empty directory"
                 )));
             }
         }
         Ok(())
+    }
+
+    fn names(&self) -> Result<Vec<String>, StorageError> {
+        let items = std::fs::read_dir(&self.path).map_err(failed("list", "the data directory"))?;
+        let names = items.map(|item| item.map(|item| item.file_name().to_string_lossy().into_owned()));
+        names.collect::<io::Result<_>>().map_err(failed("list", "the data directory"))
+    }
+
+    /// Gives a file the next name with this ending. The first such file and the last two stay. So a fault that
+    /// repeats neither pushes out the data from before it, nor fills the disk.
+    fn keep(&self, file: &str, ending: &str) -> Result<(), StorageError> {
+        let numbered = |name: String| Some((number_of(&name, ending)?, name));
+        let mut kept: Vec<(u64, String)> = self.names()?.into_iter().filter_map(numbered).collect();
+        kept.sort();
+        let new = match kept.pop() {
+            Some((last, _)) => format!("{DATABASE}.{}{ending}", last + 1),
+            None => format!("{DATABASE}{ending}"),
+        };
+        std::fs::rename(self.path.join(file), self.path.join(new)).map_err(failed("rename", file))?;
+        for (_, name) in kept.iter().skip(1) {
+            remove(&self.path.join(name)).map_err(failed("remove", name))?;
+        }
+        self.handle.sync_all().map_err(failed("sync", "the data directory"))
     }
 
     fn allocate(&self, name: &str, bytes: u64) -> io::Result<()> {
@@ -123,6 +150,14 @@ impl Directory {
             Ok(file)
         };
         allocate().map(drop).inspect_err(|_: &io::Error| drop(remove(&path)))
+    }
+}
+
+/// Returns the number of a file that [`Directory::keep`] has named.
+fn number_of(name: &str, ending: &str) -> Option<u64> {
+    match name.strip_prefix(DATABASE)?.strip_suffix(ending)? {
+        "" => Some(1),
+        number => number.strip_prefix('.')?.parse::<u32>().ok().map(u64::from),
     }
 }
 
@@ -179,9 +214,20 @@ impl DatabaseDirectory for Directory {
     }
 
     fn set_aside(&self) -> Result<(), StorageError> {
-        let renamed = std::fs::rename(self.path.join(DATABASE), self.path.join(SET_ASIDE));
-        renamed.map_err(failed("rename", DATABASE))?;
-        self.handle.sync_all().map_err(failed("sync", "the data directory"))
+        self.keep(DATABASE, SET_ASIDE)
+    }
+
+    fn keep_corrupt(&self) -> Result<(), StorageError> {
+        let copy = self.path.join(UNFINISHED);
+        let copied =
+            std::fs::copy(self.path.join(DATABASE), &copy).and_then(|_| File::open(&copy)?.sync_all());
+        if let Err(error) = copied {
+            let _ = remove(&copy);
+            return Err(StorageError::Corrupt(format!(
+                "{DATABASE} has lost entries, and the copy that precedes its repair has failed: {error}"
+            )));
+        }
+        self.keep(UNFINISHED, CORRUPT)
     }
 
     fn space(&self) -> Option<Space> {

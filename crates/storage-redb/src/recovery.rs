@@ -2,7 +2,7 @@
 //!
 //! redb has already verified every page. If a value is corrupt nevertheless, the log counts as corrupt from
 //! there on. Entries before the corruption are returned, and the entries behind it are removed. The server does
-//! not vote until a leader has sent them again.
+//! not vote until a leader has sent them again. They may exist nowhere else, so the database is copied first.
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Entry, EntryId, Index};
@@ -47,6 +47,9 @@ impl Repair {
 /// See [`Storage::recover`](atomix_storage::Storage::recover).
 pub(crate) fn recover(shared: &Shared, entry: &mut dyn FnMut(Entry)) -> Result<Found, StorageError> {
     let (mut found, repair) = shared.read(examine)?;
+    if repair.reset.is_some() && !found.recovered.damage.is_empty() {
+        shared.keep_corrupt()?;
+    }
     if !repair.is_empty() {
         let repair_until = found.recovered.abstention;
         shared.write(0, |transaction| apply_repair(transaction, &repair, repair_until))?;
@@ -56,6 +59,7 @@ pub(crate) fn recover(shared: &Shared, entry: &mut dyn FnMut(Entry)) -> Result<F
     let damage = shared.read(|transaction| return_entries(transaction, &mut intact, found.last, entry))?;
     let lost = std::mem::replace(&mut found.last, intact).index;
     if let Some(damage) = damage {
+        shared.keep_corrupt()?;
         found.recovered.damage.push(damage);
         found.recovered.abstention = found.recovered.abstention.max(Some(lost));
         let repair_until = found.recovered.abstention;

@@ -42,16 +42,20 @@ fn u4_a_directory_is_empty_after_its_data_was_set_aside() {
     use atomix_protocol::{Identity, Incarnation, WriteBatch};
     let folder = tempfile::tempdir().expect("a temporary directory");
     let mut storage = RedbStorage::open(folder.path(), RedbOptions::default()).expect("opens");
-    for life in 1..=2 {
+    for life in 1..=4 {
         assert_eq!(storage.recover(&mut |_| {}).expect("recovers").identity, None);
         let identity = Some(Identity { incarnation: Incarnation(life) });
         storage.write(&WriteBatch { identity, ..WriteBatch::default() }).expect("writes");
         storage.set_aside().expect("renames");
     }
     drop(storage);
-    std::fs::rename(folder.path().join("atomix.redb.removed"), folder.path().join("atomix.redb"))
-        .expect("kept");
-    let mut storage = RedbStorage::open(folder.path(), RedbOptions::default()).expect("opens");
-    let identity = storage.recover(&mut |_| {}).expect("recovers").identity;
-    assert_eq!(identity, Some(Identity { incarnation: Incarnation(2) }));
+    assert!(!folder.path().join("atomix.redb.2.removed").exists());
+    for (life, name) in
+        [(1, "atomix.redb.removed"), (3, "atomix.redb.3.removed"), (4, "atomix.redb.4.removed")]
+    {
+        std::fs::rename(folder.path().join(name), folder.path().join("atomix.redb")).expect("kept");
+        let mut storage = RedbStorage::open(folder.path(), RedbOptions::default()).expect("opens");
+        let identity = storage.recover(&mut |_| {}).expect("recovers").identity;
+        assert_eq!(identity, Some(Identity { incarnation: Incarnation(life) }));
+    }
 }

@@ -49,7 +49,7 @@ impl Survey {
     /// follow them if the log fits the snapshot.
     ///
     /// # Errors
-    /// If the device refused, or a file looks like a server's file but is not one.
+    /// If the device refused, a file looks like a server's file but is not one, or the files are of two clusters.
     pub(crate) fn of(
         disk: &mut dyn Disk,
         snapshot: &mut Consumer<'_>,
@@ -77,6 +77,7 @@ impl Survey {
         let manifest = copies.newest().map(|(_, manifest)| manifest.clone()).unwrap_or_default();
         let mark = read_mark(disk, &listing)?;
         let snapshots = Snapshots::recover(disk, &listing.snapshots, snapshot)?;
+        refuse_mixture(&manifest, &snapshots)?;
         let usable = snapshots.usable();
         let mut read = |segment, offset, buffer: &mut [u8]| {
             let name = names::segment(segment);
@@ -201,6 +202,22 @@ impl Survey {
             Verdict::Lost => Some(StorageError::Corrupt(finding::LOST.into())),
             Verdict::Fresh | Verdict::Serve | Verdict::Truncate | Verdict::Abstain => None,
         }
+    }
+}
+
+/// Refuses the snapshot of another cluster, which remains if one directory is copied over another. Recovery would
+/// take it for a leader's, and empty the log.
+fn refuse_mixture(manifest: &Manifest, snapshots: &Snapshots) -> Result<(), StorageError> {
+    match (&manifest.configuration, &snapshots.newest) {
+        (Some(ours), Some(snapshot)) if ours.cluster != snapshot.configuration.cluster => {
+            Err(StorageError::Foreign(format!(
+                "its manifest is of cluster {}, but {} is of cluster {}: copy a data directory only into an empty one",
+                ours.cluster,
+                names::snapshot(snapshot.last),
+                snapshot.configuration.cluster
+            )))
+        }
+        _ => Ok(()),
     }
 }
 

@@ -8,6 +8,7 @@ use redb::{Builder, ReadableTable, TableDefinition};
 use super::device::Device;
 use super::{Started, batch, entries, entry, id, identify, snapshot, start, try_start};
 use crate::tables::{FORMAT, HARD_STATE, LOG, META, PIECES, SNAPSHOTS};
+use crate::{RedbOptions, RedbStorage};
 
 /// Returns a device with a log of twenty entries, two snapshots and a vote.
 fn used() -> (Device, Recovered) {
@@ -117,6 +118,28 @@ fn a_damaged_entry_ends_the_log_and_the_vote() {
             Recovered { abstention: Some(Index(20)), ..sound },
             "the server still has no vote"
         );
+    }
+}
+
+#[test]
+fn entries_that_a_start_removes_stay_in_a_copy() {
+    // A corrupt entry at the snapshot's index empties the log, and a later one cuts it.
+    for at in [10, 15] {
+        let (device, _) = used();
+        tamper(&device, |transaction| {
+            transaction.open_table(LOG).expect("opens").insert(at, &b"nonsense"[..]).expect("inserts");
+        });
+        let folder = tempfile::tempdir().expect("a temporary directory");
+        std::fs::write(folder.path().join("atomix.redb"), device.image().0).expect("writes");
+        for _ in 0..2 {
+            let mut storage = RedbStorage::open(folder.path(), RedbOptions::default()).expect("opens");
+            assert_eq!(storage.recover(&mut |_| {}).expect("recovers").abstention, Some(Index(20)));
+        }
+        assert!(!folder.path().join("atomix.redb.2.corrupt").exists());
+        let copy = std::fs::read(folder.path().join("atomix.redb.corrupt")).expect("a copy");
+        tamper(&Device::of(copy, true), |transaction| {
+            assert!(transaction.open_table(LOG).expect("opens").get(20).expect("reads").is_some());
+        });
     }
 }
 

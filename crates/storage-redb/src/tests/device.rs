@@ -128,6 +128,10 @@ impl DatabaseDirectory for Device {
         unreachable!("the tests of this step use a real directory")
     }
 
+    fn keep_corrupt(&self) -> Result<(), StorageError> {
+        Ok(())
+    }
+
     fn has_space(&self, bytes: u64) -> bool {
         self.0.lock().room.is_none_or(|room| (room * BLOCK) as u64 >= bytes)
     }
