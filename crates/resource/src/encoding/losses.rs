@@ -13,7 +13,12 @@ use super::{deserializer, serializer};
 
 /// Encodes the state of a resource. It may have any depth, because shallow commands can build a deep state.
 pub(crate) fn encode_state<T: Serialize>(state: &T) -> Result<Bytes, EncodingError> {
-    serializer::encode::<Value, T>(state, u32::MAX, usize::MAX)
+    encode_state_within(state, usize::MAX)
+}
+
+/// As [`encode_state`], but fails as soon as the state exceeds `max` bytes.
+pub(crate) fn encode_state_within<T: Serialize>(state: &T, max: usize) -> Result<Bytes, EncodingError> {
+    serializer::encode::<Value, T>(state, u32::MAX, max)
 }
 
 fn decode_state<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {

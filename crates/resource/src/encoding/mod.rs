@@ -60,7 +60,9 @@ pub use self::choice::Encoding;
 pub(crate) use self::choice::{Codec, decode_self_describing_request, exceeds_limits};
 pub use self::encoder::Encoder;
 pub use self::error::EncodingError;
-pub(crate) use self::losses::{decode_all, encode_state, first_difference, without_unknown_fields};
+pub(crate) use self::losses::{
+    decode_all, encode_state, encode_state_within, first_difference, without_unknown_fields,
+};
 
 /// Encodes a value.
 ///

@@ -63,7 +63,7 @@ impl State {
     ) -> CallOutcome<T> {
         let Some(slot) = self.resources.get(&resource) else { return CallOutcome::Missing };
         if has_digests(entry, slot.kind) {
-            self.digester.begin(entry.index(), entry.time(), resource, &*slot.machine);
+            self.digester.begin(entry.index(), resource, &*slot.machine);
         }
         if let Some(stopped) = self.stopped.get(&resource) {
             return CallOutcome::Stopped(stopped.reason.clone());

@@ -1,13 +1,12 @@
 //! Digests of a program's own resources: hashes that servers compare to detect divergence (M6).
 
 use std::collections::BTreeMap;
-use std::io::{self, Write};
 
 use atomix_protocol::comparison::Page;
 use atomix_protocol::digest::{DIGESTS, Digest, DigestKey, Part, Stop};
 use atomix_protocol::{ClusterTime, Index, ResourceId, Term};
 use atomix_session::{Context as EntryContext, Traced};
-use imbl::OrdMap;
+use imbl::{OrdMap, OrdSet};
 
 use super::machine::Machine;
 use super::state::State;
@@ -15,14 +14,8 @@ use super::stopped::{StopRecord, guarded, is_user_defined};
 use crate::registry::Registry;
 
 /// Up to this size, a state is hashed after each entry that uses it. So the servers find the first entry at
-/// which copies differ.
-const SMALL: u64 = 4 << 10;
-/// Above this size, a state is not hashed, because the next entry would wait too long. Only its effects are.
-const HUGE: u64 = 8 << 20;
-/// Minimum time between two hashes of a state in between, in milliseconds.
-const PAUSE: u64 = 256;
-/// Maximum bytes of states that are hashed per millisecond.
-const BYTES_PER_MILLISECOND: u64 = 4 << 10;
+/// which copies differ. Consensus waits for that work, so larger states are left to the background comparison.
+const SMALL: usize = 4 << 10;
 
 /// Maximum number of hashes that wait for the engine. Above this number, the oldest are dropped.
 const KEPT: usize = 16_384;
@@ -31,22 +24,20 @@ const KEPT: usize = 16_384;
 #[derive(Clone, Default)]
 pub(crate) struct Digester {
     made: BTreeMap<DigestKey, u32>,
-    /// Resources that were used since their state was hashed, with the entry and its time.
-    used: OrdMap<ResourceId, (Index, ClusterTime)>,
-    /// Sizes of large states, as far as they are known.
-    large: OrdMap<ResourceId, u64>,
+    /// Resources that were used since their state was hashed, with the entry.
+    used: OrdMap<ResourceId, Index>,
+    /// Resources whose states were too large for a hash, and were not measured as small since.
+    large: OrdSet<ResourceId>,
     /// See [`Traced::is_wrong`].
     is_wrong: bool,
 }
 
 impl Digester {
-    /// Notes that an entry is about to use a resource. If an earlier entry used it, its state is hashed first
-    /// if that is due.
-    pub(crate) fn begin(&mut self, index: Index, time: ClusterTime, id: ResourceId, machine: &dyn Machine) {
-        if self.used.get(&id).is_some_and(|(used, _)| *used != index) {
-            self.hash_if_due(id, time, machine);
+    /// Notes that an entry is about to use a resource. If an earlier entry used it, its state is hashed first.
+    pub(crate) fn begin(&mut self, index: Index, id: ResourceId, machine: &dyn Machine) {
+        if let Some(earlier) = self.used.insert(id, index).filter(|earlier| *earlier != index) {
+            self.hash_if_small(earlier, id, machine);
         }
-        self.used.insert(id, (index, time));
     }
 
     /// Hashes the effects of an entry on a resource.
@@ -65,37 +56,30 @@ impl Digester {
         }
     }
 
-    /// All servers hash a state behind the same entries: the last one of each pause, or each if the state is
-    /// small. In between, some may hash it more often, which does no harm.
-    fn hash_if_due(&mut self, resource: ResourceId, time: ClusterTime, machine: &dyn Machine) {
-        let Some((index, used)) = self.used.get(&resource).copied() else { return };
-        if let Some(size) = self.large.get(&resource).copied() {
-            if size > HUGE {
-                self.used.remove(&resource);
-                return;
-            }
-            let pause = PAUSE.max(size.next_power_of_two() / BYTES_PER_MILLISECOND);
-            if time.0 / pause == used.0 / pause {
-                return;
-            }
+    /// Hashes the state that the entry at `index` has left.
+    fn hash_if_small(&mut self, index: Index, resource: ResourceId, machine: &dyn Machine) {
+        if self.large.contains(&resource) {
+            return;
         }
-        let mut hash = Crc::default();
-        // A state that can't be written is reported when a snapshot is due.
-        let is_whole = matches!(guarded(|| machine.write(&mut hash)), Ok(Ok(())));
-        if hash.size > SMALL {
-            self.large.insert(resource, hash.size);
+        let mut buffer = [0; SMALL];
+        if let Ok(Ok(length)) = guarded(|| machine.write_into(&mut buffer)) {
+            self.note(DigestKey { index, resource, part: Part::State }, crc32c::crc32c(&buffer[..length]));
         } else {
-            self.large.remove(&resource);
-        }
-        self.used.remove(&resource);
-        if is_whole {
-            self.note(DigestKey { index, resource, part: Part::State }, hash.value);
+            // A state that can't be written at all is reported when a snapshot is due.
+            self.large.insert(resource);
         }
     }
 
-    /// Returns the size of a state at its last hash. Zero if it was small.
+    /// Takes the size that another thread has measured. A state that has shrunk is hashed again.
+    pub(crate) fn on_measured(&mut self, resource: ResourceId, bytes: u64) {
+        if bytes <= SMALL as u64 {
+            self.large.remove(&resource);
+        }
+    }
+
+    /// Returns a lower bound of the size of a state.
     pub(crate) fn size(&self, resource: ResourceId) -> u64 {
-        self.large.get(&resource).copied().unwrap_or(0)
+        if self.large.contains(&resource) { SMALL as u64 } else { 0 }
     }
 
     pub(crate) fn forget(&mut self, resource: ResourceId) {
@@ -109,14 +93,13 @@ impl Traced for Registry {
         let State { digester, resources, journals, .. } = &mut self.state;
         // This is the only call that reaches the registry while no entry arrives.
         let has_journals = journals.drop_idle(time);
-        let used: Vec<_> = digester.used.keys().copied().collect();
-        for id in used {
+        for (id, index) in std::mem::take(&mut digester.used) {
             match resources.get(&id) {
-                Some(slot) => digester.hash_if_due(id, time, &*slot.machine),
+                Some(slot) => digester.hash_if_small(index, id, &*slot.machine),
                 None => digester.forget(id),
             }
         }
-        (std::mem::take(&mut digester.made).into_iter().collect(), has_journals || !digester.used.is_empty())
+        (std::mem::take(&mut digester.made).into_iter().collect(), has_journals)
     }
 
     fn path_of(&self, resource: ResourceId) -> Option<String> {
@@ -171,24 +154,6 @@ pub(crate) fn has_digests(cx: &EntryContext<'_>, kind: &str) -> bool {
     is_user_defined(kind) && cx.level(DIGESTS) > 0
 }
 
-#[derive(Default)]
-struct Crc {
-    value: u32,
-    size: u64,
-}
-
-impl Write for Crc {
-    fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        self.value = crc32c::crc32c_append(self.value, bytes);
-        self.size += bytes.len() as u64;
-        if self.size > HUGE { Err(io::ErrorKind::FileTooLarge.into()) } else { Ok(bytes.len()) }
-    }
-
-    fn flush(&mut self) -> io::Result<()> {
-        Ok(())
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use std::cell::Cell;
@@ -204,65 +169,58 @@ mod tests {
     use crate::prelude::*;
 
     #[derive(Clone, Default, Serialize, serde::Deserialize)]
-    pub(super) struct Blob(Vec<u8>);
+    pub(super) struct Blob(Vec<Counted>);
 
     #[resource(kind = "test/blob", handle = pub(super) DistributedBlob)]
     impl Blob {
         #[command(1)]
-        fn fill(&mut self, byte: u8) {
-            self.0.fill(byte);
+        fn empty(&mut self) {
+            self.0.clear();
         }
     }
 
-    /// Uses a resource every 100 ms, and returns the entries behind which its state was hashed.
-    fn hashed(size: usize, uses: std::ops::Range<u64>) -> Vec<Digest> {
+    /// An item of one byte, which counts how often it is encoded.
+    #[derive(Clone, serde::Deserialize)]
+    struct Counted;
+
+    thread_local! {
+        static ENCODED: Cell<usize> = const { Cell::new(0) };
+    }
+
+    impl Serialize for Counted {
+        fn serialize<S: serde::Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+            ENCODED.set(ENCODED.get() + 1);
+            serializer.serialize_unit()
+        }
+    }
+
+    /// Uses a resource in some entries, and returns those behind which its state was hashed.
+    fn hashed(digester: &mut Digester, size: usize, uses: std::ops::Range<u64>) -> Vec<u64> {
+        let blob = Blob(vec![Counted; size]);
+        uses.for_each(|index| digester.begin(Index(index), ResourceId(1), &blob));
+        std::mem::take(&mut digester.made).keys().map(|key| key.index.0).collect()
+    }
+
+    #[test]
+    fn m6_a_state_is_hashed_behind_each_entry_while_it_is_small() {
         let mut digester = Digester::default();
-        let mut blob = Blob(vec![0; size]);
-        for index in uses.clone() {
-            digester.begin(Index(index), ClusterTime(index * 100), ResourceId(1), &blob);
-            blob.0.fill(index as u8);
-        }
-        digester.hash_if_due(ResourceId(1), ClusterTime(uses.end * 100 + 10_000), &blob);
-        digester.made.into_iter().collect()
-    }
-
-    #[test]
-    fn m6_a_small_state_is_hashed_behind_each_entry_and_a_large_one_now_and_then() {
-        let entries = |size| -> Vec<u64> { hashed(size, 1..12).iter().map(|(key, _)| key.index.0).collect() };
-        assert_eq!(entries(100), (1..12).collect::<Vec<_>>());
-        assert_eq!(
-            entries(100_000),
-            [1, 2, 5, 7, 10, 11],
-            "the last one of each 256 ms, once its size is known"
-        );
-        assert_eq!(entries(4_000_000), [1, 10, 11]);
-    }
-
-    #[test]
-    fn m6_servers_that_began_at_different_entries_make_equal_hashes() {
-        for size in [100, 100_000, 4_000_000] {
-            let (all, later) = (hashed(size, 1..40), hashed(size, 17..40));
-            let common = later.iter().filter(|(key, _)| all.iter().any(|(other, _)| other == key));
-            assert!(common.clone().count() >= 2, "{size}");
-            assert!(common.clone().all(|trace| all.contains(trace)), "{size}");
-        }
+        assert_eq!(hashed(&mut digester, 100, 1..4), [1, 2]);
+        ENCODED.set(0);
+        assert!(hashed(&mut digester, 100_000, 4..8).is_empty());
+        digester.on_measured(ResourceId(1), 100_000);
+        assert!(hashed(&mut digester, 100_000, 8..12).is_empty());
+        assert!(ENCODED.get() <= SMALL + 1, "the encoder gives up at the limit, and runs only once");
+        digester.on_measured(ResourceId(1), 100);
+        assert_eq!(hashed(&mut digester, 100, 12..14), [11, 12]);
     }
 
     #[test]
     fn a_removed_resource_leaves_nothing_behind() {
         let mut registry = Registry::new();
-        let large = Blob(vec![0; 100_000]);
-        for index in 1..3 {
-            registry.state.digester.begin(Index(index), ClusterTime::ZERO, ResourceId(1), &large);
-        }
+        hashed(&mut registry.state.digester, 100_000, 1..3);
         assert!(registry.state.digester.size(ResourceId(1)) > 0);
         let (_, has_more) = registry.take_traces(ClusterTime::ZERO);
         assert_eq!((has_more, registry.state.digester.size(ResourceId(1))), (false, 0));
-    }
-
-    #[test]
-    fn m6_a_huge_state_is_not_hashed() {
-        assert_eq!(hashed(HUGE as usize + 1, 1..40), []);
     }
 
     /// After a start, all entries behind the snapshot are applied at once.

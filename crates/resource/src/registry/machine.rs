@@ -92,6 +92,8 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn release(&self) -> Release;
     fn encoding(&self) -> Encoding;
     fn write(&self, out: &mut dyn Write) -> io::Result<()>;
+    /// Writes the state, and returns its length. The encoder gives up when the buffer is full.
+    fn write_into(&self, buffer: &mut [u8]) -> io::Result<usize>;
     fn counted_size(&self) -> Option<StateSize>;
     fn count_entries(&self) -> u64;
     fn copied(&self) -> AnyMachine;
@@ -207,7 +209,13 @@ impl<R: Resource> Machine for R {
     }
 
     fn write(&self, out: &mut dyn Write) -> io::Result<()> {
-        run::<R, _>(|| snapshot::write_state(self, out))
+        run::<R, _>(|| snapshot::write_state(self, out, usize::MAX))
+    }
+
+    fn write_into(&self, mut buffer: &mut [u8]) -> io::Result<usize> {
+        let room = buffer.len();
+        run::<R, _>(|| snapshot::write_state(self, &mut buffer, room))?;
+        Ok(room - buffer.len())
     }
 
     fn counted_size(&self) -> Option<StateSize> {

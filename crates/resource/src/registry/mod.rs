@@ -125,7 +125,7 @@ impl Registry {
                 };
                 let id = ResourceId(cx.index().0);
                 if has_digests(cx, kind.name) {
-                    self.state.digester.begin(cx.index(), cx.time(), id, &*machine);
+                    self.state.digester.begin(cx.index(), id, &*machine);
                 }
                 self.state
                     .add_resource(id, Slot { path, kind: kind.name, machine, size: StateSize::default() })

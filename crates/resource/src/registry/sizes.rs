@@ -247,11 +247,12 @@ impl Sizes for Registry {
     }
 
     fn end_measuring(&mut self, measured: &[Measured]) {
-        let State { totals, resources, .. } = &mut self.state;
+        let State { totals, resources, digester, .. } = &mut self.state;
         let awaited = mem::take(&mut totals.measuring).resources;
         for size in measured.iter().filter(|size| awaited.contains_key(&size.resource)) {
             if let Some(slot) = resources.get_mut(&size.resource) {
                 totals.resize(slot, StateSize::measured(size.entries, size.bytes));
+                digester.on_measured(size.resource, size.bytes);
             }
         }
     }

@@ -54,12 +54,13 @@ pub(crate) fn read_exact<T: Serialize + DeserializeOwned>(bytes: &Bytes) -> Resu
     }
 }
 
-/// Writes the state of a resource.
-pub(crate) fn write_state<R: Resource>(state: &R, out: &mut dyn Write) -> io::Result<()> {
+/// Writes the state of a resource. `room` is the number of bytes after which `out` fails. The self-describing
+/// form is built in memory first, so its encoder must know where to give up.
+pub(crate) fn write_state<R: Resource>(state: &R, out: &mut dyn Write, room: usize) -> io::Result<()> {
     if CodecOf::<R>::IS_POSTCARD {
         write_value(state, out)
     } else {
-        out.write_all(&encoding::encode_state(state).map_err(io::Error::other)?)
+        out.write_all(&encoding::encode_state_within(state, room).map_err(io::Error::other)?)
     }
 }
 
