@@ -92,6 +92,7 @@ pub use disk_watch::DiskChange;
 pub use engine::Engine;
 pub use input::Input;
 pub use interventions::InterventionReport;
+pub use node::differences::Split;
 pub use node::links::LinkUse;
 pub use options::Options;
 pub use origin::Origin;

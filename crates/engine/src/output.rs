@@ -3,7 +3,7 @@
 use std::fmt;
 
 use atomix_protocol::access::Denial;
-use atomix_protocol::comparison::{Difference, Page};
+use atomix_protocol::comparison::Page;
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::SnapshotMeta;
@@ -17,6 +17,7 @@ use bytes::Bytes;
 use thiserror::Error;
 
 use crate::interventions::InterventionReport;
+use crate::node::differences::Split;
 use crate::reads::waiting::Read;
 use crate::restore::{RetiredState, StateLoader};
 use crate::scrub::ScrubStep;
@@ -317,15 +318,20 @@ pub enum Notice {
         path: String,
         /// The first entry at which the copies differed.
         index: Index,
-        /// The servers whose state is replaced.
-        servers: Vec<ServerId>,
+        /// The sides.
+        split: Split,
         /// Whether the resource stops.
         stopped: bool,
         /// Whether an upgrade is the probable cause.
         is_upgrade: bool,
     },
     /// The comparison of all resources has found a new difference.
-    CopyDiffers(Difference),
+    CopyDiffers {
+        /// The path of the resource.
+        path: String,
+        /// The sides.
+        split: Split,
+    },
     /// A follower with another executable has applied an entry with other replies, events or timers.
     ReleasesDiffer {
         /// The path of the resource.
@@ -342,8 +348,8 @@ pub enum Notice {
         /// The reason that its clients receive.
         reason: String,
     },
-    /// This server's state differs from that of the others. It takes the leader's.
-    Odd,
+    /// The log records a panic of a resource at an entry that this server has applied without one.
+    MissedPanic,
     /// The disk was found corrupt when this server started.
     Corrupt {
         /// Descriptions of the corruption.

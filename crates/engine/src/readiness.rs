@@ -69,7 +69,7 @@ impl Lag {
 
 /// Returns `None` if the server follows no leader's log, or needs the leader's snapshot.
 fn position(raft: &Raft) -> Option<LogPosition> {
-    if raft.leader().is_none() || raft.is_installing() || raft.awaits_state() {
+    if raft.leader().is_none() || raft.is_installing() {
         return None;
     }
     Some(LogPosition {
@@ -86,9 +86,7 @@ pub(crate) fn behind(node: &Node) -> Option<String> {
         Some(LogPosition { own, leaders_commit, .. }) if own < leaders_commit => {
             format!("this server has entry {own} of {leaders_commit}")
         }
-        None if raft.is_installing() || raft.awaits_state() => {
-            "this server copies the leader's snapshot".into()
-        }
+        None if raft.is_installing() => "this server copies the leader's snapshot".into(),
         _ => "this server waits for the first commit of the leader's term".into(),
     };
     Some(format!("{}: {what}", Status::CATCHING_UP))

@@ -22,6 +22,7 @@ pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
     setup.version = env!("CARGO_PKG_VERSION").into();
     setup.levels = node.levels.own.clone();
     setup.differences = node.differences.list(node.now);
+    setup.sides = node.differences.sides();
     setup.slow_calls = node.call_watch.list(node.now);
     setup.load = node.sampler.report(node.now);
     setup.outlooks = autopilot::outlooks(node, presences);

@@ -64,10 +64,6 @@ pub struct Stats {
     pub replies_held: u64,
     /// Complete comparisons of all resources, while this server led.
     pub comparisons: u64,
-    /// States of followers that this leader has begun to replace.
-    pub states_replaced: u64,
-    /// Leadership transfers because this leader's own state differed from the majority's.
-    pub odd_leaders: u64,
     /// Resources that this leader has stopped because their copies differed.
     pub stopped_for_differences: u64,
     /// Processes refused because an older live process has the same identity.

@@ -44,10 +44,10 @@ pub struct DigestReport {
     /// Index of the last entry applied.
     pub through: Index,
     /// Whether the server has stopped applying entries after `through`, until the leader's snapshot replaces
-    /// its state.
+    /// its state. Only servers before 0.1.4 do that.
     pub waits: bool,
     /// Whether the server has found by itself that its state is wrong, because its replay went past a
-    /// [`Stop`] without the panic.
+    /// [`Stop`] without the panic. Only servers before 0.1.4 set this, to request the leader's state.
     pub wrong: bool,
     /// Hashes since the last report.
     pub traces: Vec<Digest>,

@@ -37,8 +37,8 @@ pub enum Frame {
     Kinds(Vec<(String, u16)>),
     /// Hashes of a follower's state machine, for its leader.
     Traces(DigestReport),
-    /// From a leader: the receiver's state differs from that of most servers, and a snapshot will replace it.
-    /// Repeated until that is done.
+    /// From a leader before 0.1.4: the receiver's state differs from that of most servers, and a snapshot will
+    /// replace it. Later servers ignore it.
     Replace,
     /// Names the sender. It precedes the [`Hello`] of the end that has dialled.
     Token(AccessToken),

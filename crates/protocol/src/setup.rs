@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::autopilot::Outlook;
 use crate::codec;
 use crate::comparison::Difference;
-use crate::ids::GroupId;
+use crate::ids::{GroupId, ServerId};
 use crate::kinds::{SETUP, SETUP_REQUEST};
 use crate::load::Load;
 use crate::slow_call::SlowCall;
@@ -41,6 +41,10 @@ pub struct Setup {
     #[doc(hidden)]
     #[serde(skip)]
     pub load: Load,
+    /// For each path in `differences`, the groups of members with equal copies. Servers before 0.1.4 send none.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub sides: BTreeMap<String, Vec<Vec<ServerId>>>,
 }
 
 impl Setup {
@@ -61,7 +65,9 @@ impl Setup {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let tail = (&self.differences, &self.slow_calls, &self.outlooks, &self.load);
-        if tail == (&Vec::new(), &Vec::new(), &Vec::new(), &Load::default()) {
+        if !self.sides.is_empty() {
+            codec::frame(SETUP, GroupId::DEFAULT, &(self, tail, &self.sides), &[])
+        } else if tail == (&Vec::new(), &Vec::new(), &Vec::new(), &Load::default()) {
             codec::frame(SETUP, GroupId::DEFAULT, self, &[])
         } else {
             codec::frame(SETUP, GroupId::DEFAULT, &(self, tail), &[])
@@ -72,9 +78,10 @@ impl Setup {
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let (setup, rest) = codec::later_frame(SETUP, frame)?;
-        let (differences, slow_calls, outlooks, load) =
-            codec::take_from_bytes(&rest).map(|(found, _)| found).unwrap_or_default();
-        Some(Setup { differences, slow_calls, outlooks, load, ..setup })
+        let ((differences, slow_calls, outlooks, load), rest) =
+            codec::take_from_bytes(&rest).unwrap_or_default();
+        let sides = codec::take_from_bytes(&rest).map(|(sides, _)| sides).unwrap_or_default();
+        Some(Setup { differences, slow_calls, outlooks, load, sides, ..setup })
     }
 }
 
@@ -94,6 +101,7 @@ mod tests {
             slow_calls: Vec::new(),
             outlooks: Vec::new(),
             load: Load::default(),
+            sides: BTreeMap::new(),
         };
         assert_eq!(setup.encode()[..], *b"E\0\0\0\0\x0d\0\0\0\x011\x01\x03map\x07\x01\x01a\x01b");
         assert!(Setup::is_request(&Setup::request()) && !Setup::is_request(&setup.encode()));
@@ -113,6 +121,10 @@ mod tests {
             [&setup.encode()[9..], &[0, 1, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0]].concat()
         );
         assert_eq!(Setup::decode(&slow.encode()), Some(slow));
+        let sides = alloc::vec![alloc::vec![ServerId(7)], alloc::vec![ServerId(8)]];
+        let split = Setup { sides: [("/".into(), sides)].into(), ..differing.clone() };
+        assert_eq!(split.encode()[9..], [&differing.encode()[9..], &[1, 1, b'/', 2, 1, 7, 1, 8]].concat());
+        assert_eq!(Setup::decode(&split.encode()), Some(split));
         assert_eq!(Setup::decode(&differing.encode()), Some(differing));
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use atomix_engine::{DiskChange, Engine, Notice, Role, Step};
+use atomix_engine::{DiskChange, Engine, Notice, Role, Split, Step};
 use atomix_protocol::access::Denial;
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::slow_call::SlowCall;
@@ -98,17 +98,17 @@ fn log(server: u64, term: u64, notice: &Notice) {
                 debug!(server, term = term.0, role = role.as_str(), leader, "role changed");
             }
         }
-        Notice::Differs { .. } | Notice::CopyDiffers(_) | Notice::ReleasesDiffer { .. } => {
+        Notice::Differs { .. } | Notice::CopyDiffers { .. } | Notice::ReleasesDiffer { .. } => {
             log_difference(server, term, notice)
         }
         Notice::Stopped { path, reason } => warn!(server, term, path, "{}", brief(reason)),
         Notice::SlowCall(call) => log_call(server, term, call, false),
         Notice::HungCall(call) => log_call(server, term, call, true),
-        Notice::Odd => {
+        Notice::MissedPanic => {
             warn!(
                 server,
                 term,
-                "this server's state differs from that of the others; it replaces its state with the leader's"
+                "a resource has panicked at the leader but not here, so its copies may differ; run `atomix doctor`"
             )
         }
         Notice::Refused { link, detail } => debug!(server, term, %link, detail, "a connection was refused"),
@@ -258,8 +258,8 @@ fn log_call(server: u64, term: u64, call: &SlowCall, hangs: bool) {
 /// Logs that servers differ in a resource.
 fn log_difference(server: u64, term: u64, notice: &Notice) {
     match notice {
-        Notice::Differs { path, index, servers, stopped, is_upgrade } => {
-            let servers = servers.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+        Notice::Differs { path, index, split, stopped, is_upgrade } => {
+            let sides = sides_of(split);
             let index = index.0;
             let copies = if *is_upgrade {
                 "servers have different copies of this resource since an upgrade, probably from a change \
@@ -267,26 +267,16 @@ fn log_difference(server: u64, term: u64, notice: &Notice) {
             } else {
                 "servers have different copies of this resource"
             };
-            if *stopped {
-                warn!(server, term, path, index, "{copies}, so the resource stops");
-            } else {
-                let remedy = "the servers named here replace theirs with the majority's copy";
-                warn!(server, term, path, index, servers, "{copies}; {remedy}");
-            }
+            let outcome = if *stopped { ", so the resource stops" } else { "" };
+            error!(server, term, path, index, sides, "{copies}{outcome}; run `atomix doctor`");
         }
-        Notice::CopyDiffers(difference) => {
-            let path = &difference.path;
-            let member = difference.member.0;
-            if difference.has_majority {
-                warn!(
-                    server,
-                    term, path, member, "a member's copy of this resource differs from the majority's"
-                );
-            } else {
-                let problem =
-                    "a member's copy of this resource differs from the leader's, and no majority agrees";
-                error!(server, term, path, member, "{problem}; run `atomix doctor`");
-            }
+        Notice::CopyDiffers { path, split } => {
+            let sides = sides_of(split);
+            let majority = if split.has_majority { "" } else { ", and no majority agrees" };
+            error!(
+                server,
+                term, path, sides, "this resource differs between members{majority}; run `atomix doctor`"
+            );
         }
         Notice::ReleasesDiffer { path, index, follower } => warn!(
             server,
@@ -299,6 +289,13 @@ fn log_difference(server: u64, term: u64, notice: &Notice) {
         ),
         _ => {}
     }
+}
+
+/// Returns the groups of members with equal copies, as in `1, 4 | 2`.
+fn sides_of(split: &Split) -> String {
+    let sides =
+        split.sides.iter().map(|side| Vec::from_iter(side.iter().map(ToString::to_string)).join(", "));
+    Vec::from_iter(sides).join(" | ")
 }
 
 /// Logs a notice about the disk.

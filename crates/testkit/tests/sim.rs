@@ -178,37 +178,24 @@ fn a_resource_that_is_not_deterministic_is_found_and_its_violation_explained() {
 }
 
 #[test]
-fn m6_servers_with_wrong_copies_are_found_and_get_right_ones() {
-    let repairs = sim::check_divergence(test_sizes::seeds(0..40));
-    let repairs = repairs.unwrap_or_else(|violation| panic!("{violation}"));
-    println!("{repairs:?}");
+fn m6_right_copies_survive_and_wrong_ones_are_reported() {
+    let found = sim::check_divergence(test_sizes::seeds(0..40));
+    let found = found.unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{found:?}");
     if test_sizes::is_full() {
-        assert!(
-            repairs.replaced > 0 && repairs.odd_leaders > 0 && repairs.stopped > 0,
-            "never met: {repairs:?}"
-        );
+        assert!(found.reported > 0 && found.stopped > 0, "never met: {found:?}");
     }
 }
 
 #[test]
-fn m14_wrong_copies_of_a_built_in_kind_are_replaced_and_nothing_stops() {
-    let repairs = sim::check_built_in_divergence(test_sizes::seeds(60..90));
-    let repairs = repairs.unwrap_or_else(|violation| panic!("{violation}"));
-    println!("{repairs:?}");
-    assert_eq!(repairs.stopped, 0, "{repairs:?}");
+fn m14_right_copies_survive_in_a_built_in_kind_and_nothing_stops() {
+    let found = sim::check_built_in_divergence(test_sizes::seeds(60..90));
+    let found = found.unwrap_or_else(|violation| panic!("{violation}"));
+    println!("{found:?}");
+    assert_eq!(found.stopped, 0, "{found:?}");
     if test_sizes::is_full() {
-        assert!(repairs.replaced > 0 && repairs.odd_leaders > 0, "never met: {repairs:?}");
+        assert!(found.reported > 0, "never met: {found:?}");
     }
-}
-
-#[test]
-fn m6_a_follower_whose_memory_is_full_gets_a_right_state() {
-    sim::check_divergence(359..360).unwrap_or_else(|violation| panic!("{violation}"));
-}
-
-#[test]
-fn m6_two_servers_with_wrong_copies_do_not_hand_over_to_each_other() {
-    sim::check_divergence(419..420).unwrap_or_else(|violation| panic!("{violation}"));
 }
 
 #[test]

@@ -55,29 +55,26 @@ async fn counter(servers: &Servers, name: &str) -> u64 {
 }
 
 #[tokio::test(start_paused = true)]
-async fn m14_a_map_that_differs_at_one_member_is_named_and_repaired() -> Test {
+async fn m14_an_outvoted_copy_is_named_with_all_sides_and_stays() -> Test {
     for is_leader in [false, true] {
         let mut servers = start().await;
-        let wrong = servers.follower().await;
-        write_altered(&mut servers, &[(wrong, b'x')]).await?;
-        assert_eq!(letters(&servers).await?.matches('x').count(), 1);
-        let id = servers.cluster.running(wrong).status().server.ok_or("no id")?;
-        if is_leader {
-            let transfer = ManageAction::Transfer(Some(id));
+        // Two servers share one wrong copy, as after a snapshot from a faulty leader.
+        write_altered(&mut servers, &[(1, b'x'), (2, b'x')]).await?;
+        let leader = usize::from(!is_leader);
+        if servers.ready().await != leader {
+            let transfer = ManageAction::Transfer(servers.cluster.running(leader).status().server);
             manage_over(servers.cluster.transport(), servers.cluster.addresses(), transfer, WAIT).await?;
-            assert_eq!(servers.ready().await, wrong);
         }
-        let found = finding(&servers.doctor(), Warning, Subject::DifferingCopy).await;
-        let copy = format!("the copy of /prices at server {id} ({})", servers.name(wrong));
-        says(&found, &copy, "test that machine's memory");
-        assert_eq!(letters(&servers).await?, "aaa");
-        assert_eq!(counter(&servers, "differing_copies").await, 0);
-
-        // The altered entry does not come back.
-        servers.stop(wrong).await;
-        servers.start_one(wrong).await;
-        servers.ready().await;
-        assert_eq!(letters(&servers).await?, "aaa");
+        sleep(4 * INTERVAL).await;
+        let found = finding(&servers.doctor(), Critical, Subject::DifferingCopy).await;
+        says(&found, "the copies of /prices differ: one is at", "first back up each copy");
+        let side_of =
+            |server| found.problem.split("another").position(|side| side.contains(&servers.name(server)));
+        let sides = [0, 1, 2].map(|server| side_of(server).expect("each server is named"));
+        assert!(sides[0] != sides[1] && sides[1] == sides[2], "{found:?}");
+        assert_eq!(letters(&servers).await?, "axx");
+        assert_eq!(servers.ready().await, leader);
+        assert_eq!(counter(&servers, "differing_copies").await, 1);
     }
     Ok(())
 }
@@ -88,7 +85,7 @@ async fn m14_without_a_majority_nothing_is_replaced_and_the_map_goes_on() -> Tes
     write_altered(&mut servers, &[(1, b'x'), (2, b'y')]).await?;
     sleep(20 * INTERVAL).await;
     let found = finding(&servers.doctor(), Critical, Subject::DifferingCopy).await;
-    says(&found, "no majority agrees", "nothing is replaced");
+    says(&found, "no majority agrees", "first back up each copy");
     assert_eq!(letters(&servers).await?, "axy");
     assert_eq!(counter(&servers, "differing_copies").await, 2);
 
@@ -96,6 +93,7 @@ async fn m14_without_a_majority_nothing_is_replaced_and_the_map_goes_on() -> Tes
     map.put(&1, "corrected").await?;
     sleep(2 * INTERVAL).await;
     assert_eq!(counter(&servers, "differing_copies").await, 0);
+    says(&finding(&servers.doctor(), Warning, Subject::DifferingCopy).await, "/prices differed", "memory");
     Ok(())
 }
 
@@ -114,8 +112,7 @@ async fn m14_the_comparison_reaches_the_last_of_many_resources() -> Test {
     }
     let wrong = servers.follower().await;
     write_altered(&mut servers, &[(wrong, b'x')]).await?;
-    says(&finding(&servers.doctor(), Warning, Subject::DifferingCopy).await, "/prices", "memory");
-    assert_eq!(letters(&servers).await?, "aaa");
+    says(&finding(&servers.doctor(), Critical, Subject::DifferingCopy).await, "/prices", "back up");
     Ok(())
 }
 

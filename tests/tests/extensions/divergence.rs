@@ -7,6 +7,7 @@ use std::pin::Pin;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use atomix::doctor::{Doctor, Severity, Subject};
 use atomix::resource::prelude::*;
 use atomix::{Cluster, ResourceError};
 use atomix_tests::ClusterExt as _;
@@ -94,25 +95,20 @@ async fn a_resource_with_different_copies_stops_and_nothing_else() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn the_odd_server_takes_the_state_of_the_others() {
-    let mut cluster =
-        Cluster::dev(3).registry(|registry| registry.with::<Careless>()).await.expect("it starts");
+async fn m6_an_odd_copy_is_reported_and_stays() {
+    let cluster = Cluster::dev(3).registry(|registry| registry.with::<Careless>());
+    // Only the digests can find the difference.
+    let cluster =
+        cluster.configure(|_, server| server.compare_interval(Duration::ZERO)).await.expect("it starts");
     let atomix = cluster.client().await.expect("it connects");
     let careless: DistributedCareless = within(atomix.get("/careless")).await.expect("it opens");
-    // The leader applies the command first, so it must hand over before it can get another state.
+    // The leader applies the command first.
     within(careless.slip()).await.expect("done");
-    let replacement = async {
-        let is_replaced = |server| cluster.running(server).status().counters.snapshots_installed > 0;
-        while !(0..3).any(is_replaced) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    tokio::time::timeout(Duration::from_secs(60), replacement).await.expect("a server gets another state");
-    for server in 0..3 {
-        assert_eq!(within(careless.slips()).await, Ok(0));
-        // Another one leads then, if this one did.
-        cluster.stop(server).await.expect("the server had not failed");
-        assert_eq!(within(careless.slips()).await, Ok(0));
-        cluster.start_stopped().await;
-    }
+    tokio::time::sleep(Duration::from_secs(15)).await;
+    let doctor = Doctor::new(cluster.transport(), cluster.address_list().split(',')).host(cluster.host());
+    let findings = within(doctor.examine()).await.expect("a report").findings;
+    let found = findings.iter().find(|it| it.subject == Subject::DifferingCopy).expect("a finding");
+    assert!(found.severity == Severity::Critical && found.problem.contains("/careless"), "{found:?}");
+    assert_eq!(within(careless.slips()).await, Ok(1), "the leader keeps its copy and its role");
+    assert!((0..3).all(|server| cluster.running(server).status().counters.snapshots_installed == 0));
 }

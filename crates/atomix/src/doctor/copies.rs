@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use atomix_protocol::ServerId;
 use atomix_protocol::comparison::Difference;
 
 use super::evidence::Evidence;
@@ -13,38 +14,51 @@ use super::{Finding, Severity, Subject};
 /// How long a difference stays a finding after its repair.
 const REMEMBERED: Duration = Duration::from_secs(24 * 3_600);
 
+const REPAIR: &str = "first back up each copy, with `atomix backup FILE --cluster ADDRESS` and only that server's \
+    address; find the right one in the files, since a majority can be wrong; make its server the leader with \
+    `atomix member transfer ADDRESS`; then, one at a time, start each server that has another copy with an empty \
+    directory and `--join`";
+
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     // Each server reports what it has found as a leader.
-    let setups = evidence.members().filter_map(|(server, _)| server.setup.as_ref());
-    let mut differences = Vec::from_iter(setups.flat_map(|setup| &setup.differences));
-    differences.sort_by_key(|difference| (!difference.is_current, difference.age));
+    let mut differences = Vec::new();
+    for setup in evidence.members().filter_map(|(server, _)| server.setup.as_ref()) {
+        for difference in setup.differences.iter().filter(|it| it.is_current || it.age < REMEMBERED) {
+            differences.push((difference, setup.sides.get(&difference.path).map(Vec::as_slice)));
+        }
+    }
+    differences.sort_by_key(|(difference, _)| (!difference.is_current, difference.age));
+    // A server before 0.1.4 names no sides, but each odd member by itself.
     let mut named = BTreeSet::new();
-    differences.retain(|it| (it.is_current || it.age < REMEMBERED) && named.insert((it.member, &it.path)));
-    add_first(differences.into_iter().map(|difference| finding(evidence, difference)), findings);
+    differences.retain(|&(it, sides)| named.insert((&it.path, sides.is_none().then_some(it.member))));
+    add_first(
+        differences.into_iter().map(|(difference, sides)| finding(evidence, difference, sides)),
+        findings,
+    );
 }
 
-fn finding(evidence: &Evidence, difference: &Difference) -> Finding {
+fn finding(evidence: &Evidence, difference: &Difference, sides: Option<&[Vec<ServerId>]>) -> Finding {
     let Difference { member, path, age, has_majority, is_current } = difference;
-    let record =
-        evidence.newest().and_then(|status| status.members.iter().find(|record| record.id == *member));
-    let address = record.map(|record| format!(" ({})", record.client_address)).unwrap_or_default();
-    let copy = format!("the copy of {path} at server {member}{address}");
-    let (severity, problem, remedy) = match (is_current, has_majority) {
-        (true, true) => (
-            Severity::Critical,
-            format!("{copy} differs from the majority's"),
-            "the leader replaces that server's state; if this finding stays, empty its directory, and let it join again",
-        ),
-        (true, false) => (
-            Severity::Critical,
-            format!("{copy} differs from the leader's, and no majority agrees on one copy"),
-            "nothing is replaced: start all voters with one version; if that does not help, make a backup from the server whose copy is right, and restore it",
-        ),
-        (false, _) => (
-            Severity::Warning,
-            format!("{copy} differed from the others {} ago", time(*age)),
-            "clients may have read wrong data there: test that machine's memory, and look for a bug in the resource's code",
-        ),
+    let sides = match sides {
+        Some(sides) => Vec::from_iter(sides.iter().map(|side| names(evidence, side))).join("; another at "),
+        None => format!("{}; another at other servers", names(evidence, &[*member])),
     };
-    Finding::new(severity, Subject::DifferingCopy, &problem, remedy)
+    if *is_current {
+        let majority = if *has_majority { "" } else { ", and no majority agrees" };
+        let problem = format!("the copies of {path} differ{majority}: one is at {sides}");
+        return Finding::new(Severity::Critical, Subject::DifferingCopy, &problem, REPAIR);
+    }
+    let problem = format!("the copies of {path} differed {} ago: one was at {sides}", time(*age));
+    let remedy = "clients may have read wrong data: check the resource, test the memory of these machines, and look for a bug in the resource's code";
+    Finding::new(Severity::Warning, Subject::DifferingCopy, &problem, remedy)
+}
+
+fn names(evidence: &Evidence, side: &[ServerId]) -> String {
+    let name = |member: &ServerId| {
+        let record =
+            evidence.newest().and_then(|status| status.members.iter().find(|record| record.id == *member));
+        let address = record.map(|record| format!(" ({})", record.client_address)).unwrap_or_default();
+        format!("server {member}{address}")
+    };
+    Vec::from_iter(side.iter().map(name)).join(" and ")
 }

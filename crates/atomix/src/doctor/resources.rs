@@ -23,7 +23,7 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         let problem = format!("{}: {}", trouble.path, trouble.stop_reason.as_ref()?);
         let path = argument(&trouble.path);
         let remedy = format!(
-            "start all servers with fixed code of a higher revision, then run `atomix resume {path}`"
+            "start all servers with fixed code of a higher revision, repair any copies that differ, then run `atomix resume {path}`"
         );
         Some(Finding::new(Severity::Critical, Subject::StoppedResource, &problem, &remedy))
     });

@@ -91,7 +91,8 @@ impl Engine {
                     self.digests.next.get_or_insert(node.now + DIGEST_INTERVAL);
                 }
             }
-            (LinkStage::Peer(peer), Frame::Replace) if accepted => self.digests.on_replace(node, peer.server),
+            // A leader before 0.1.4 has outvoted this copy, which may still be the only right one.
+            (LinkStage::Peer(_), Frame::Replace) if accepted => {}
             // Any process can open a link. Only a server that this one dialled, or that has a record, may end
             // the link by a refusal.
             (LinkStage::Peer(peer), Frame::Refusal(refusal))

@@ -283,13 +283,11 @@ impl Engine {
         self.snapshots.on_time(node, self.leader.as_mut());
         scrub::on_time(node, self.snapshots.newest());
         if let Some(leader) = &mut self.leader {
-            leader.compare_copies(node, &mut self.checksums, &mut self.digests);
+            leader.compare_copies(node, &mut self.checksums, self.digests.since);
         }
         if self.digests.take_due(node) {
             match &mut self.leader {
-                Some(leader) => {
-                    leader.check_divergence(node, &mut self.digests, self.snapshots.can_be_written())
-                }
+                Some(leader) => leader.check_divergence(node, &mut self.digests),
                 None => self.digests.send_report(node),
             }
         }
@@ -300,7 +298,7 @@ impl Engine {
         // The snapshot covers all entries that were committed here.
         self.calls.backlog.clear();
         self.node.outline = Outline::default();
-        self.digests.on_state_replaced(&self.node, index);
+        self.digests = OwnDigests::new(index);
         self.checksums.on_applied(&mut self.node, index);
         self.reads.serve_all(&mut self.node, self.leader.as_mut());
     }

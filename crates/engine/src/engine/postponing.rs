@@ -100,7 +100,7 @@ pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
         stage => matches!(stage, Some(LinkStage::Client(_))),
     };
     match Frame::decode(bytes) {
-        Ok(Frame::Request(ClientRequest::Backup(_)) | Frame::Traces(_) | Frame::Replace) => true,
+        Ok(Frame::Request(ClientRequest::Backup(_)) | Frame::Traces(_)) => true,
         Ok(Frame::Request(ClientRequest::Manage(_))) => node.lacks_rules(),
         // The levels of a joining server come before its request, and need no state.
         Ok(Frame::Bootstrap(message)) => matches!(message, BootstrapMessage::Join(_)),

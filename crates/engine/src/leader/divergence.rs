@@ -1,4 +1,4 @@
-//! Finds a divergence in the digests that followers have sent, and chooses its remedy.
+//! Finds a divergence in the digests that followers have sent, and decides whether its resource stops.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,23 +7,23 @@ use atomix_protocol::digest::{DigestKey, DigestReport, Part};
 use atomix_protocol::{Index, LinkId, LocalTime, ResourceId, ServerId};
 
 use crate::digests::{DigestMap, bound};
+use crate::node::differences::Split;
 
-/// How long a leader waits for the hashes of the other voters before it decides without them.
+/// How long a leader waits for the hashes of the other voters before it reports without them.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum number of differences with one follower that a leader looks at in one comparison.
+/// Maximum number of differences in one resource that a leader looks at in one comparison.
 const MAX_DIFFERENCES: usize = 1_000;
-/// How often copies of one resource are replaced within [`SPAN`]. After that the resource stops.
-const REPLACEMENTS: usize = 3;
-const SPAN: Duration = Duration::from_secs(600);
+/// Minimum number of different copies for a stop. Two can stem from one faulty member, however many share them.
+const SIDES_FOR_STOP: usize = 3;
 
 /// What a leader knows of the copies of all followers.
 #[derive(Debug, Default)]
 pub(crate) struct DivergenceDetector {
     others: BTreeMap<ServerId, FollowerDigests>,
-    /// When the first difference was found that is not decided yet.
-    found: Option<LocalTime>,
-    /// When copies of each resource were replaced.
-    replacements: BTreeMap<ResourceId, Vec<LocalTime>>,
+    /// For each resource, when the first difference was found that is not decided yet.
+    found: BTreeMap<ResourceId, LocalTime>,
+    /// The last entry with which this leader has stopped a resource.
+    pub(crate) last_stop: Index,
     /// Resources for which [`DivergenceDetector::compare_releases`] has returned a difference.
     reported: BTreeSet<ResourceId>,
 }
@@ -34,111 +34,134 @@ struct FollowerDigests {
     link: LinkId,
     program: u64,
     since: Index,
-    through: Index,
-    waits: bool,
     /// Hashes of the follower.
     traces: DigestMap,
     /// Hashes that were not compared yet.
     new: BTreeSet<DigestKey>,
     /// Hashes that differ from the leader's.
     differ: BTreeSet<DigestKey>,
-    /// Whether the follower's state is to be replaced.
-    diverged: bool,
+    /// Resources in which a difference from the leader was reported.
+    named: BTreeSet<ResourceId>,
 }
 
-/// The first difference between servers, and the remedy.
+/// The leader's part in a comparison.
+pub(crate) struct LeaderView<'a> {
+    pub(crate) server: ServerId,
+    pub(crate) program: u64,
+    pub(crate) applied: Index,
+    pub(crate) hashes: &'a DigestMap,
+    pub(crate) voters: &'a [ServerId],
+}
+
+/// A difference between the copies of one resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Divergence {
+    /// The first hash that differs.
     pub(crate) key: DigestKey,
-    pub(crate) remedy: Remedy,
+    pub(crate) split: Split,
+    /// Whether so many copies differ that the resource's code is the probable cause.
+    pub(crate) must_stop: bool,
+    /// Whether a follower differs that no earlier divergence of this resource has named.
+    pub(crate) is_new: bool,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Remedy {
-    /// These servers take the leader's state.
-    Replace(Vec<ServerId>),
-    /// The leader's copy differs from the majority's. One of these servers becomes the leader, and has the
-    /// copy replaced.
-    TransferLeadership(Vec<ServerId>),
-    /// The resource stops, because no majority agrees, or because copies differ again and again. These
-    /// servers take the leader's state.
-    Stop(Vec<ServerId>),
-}
+impl LeaderView<'_> {
+    /// Returns whether these servers are a majority, together with `more` other voters.
+    fn is_majority(&self, side: &[ServerId], more: usize) -> bool {
+        self.voters.iter().filter(|voter| side.contains(voter)).count() + more > self.voters.len() / 2
+    }
 
-/// A follower whose state is to be replaced.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DivergedFollower {
-    pub(crate) server: ServerId,
-    /// Set once the follower waits for a state. The state must be that of a later entry than this.
-    pub(crate) behind: Option<Index>,
+    /// Returns the number of voters that are on no side.
+    fn silent(&self, split: &Split) -> usize {
+        self.voters.iter().filter(|voter| !split.sides.iter().any(|side| side.contains(voter))).count()
+    }
+
+    fn must_stop(&self, split: &Split) -> bool {
+        let silent = self.silent(split);
+        split.sides.len() >= SIDES_FOR_STOP && !split.sides.iter().any(|side| self.is_majority(side, silent))
+    }
 }
 
 impl DivergenceDetector {
     /// Takes a follower's report. On a new link the follower sends all its hashes again. With another state
     /// or program, the earlier ones are void.
     pub(crate) fn hear(&mut self, from: ServerId, link: LinkId, report: DigestReport) {
-        let DigestReport { program, since, through, waits, wrong, traces } = report;
-        let same_state =
-            self.others.remove(&from).filter(|known| known.program == program && known.since == since);
-        // A new link does not make a wrong state right.
-        let diverged = same_state.as_ref().is_some_and(|known| known.diverged);
-        let mut follower = match same_state {
-            Some(known) if known.link == link => known,
-            _ => FollowerDigests { link, program, since, diverged, ..FollowerDigests::default() },
-        };
-        follower.through = through;
-        follower.waits = waits;
-        follower.diverged |= wrong;
+        let DigestReport { program, since, traces, .. } = report;
+        let follower = self.others.entry(from).or_default();
+        if (follower.link, follower.program, follower.since) != (link, program, since) {
+            *follower = FollowerDigests { link, program, since, ..FollowerDigests::default() };
+        }
         follower.new.extend(traces.iter().map(|(key, _)| *key));
         follower.traces.extend(traces);
         bound(&mut follower.traces);
-        self.others.insert(from, follower);
     }
 
-    /// Compares the new hashes with the leader's `hashes`, and decides on the first difference. Only equal
-    /// programs are compared, since others may differ for good reason.
+    /// Compares the new hashes with the leader's, as far as they still matter. Returns the divergences that are
+    /// new, or need a stop. Only equal programs are compared, since others may differ for good reason.
     pub(crate) fn judge(
         &mut self,
-        hashes: &DigestMap,
         now: LocalTime,
-        program: u64,
-        applied: Index,
-        own: ServerId,
-        voters: &[ServerId],
-    ) -> Option<Divergence> {
-        let is_compared = |follower: &FollowerDigests| follower.program == program && !follower.diverged;
-        for follower in self.others.values_mut().filter(|follower| is_compared(follower)) {
-            follower.compare(hashes, applied);
+        view: &LeaderView<'_>,
+        matters: &dyn Fn(&DigestKey) -> bool,
+    ) -> Vec<Divergence> {
+        let mut differing = BTreeMap::<ResourceId, BTreeSet<DigestKey>>::new();
+        for follower in self.others.values_mut().filter(|follower| follower.program == view.program) {
+            follower.compare(view.hashes, view.applied);
+            let FollowerDigests { traces, differ, .. } = follower;
+            differ.retain(|key| view.hashes.contains_key(key) && traces.contains_key(key) && matters(key));
+            for key in differ.iter() {
+                differing.entry(key.resource).or_default().insert(*key);
+            }
         }
-        let differing = self.others.values().filter(|follower| is_compared(follower));
-        let keys: BTreeSet<DigestKey> =
-            differing.flat_map(|follower| follower.differ.iter().take(MAX_DIFFERENCES)).copied().collect();
-        if keys.is_empty() {
-            self.found = None;
+        self.found.retain(|resource, _| differing.contains_key(resource));
+        differing.values().filter_map(|keys| self.judge_resource(now, view, keys)).collect()
+    }
+
+    /// Decides on the differing hashes of one resource, unless missing ones may still change the result.
+    fn judge_resource(
+        &mut self,
+        now: LocalTime,
+        view: &LeaderView<'_>,
+        keys: &BTreeSet<DigestKey>,
+    ) -> Option<Divergence> {
+        let key = *keys.first()?;
+        let is_late = now.since(*self.found.entry(key.resource).or_insert(now)) >= REPORT_TIMEOUT;
+        // The decision may rest on a later entry than the first one with a difference.
+        let splits = keys.iter().take(MAX_DIFFERENCES).map(|key| self.split(view, key));
+        let is_decided = |split: &Split| split.has_majority || view.silent(split) == 0;
+        let split = splits.max_by_key(|split| (view.must_stop(split), is_decided(split)))?;
+        let must_stop = view.must_stop(&split);
+        if !(must_stop || is_decided(&split) || is_late) {
             return None;
         }
-        let found = *self.found.get_or_insert(now);
-        let is_late = now.since(found) >= REPORT_TIMEOUT;
-        let remedy = |key: &DigestKey| Some((*key, self.remedy(hashes, key, program, own, voters, is_late)?));
-        let decided: Vec<(DigestKey, Remedy)> = keys.iter().filter_map(remedy).collect();
-        // A leader with a wrong copy would spread it with its state. So it transfers leadership before any
-        // other state is replaced.
-        let transfer = decided.iter().find(|(_, remedy)| matches!(remedy, Remedy::TransferLeadership(_)));
-        let (key, remedy) = transfer.or(decided.first())?;
-        let remedy = match remedy {
-            Remedy::TransferLeadership(majority) => self.choose_leader(key, majority, &decided),
-            remedy => remedy.clone(),
-        };
-        // The decision may rest on a later entry than the first one with a difference.
-        let first = keys.iter().copied().find(|first| first.resource == key.resource)?;
-        self.found = None;
-        Some(Divergence { key: first, remedy: self.note_remedy(now, first.resource, remedy) })
+        self.found.remove(&key.resource);
+        let mut is_new = false;
+        for follower in self.others.values_mut() {
+            for key in keys {
+                is_new |= follower.differ.remove(key) && follower.named.insert(key.resource);
+            }
+        }
+        (must_stop || is_new).then_some(Divergence { key, split, must_stop, is_new })
+    }
+
+    /// Groups the servers that have told a hash.
+    fn split(&self, view: &LeaderView<'_>, key: &DigestKey) -> Split {
+        let followers = self.others.iter().filter(|(_, follower)| follower.program == view.program);
+        let all = followers
+            .map(|(server, follower)| (*server, &follower.traces))
+            .chain([(view.server, view.hashes)]);
+        let hashes =
+            BTreeMap::from_iter(all.filter_map(|(server, traces)| Some((server, *traces.get(key)?))));
+        Split::of(&hashes, view.server, &|side| view.is_majority(side, 0))
+    }
+
+    /// Forgets the hashes of servers that have left the cluster.
+    pub(crate) fn retain_members(&mut self, is_member: impl Fn(ServerId) -> bool) {
+        self.others.retain(|server, _| is_member(*server));
     }
 
     /// Compares the replies, events and timers of followers that run another program. Their states may have
     /// other fields, and are not compared. Returns the first difference of each resource, once.
-    ///
-    /// No copy is replaced, because the leader can't tell which release is right.
     pub(crate) fn compare_releases(
         &mut self,
         hashes: &DigestMap,
@@ -160,129 +183,18 @@ impl DivergenceDetector {
     /// resource. Then the difference is older than the processes that were compared.
     pub(crate) fn is_inherited(&self, hashes: &DigestMap, key: &DigestKey) -> bool {
         let is_state = |earlier: &DigestKey| earlier.resource == key.resource && earlier.part == Part::State;
-        self.others.values().filter(|follower| follower.differ.contains(key)).any(|follower| {
+        let differs = |follower: &&FollowerDigests| {
+            follower.traces.get(key).is_some_and(|hash| hashes.get(key) != Some(hash))
+        };
+        self.others.values().filter(differs).any(|follower| {
             let mut earlier = follower.traces.range(..key);
             !earlier.any(|(earlier, hash)| is_state(earlier) && hashes.get(earlier) == Some(hash))
         })
     }
 
-    /// Chooses the servers of a majority that have no other wrong copy. A server with one would transfer
-    /// leadership in its turn, without end. If there is none, no server has a right state of everything, and
-    /// the resource stops.
-    fn choose_leader(
-        &self,
-        key: &DigestKey,
-        majority: &[ServerId],
-        decided: &[(DigestKey, Remedy)],
-    ) -> Remedy {
-        let is_wrong = |server: &ServerId| {
-            let Some(follower) = self.others.get(server) else { return false };
-            follower.diverged
-                || decided.iter().any(|(key, remedy)| match remedy {
-                    Remedy::TransferLeadership(majority) => {
-                        follower.traces.contains_key(key) && !majority.contains(server)
-                    }
-                    Remedy::Replace(diverged) | Remedy::Stop(diverged) => diverged.contains(server),
-                })
-        };
-        let leaders: Vec<ServerId> = majority.iter().copied().filter(|server| !is_wrong(server)).collect();
-        if leaders.is_empty() {
-            Remedy::Stop(self.differing(key))
-        } else {
-            Remedy::TransferLeadership(leaders)
-        }
-    }
-
-    /// Returns the followers whose copies differ from the leader's, without those that are being replaced
-    /// already.
-    fn differing(&self, key: &DigestKey) -> Vec<ServerId> {
-        let differing =
-            self.others.iter().filter(|(_, follower)| follower.differ.contains(key) && !follower.diverged);
-        differing.map(|(server, _)| *server).collect()
-    }
-
-    /// Returns the remedy for one difference, if the hashes known so far decide it.
-    fn remedy(
-        &self,
-        hashes: &DigestMap,
-        key: &DigestKey,
-        program: u64,
-        own: ServerId,
-        voters: &[ServerId],
-        is_late: bool,
-    ) -> Option<Remedy> {
-        let mut votes = BTreeMap::<u32, Vec<ServerId>>::new();
-        let mut known = 0;
-        let mut is_upgrade = false;
-        for voter in voters {
-            let traces = match self.others.get(voter) {
-                _ if *voter == own => hashes,
-                Some(follower) if follower.program == program => &follower.traces,
-                other => {
-                    is_upgrade |= other.is_some();
-                    continue;
-                }
-            };
-            if let Some(hash) = traces.get(key) {
-                votes.entry(*hash).or_default().push(*voter);
-                known += 1;
-            }
-        }
-        // Voters with equal digests agree. At most one such group is a majority.
-        match votes.into_values().find(|servers| servers.len() > voters.len() / 2) {
-            Some(majority) if majority.contains(&own) => Some(Remedy::Replace(self.differing(key))),
-            Some(majority) => Some(Remedy::TransferLeadership(majority)),
-            // Some servers run another program during an upgrade. The decision waits until they run this one.
-            None if is_upgrade => None,
-            None if known == voters.len() || is_late => Some(Remedy::Stop(self.differing(key))),
-            // The missing digests may still form a majority.
-            None => None,
-        }
-    }
-
-    fn note_remedy(&mut self, now: LocalTime, resource: ResourceId, remedy: Remedy) -> Remedy {
-        let (Remedy::Replace(diverged) | Remedy::Stop(diverged)) = &remedy else { return remedy };
-        for server in diverged {
-            if let Some(follower) = self.others.get_mut(server) {
-                follower.diverged = true;
-            }
-        }
-        let times = self.replacements.entry(resource).or_default();
-        times.retain(|time| now.since(*time) < SPAN);
-        times.push(now);
-        match remedy {
-            Remedy::Replace(diverged) if times.len() > REPLACEMENTS => Remedy::Stop(diverged),
-            remedy => remedy,
-        }
-    }
-
-    /// Has the state of a follower replaced that the comparison of all resources has found wrong. Its next
-    /// report voids that, if it has another state or program by then.
-    pub(crate) fn mark_diverged(&mut self, server: ServerId, program: u64, since: Index) {
-        let follower = self.others.entry(server).or_default();
-        if (follower.program, follower.since) != (program, since) {
-            *follower = FollowerDigests { program, since, ..FollowerDigests::default() };
-        }
-        follower.diverged = true;
-    }
-
     /// Returns whether a difference was found that is not decided yet.
     pub(crate) fn is_undecided(&self) -> bool {
-        self.found.is_some()
-    }
-
-    /// Returns whether a server's state is to be replaced.
-    pub(crate) fn has_diverged(&self, server: ServerId) -> bool {
-        self.others.get(&server).is_some_and(|follower| follower.diverged)
-    }
-
-    /// Returns the followers whose state is to be replaced.
-    pub(crate) fn diverged(&self) -> impl Iterator<Item = DivergedFollower> + '_ {
-        let diverged = self.others.iter().filter(|(_, follower)| follower.diverged);
-        diverged.map(|(server, follower)| DivergedFollower {
-            server: *server,
-            behind: follower.waits.then_some(follower.through),
-        })
+        !self.found.is_empty()
     }
 }
 
@@ -296,8 +208,8 @@ impl FollowerDigests {
                 }
                 false
             }
-            // The leader may not have applied the entry yet, or may hash a large state later.
-            (None, Some(_)) => key.index > applied || key.part == Part::State,
+            // The leader may not have applied the entry yet.
+            (None, Some(_)) => key.index > applied,
             (_, None) => false,
         });
     }
@@ -323,111 +235,77 @@ mod tests {
         DigestReport { program: PROGRAM, through: Index(through), traces, ..DigestReport::default() }
     }
 
-    /// Server 1 leads, and has the hash 1. The others have these, if they send one.
-    fn judge(hashes: [Option<u32>; 2], after: Duration) -> (DivergenceDetector, Option<Remedy>) {
+    /// Servers 2 and 3 send these hashes, if any.
+    fn hear(hashes: [Option<u32>; 2]) -> DivergenceDetector {
         let mut detector = DivergenceDetector::default();
-
         for (server, hash) in VOTERS[1..].iter().zip(hashes) {
             if let Some(hash) = hash {
                 detector.hear(*server, LinkId(server.0), report(6, hash));
             }
         }
-        let mut judge = |now| detector.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-        let first = judge(LocalTime::ZERO);
-        let divergence = first.or_else(|| judge(LocalTime::ZERO + after));
-        assert!(
-            divergence.as_ref().is_none_or(|divergence| divergence.key == key(6)),
-            "the first that differs"
-        );
-        (detector, divergence.map(|divergence| divergence.remedy))
+        detector
+    }
+
+    fn view(hashes: &DigestMap) -> LeaderView<'_> {
+        LeaderView { server: VOTERS[0], program: PROGRAM, applied: Index(6), hashes, voters: &VOTERS }
+    }
+
+    /// Server 1 leads, and has the hash 1. Returns the sides, and whether the resource stops.
+    fn judge(detector: &mut DivergenceDetector, after: Duration) -> Option<(Vec<Vec<u64>>, bool)> {
+        let found = detector.judge(LocalTime::ZERO + after, &view(&own()), &|_| true).pop()?;
+        assert_eq!(found.key, key(6), "the first that differs");
+        let sides = found.split.sides.iter().map(|side| Vec::from_iter(side.iter().map(|server| server.0)));
+        Some((sides.collect(), found.must_stop))
     }
 
     #[test]
-    fn m6_the_odd_server_is_replaced_and_without_a_majority_the_resource_stops() {
-        let [_, two, three] = VOTERS;
+    fn m6_all_sides_are_reported_and_one_wrong_copy_stops_nothing() {
         for (hashes, expected) in [
             ([Some(1), Some(1)], None),
-            ([Some(1), Some(9)], Some(Remedy::Replace(vec![three]))),
-            ([Some(9), Some(1)], Some(Remedy::Replace(vec![two]))),
-            ([Some(9), Some(9)], Some(Remedy::TransferLeadership(vec![two, three]))),
-            ([Some(8), Some(9)], Some(Remedy::Stop(vec![two, three]))),
-            ([Some(8), None], Some(Remedy::Stop(vec![two]))),
             ([Some(1), None], None),
+            ([Some(1), Some(9)], Some((vec![vec![1, 2], vec![3]], false))),
+            ([Some(9), Some(9)], Some((vec![vec![1], vec![2, 3]], false))),
+            ([Some(8), Some(9)], Some((vec![vec![1], vec![2], vec![3]], true))),
         ] {
-            assert_eq!(judge(hashes, REPORT_TIMEOUT).1, expected, "{hashes:?}");
+            assert_eq!(judge(&mut hear(hashes), Duration::ZERO), expected, "{hashes:?}");
         }
-        assert_eq!(judge([Some(8), None], REPORT_TIMEOUT / 2).1, None, "the third may still send its hash");
-    }
-
-    /// It may have applied the entry, and hash its state later.
-    #[test]
-    fn m6_a_server_that_did_not_tell_a_hash_does_not_vote() {
-        let (mut detector, _) = judge([Some(9), None], Duration::ZERO);
-        detector.hear(VOTERS[2], LinkId(3), DigestReport { traces: vec![(key(5), 1)], ..report(6, 0) });
-        let judge = |detector: &mut DivergenceDetector| {
-            let divergence = detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            divergence.map(|divergence| divergence.remedy)
-        };
-        assert_eq!(judge(&mut detector), None);
-        detector.hear(VOTERS[2], LinkId(3), DigestReport { traces: vec![(key(6), 9)], ..report(6, 0) });
-        assert_eq!(judge(&mut detector), Some(Remedy::TransferLeadership(vec![VOTERS[1], VOTERS[2]])));
-    }
-
-    /// Server 1 leads. It has a wrong copy of the second resource, and server 2 has one of the first.
-    #[test]
-    fn m6_leadership_does_not_go_to_a_server_with_another_wrong_copy() {
-        let keys = [2, 3].map(|resource| DigestKey { resource: ResourceId(resource), ..key(5) });
-        let traces = |hashes: [u32; 2]| keys.into_iter().zip(hashes).collect::<Vec<_>>();
-        let judge = |third: [u32; 2]| {
-            let mut detector = DivergenceDetector::default();
-            let own = DigestMap::from_iter(traces([1, 9]));
-            for (server, hashes) in [(VOTERS[1], [9, 1]), (VOTERS[2], third)] {
-                detector.hear(
-                    server,
-                    LinkId(server.0),
-                    DigestReport { traces: traces(hashes), ..report(5, 0) },
-                );
-            }
-            detector.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS)
-        };
-        let divergence = |remedy| Some(Divergence { key: keys[1], remedy });
-        assert_eq!(judge([1, 1]), divergence(Remedy::TransferLeadership(vec![VOTERS[2]])));
-    }
-
-    #[test]
-    fn m6_a_resource_stops_if_each_server_has_a_wrong_copy_of_another() {
-        let keys = [2, 3, 4].map(|resource| DigestKey { resource: ResourceId(resource), ..key(5) });
-        let traces = |wrong: usize| (0..3).map(|at| (keys[at], u32::from(at == wrong))).collect::<Vec<_>>();
-        let mut detector = DivergenceDetector::default();
-        let own = DigestMap::from_iter(traces(0));
-        for (server, wrong) in [(VOTERS[1], 1), (VOTERS[2], 2)] {
-            detector.hear(server, LinkId(server.0), DigestReport { traces: traces(wrong), ..report(5, 0) });
-        }
-        let divergence = detector.judge(&own, LocalTime::ZERO, PROGRAM, Index(5), VOTERS[0], &VOTERS);
-        let stops = Remedy::Stop(vec![VOTERS[1], VOTERS[2]]);
-        assert_eq!(divergence, Some(Divergence { key: keys[0], remedy: stops }));
-    }
-
-    #[test]
-    fn m6_a_resource_whose_copies_are_replaced_again_and_again_stops() {
-        let (mut detector, _) = judge([Some(1), Some(9)], REPORT_TIMEOUT);
-        let judge = |detector: &mut DivergenceDetector| {
-            let divergence = detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            divergence.map(|divergence| divergence.remedy)
-        };
-        detector.hear(VOTERS[2], LinkId(4), report(6, 9));
-        assert_eq!(
-            (detector.diverged().count(), judge(&mut detector)),
-            (1, None),
-            "a new link, and the old state"
+        let two_voters = &VOTERS[..2];
+        let found = hear([Some(8), None]).judge(
+            LocalTime::ZERO,
+            &LeaderView { voters: two_voters, ..view(&own()) },
+            &|_| true,
         );
-        for round in 2..=REPLACEMENTS + 1 {
-            let since = Index(round as u64);
-            detector.hear(VOTERS[2], LinkId(3), DigestReport { since, ..report(6, 9) });
-            assert_eq!(detector.diverged().count(), 0, "it has another state");
-            let stops = matches!(judge(&mut detector), Some(Remedy::Stop(_)));
-            assert_eq!(stops, round > REPLACEMENTS, "{round}");
+        assert!(matches!(found[..], [Divergence { must_stop: false, .. }]), "{found:?}");
+    }
+
+    #[test]
+    fn m6_a_voter_that_is_silent_or_runs_another_program_is_on_no_side() {
+        for third in
+            [DigestReport { traces: vec![], ..report(6, 9) }, DigestReport { program: 8, ..report(6, 9) }]
+        {
+            let mut detector = hear([Some(8), None]);
+            detector.hear(VOTERS[2], LinkId(3), third);
+            assert_eq!(judge(&mut detector, Duration::ZERO), None, "the third may still send its hash");
+            assert_eq!(judge(&mut detector, REPORT_TIMEOUT), Some((vec![vec![1], vec![2]], false)));
+            detector.hear(VOTERS[2], LinkId(4), report(6, 9));
+            assert_eq!(judge(&mut detector, REPORT_TIMEOUT), Some((vec![vec![1], vec![2], vec![3]], true)));
         }
+    }
+
+    #[test]
+    fn m6_a_lasting_difference_is_reported_once() {
+        let mut detector = hear([Some(1), Some(9)]);
+        assert!(judge(&mut detector, Duration::ZERO).is_some());
+        detector.hear(VOTERS[2], LinkId(3), report(6, 9));
+        assert_eq!(judge(&mut detector, Duration::ZERO), None);
+        assert!(!detector.is_undecided());
+    }
+
+    #[test]
+    fn m6_hashes_from_before_a_stop_do_not_stop_the_resource_again() {
+        let mut detector = hear([Some(8), Some(9)]);
+        assert!(detector.judge(LocalTime::ZERO, &view(&own()), &|key| key.index > Index(6)).is_empty());
+        assert!(!detector.is_undecided());
     }
 
     #[test]
@@ -446,28 +324,10 @@ mod tests {
 
     #[test]
     fn m10_copies_that_were_equal_have_not_inherited_their_difference() {
-        let (mut detector, _) = judge([Some(8), Some(9)], REPORT_TIMEOUT);
+        let mut detector = hear([Some(8), Some(9)]);
         assert!(!detector.is_inherited(&own(), &key(6)));
         let restarted = DigestReport { since: Index(5), traces: vec![(key(6), 9)], ..report(6, 0) };
         detector.hear(VOTERS[2], LinkId(4), restarted);
-        detector.judge(&own(), LocalTime::ZERO, PROGRAM, Index(6), VOTERS[0], &VOTERS);
         assert!(detector.is_inherited(&own(), &key(6)));
-    }
-
-    #[test]
-    fn m6_other_programs_are_not_compared_and_nothing_stops_while_one_runs() {
-        let mut detector = DivergenceDetector::default();
-
-        let judge = |detector: &mut DivergenceDetector, now| {
-            let divergence = detector.judge(&own(), now, PROGRAM, Index(6), VOTERS[0], &VOTERS);
-            divergence.map(|divergence| divergence.remedy)
-        };
-        let late = LocalTime::ZERO + REPORT_TIMEOUT;
-        detector.hear(VOTERS[1], LinkId(2), DigestReport { program: 8, ..report(6, 9) });
-        assert_eq!((judge(&mut detector, LocalTime::ZERO), judge(&mut detector, late)), (None, None));
-        detector.hear(VOTERS[2], LinkId(3), report(6, 9));
-        assert_eq!((judge(&mut detector, LocalTime::ZERO), judge(&mut detector, late)), (None, None));
-        detector.hear(VOTERS[1], LinkId(4), report(6, 1));
-        assert_eq!(judge(&mut detector, late), Some(Remedy::Replace(vec![VOTERS[2]])));
     }
 }

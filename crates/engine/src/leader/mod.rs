@@ -4,7 +4,7 @@
 mod attaching;
 mod clients;
 mod commands;
-pub(crate) mod comparison;
+mod comparison;
 mod divergence;
 mod events;
 mod expulsions;

@@ -5,7 +5,7 @@
 
 pub(crate) mod accounts;
 mod addresses;
-mod differences;
+pub(crate) mod differences;
 pub(crate) mod holds;
 pub(crate) mod lending;
 pub(crate) mod levels;

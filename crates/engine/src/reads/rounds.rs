@@ -21,7 +21,7 @@ const MAX_REQUESTS: usize = 2;
 
 /// Returns the link on which this server can ask for a read index, if it can be expected to reach that index.
 pub(super) fn link_to_leader(node: &Node) -> Option<LinkId> {
-    let raft = node.raft.as_ref().filter(|raft| !raft.is_installing() && !raft.awaits_state())?;
+    let raft = node.raft.as_ref().filter(|raft| !raft.is_installing())?;
     let id = *node.peers.outgoing.get(&raft.leader()?)?;
     (node.links.link(id)?.feature_level >= UPGRADES && !node.call_watch.hangs()).then_some(id)
 }

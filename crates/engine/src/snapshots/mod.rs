@@ -113,8 +113,6 @@ impl Snapshots {
         let limit = if node.disk.full { limit / FULL_SHARE } else { limit.max(size) };
         let newest = raft.snapshot_index();
         let applied = raft.applied_index();
-        let replaces =
-            leader.as_ref().is_some_and(|leader| leader.needs_snapshot_to_replace(newest, applied));
         let wanted =
             |(index, until): (Index, LocalTime)| node.now < until && newest < index && index <= applied;
         let is_wanted = self.wanted.is_some_and(wanted);
@@ -122,7 +120,7 @@ impl Snapshots {
         // Even a full disk waits for a backup that reads without a pause.
         let is_for_space = !self.backups.is_read(node.now) && self.reclaiming.is_due(node, log_bytes);
         let repairs = node.disk.repair.needs_snapshot(raft, node.now);
-        let is_due = log_bytes > limit || has_panic || replaces || is_wanted || is_for_space || repairs;
+        let is_due = log_bytes > limit || has_panic || is_wanted || is_for_space || repairs;
         let waits_after_failure = log_bytes < self.failed
             || applied < self.unreadable
             || self.retry_at.is_some_and(|at| node.now < at);
@@ -136,9 +134,8 @@ impl Snapshots {
         }
         let first = !core::mem::replace(&mut self.folded, true);
         // Logging acknowledgements first could block the snapshot for ever. It may need space that only the
-        // snapshot makes, or the commit of a follower that waits for this snapshot.
+        // snapshot makes.
         if !node.disk.full
-            && !replaces
             && !repairs
             && let Some(leader) = leader
             && leader.fold_before_snapshot(node, first)
@@ -202,7 +199,7 @@ impl Snapshots {
     }
 
     /// Returns whether the state could be written at the last attempt.
-    pub(crate) fn can_be_written(&self) -> bool {
+    fn can_be_written(&self) -> bool {
         self.failed == 0
     }
 

@@ -30,10 +30,14 @@ impl State {
         let has_more = rest.peek().is_some();
         move || {
             let checksum = |(resource, slot, is_stopped): (ResourceId, Slot, bool)| {
-                // The copies of a stopped resource may differ. A state that can't be written is reported when a
-                // snapshot is due.
-                let value = if is_stopped { None } else { guarded(|| crc(&slot)).ok().and_then(Result::ok) };
-                Checksum { resource, value: value.unwrap_or(0), is_own: is_user_defined(slot.kind) }
+                // A state that can't be written is reported when a snapshot is due.
+                let state = guarded(|| crc(&slot)).ok().and_then(Result::ok).unwrap_or(0);
+                // A resource that has stopped at only some servers differs too.
+                Checksum {
+                    resource,
+                    value: state ^ u32::from(is_stopped),
+                    is_own: is_user_defined(slot.kind),
+                }
             };
             Page { checksums: copies.into_iter().map(checksum).collect(), has_more }
         }

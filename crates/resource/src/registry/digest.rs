@@ -28,6 +28,8 @@ pub(crate) struct Digester {
     used: OrdMap<ResourceId, Index>,
     /// Resources whose states were too large for a hash, and were not measured as small since.
     large: OrdSet<ResourceId>,
+    /// The last entry that has resumed each resource.
+    resumed: OrdMap<ResourceId, Index>,
     /// See [`Traced::is_wrong`].
     is_wrong: bool,
 }
@@ -82,7 +84,12 @@ impl Digester {
         if self.large.contains(&resource) { SMALL as u64 } else { 0 }
     }
 
+    pub(crate) fn on_resumed(&mut self, index: Index, resource: ResourceId) {
+        self.resumed.insert(resource, index);
+    }
+
     pub(crate) fn forget(&mut self, resource: ResourceId) {
+        self.resumed.remove(&resource);
         self.used.remove(&resource);
         self.large.remove(&resource);
     }
@@ -142,6 +149,13 @@ impl Traced for Registry {
 
     fn is_wrong(&self) -> bool {
         self.state.digester.is_wrong
+    }
+
+    fn has_run_since(&self, resource: ResourceId, index: Index) -> bool {
+        let State { resources, stopped, digester, .. } = &self.state;
+        resources.contains_key(&resource)
+            && !stopped.contains_key(&resource)
+            && digester.resumed.get(&resource).is_none_or(|resumed| *resumed <= index)
     }
 
     fn checksums(&self, first: ResourceId) -> Option<Box<dyn FnOnce() -> Page + Send>> {
@@ -296,6 +310,7 @@ mod tests {
             let registry = replay(is_mended);
             assert_eq!((registry.last_panic(), registry.unlogged_stops()), (Index(2), vec![]));
             assert_eq!(registry.is_wrong(), is_mended);
+            assert!(!registry.has_run_since(ResourceId(1), Index(2)));
         }
     }
 }

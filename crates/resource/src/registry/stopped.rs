@@ -113,6 +113,7 @@ impl State {
 
     /// Resumes a stopped resource, and delivers the notifications that it missed.
     pub(crate) fn resume(&mut self, entry: &mut EntryContext<'_>, resource: ResourceId) -> ResumeReply {
+        self.digester.on_resumed(entry.index(), resource);
         let missed = self.stopped.remove(&resource).map(|stopped| stopped.missed);
         for notification in missed.into_iter().flatten() {
             while self.notify(entry, resource, notification) == Slice::More {}

@@ -32,6 +32,13 @@ pub trait Traced {
     /// Returns whether this state has applied operations to a resource that the other servers had stopped.
     fn is_wrong(&self) -> bool;
 
+    /// Returns whether a resource exists, and has not been stopped at any time since an entry. Otherwise its
+    /// hashes of that entry are no reason to stop it.
+    #[doc(hidden)]
+    fn has_run_since(&self, _resource: ResourceId, _index: Index) -> bool {
+        true
+    }
+
     /// Returns the work that computes the checksums of some resources of any kind, from `first` on. It has a
     /// copy of their present states, and can run on any thread. `None` if the servers can't be compared.
     #[doc(hidden)]

@@ -1,26 +1,26 @@
-//! Compares the members' copies of all resources, in the background, and has wrong ones replaced (M14).
+//! Compares the members' copies of all resources, in the background, and reports those that differ (M14).
 //!
 //! A *pass* covers all resources, in *rounds* of one page each. All members compute the page of a round at the
-//! same entry, so the comparison logs nothing. A repair replaces a member's whole state by the leader's. So it
-//! follows only a complete pass in which the leader has agreed with a majority on each resource.
+//! same entry, so the comparison logs nothing.
+//!
+//! The leader neither replaces a copy nor hands over, because it can't know which copy is right.
 
 mod verdict;
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
-use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest, Difference};
+use atomix_protocol::comparison::{ChecksumReport, ChecksumRequest};
 use atomix_protocol::handshake::UPGRADES;
 use atomix_protocol::{Index, LinkId, LocalTime, MemberKind, ResourceId, ServerId};
 
 use self::verdict::Verdict;
 use super::Leader;
 use crate::checksums::Checksums;
-use crate::digests::OwnDigests;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 
-/// Maximum pause before the first pass of a leader, and before the one that confirms a repair.
+/// Maximum pause before the first pass of a leader.
 const SHORT_INTERVAL: Duration = Duration::from_secs(10);
 /// The pause between two passes lasts at least this many times as long as the work of one.
 const PASS_PAUSE_FACTOR: u32 = 100;
@@ -29,9 +29,6 @@ const ROUND_PAUSE_FACTOR: u32 = 10;
 const MIN_ROUND_PAUSE: Duration = Duration::from_millis(50);
 /// How much longer than the leader a member may take for a page. A slower one misses the rest of the pass.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
-/// If a member still differs after a repair, the snapshot itself may be wrong. So the pause before the next
-/// repair doubles each time, up to this one.
-const MAX_REPAIR_PAUSE: Duration = Duration::from_secs(3_600);
 
 /// What a leader keeps of its comparisons.
 #[derive(Debug)]
@@ -39,8 +36,6 @@ pub(super) struct Comparison {
     /// When the next round begins, or when the present one ends without the missing reports.
     pub(super) due: Option<LocalTime>,
     pass: Option<Pass>,
-    /// The members that were repaired and have not agreed since, each with the time of that and the pause after it.
-    repaired: BTreeMap<ServerId, (LocalTime, Duration)>,
 }
 
 #[derive(Debug)]
@@ -60,7 +55,7 @@ struct Pass {
 impl Comparison {
     pub(super) fn new(node: &Node) -> Self {
         let due = node.options.compare_interval.map(|interval| node.now + interval.min(SHORT_INTERVAL));
-        Comparison { due, pass: None, repaired: BTreeMap::new() }
+        Comparison { due, pass: None }
     }
 }
 
@@ -76,13 +71,8 @@ impl Leader {
             && reports.insert(from, report).is_none()
     }
 
-    /// Begins or ends a round, if that is due.
-    pub(crate) fn compare_copies(
-        &mut self,
-        node: &mut Node,
-        checksums: &mut Checksums,
-        digests: &mut OwnDigests,
-    ) {
+    /// Begins or ends a round, if that is due. `since` is the index of the snapshot with which this state began.
+    pub(crate) fn compare_copies(&mut self, node: &mut Node, checksums: &mut Checksums, since: Index) {
         if let Some(((report, took), own)) = checksums.own.take().zip(node.server())
             && self.on_checksums(own, report)
             && let Some(pass) = &mut self.comparison.pass
@@ -95,9 +85,9 @@ impl Leader {
             Some(Pass { members, round: Some((_, reports)), .. })
                 if is_due || reports.len() == members.len() =>
             {
-                self.end_round(node, digests);
+                self.end_round(node);
             }
-            _ if is_due => self.begin_round(node, checksums, digests.since),
+            _ if is_due => self.begin_round(node, checksums, since),
             _ => {}
         }
     }
@@ -130,7 +120,7 @@ impl Leader {
         checksums.on_request(node, own, request, since);
     }
 
-    fn end_round(&mut self, node: &mut Node, digests: &mut OwnDigests) {
+    fn end_round(&mut self, node: &mut Node) {
         let (Some(pass), Some(raft)) = (&mut self.comparison.pass, &node.raft) else {
             return self.end_pass(node, Duration::ZERO);
         };
@@ -144,12 +134,11 @@ impl Leader {
         }
         let is_majority = |servers: &[ServerId]| raft.is_majority(|server| servers.contains(&server));
         let next = pass.verdict.add_round(&reports, own, &is_majority);
-        for (member, resource, has_majority) in pass.verdict.take_findings() {
+        for (resource, split) in pass.verdict.take_findings() {
             let path = node.machine.traced().and_then(|traced| traced.path_of(resource));
             let path = path.unwrap_or_else(|| format!("resource {}, which the leader lacks", resource.0));
-            let found = Difference { member, path, has_majority, is_current: true, age: Duration::ZERO };
-            if node.differences.record(node.now, found.clone()) {
-                node.notice(Notice::CopyDiffers(found));
+            if node.differences.record(node.now, &path, &split) {
+                node.notice(Notice::CopyDiffers { path, split });
             }
         }
         match next {
@@ -158,55 +147,20 @@ impl Leader {
                 self.comparison.due = Some(node.now + MIN_ROUND_PAUSE.max(latest * ROUND_PAUSE_FACTOR));
             }
             Some(_) => self.end_pass(node, work),
-            None => self.conclude(node, digests),
+            None => self.conclude(node),
         }
     }
 
-    /// Acts on a complete pass.
-    fn conclude(&mut self, node: &mut Node, digests: &mut OwnDigests) {
-        let Some(Pass { begun, members, verdict, work: (_, work), .. }) = self.comparison.pass.take() else {
+    /// Ends a complete pass, and with it the differences that it has not found again.
+    fn conclude(&mut self, node: &mut Node) {
+        let Some(Pass { begun, members, work: (_, work), .. }) = self.comparison.pass.take() else {
             return;
         };
         self.end_pass(node, work);
         node.stats.comparisons += 1;
-        let Some(raft) = &mut node.raft else { return };
-        let own = raft.server();
+        let Some(raft) = &node.raft else { return };
         let is_member = |server| raft.configuration().member(server).is_some();
         node.differences.settle(begun, |member| members.contains(&member) || !is_member(member));
-        let is_right = |server: &ServerId| members.contains(server) && !verdict.wrong.contains_key(server);
-        if verdict.is_undecided {
-            return;
-        }
-        self.comparison.repaired.retain(|member, _| !is_right(member));
-        if !is_right(&own) {
-            let voters = Vec::from_iter(raft.configuration().voters());
-            if voters
-                .iter()
-                .filter(|voter| is_right(voter))
-                .any(|to| raft.transfer(node.now, Some(*to)).is_ok())
-            {
-                node.stats.odd_leaders += 1;
-            }
-            // If each possible leader is right, this server asks the next one for its state. Otherwise it waits
-            // for the pass of that leader.
-            if voters.iter().all(|voter| *voter == own || is_right(voter)) {
-                digests.wrong = true;
-                digests.next = Some(node.now);
-            }
-            return;
-        }
-        for (member, (program, since)) in verdict.wrong {
-            let earlier = self.comparison.repaired.get(&member).copied();
-            if earlier.is_none_or(|(at, pause)| node.now.since(at) >= pause) {
-                let pause =
-                    earlier.map_or(node.options.compare_interval.unwrap_or_default(), |(_, pause)| pause * 2);
-                self.comparison.repaired.insert(member, (node.now, pause.min(MAX_REPAIR_PAUSE)));
-                self.divergence.mark_diverged(member, program, since);
-                digests.next = Some(node.now);
-                let soon = node.now + SHORT_INTERVAL.max(work * ROUND_PAUSE_FACTOR);
-                self.comparison.due = self.comparison.due.min(Some(soon));
-            }
-        }
     }
 
     /// Plans the next pass, after one that has taken the leader this much `work`.
@@ -218,7 +172,7 @@ impl Leader {
 }
 
 /// Returns the link on which a member gets this leader's entries, if it understands the request.
-pub(crate) fn link_to(node: &Node, member: ServerId) -> Option<LinkId> {
+fn link_to(node: &Node, member: ServerId) -> Option<LinkId> {
     let link = *node.peers.outgoing.get(&member)?;
     (node.links.link(link)?.feature_level >= UPGRADES).then_some(link)
 }

@@ -1,25 +1,23 @@
-//! Finds out from the members' checksums which copies are wrong.
+//! Finds out from the members' checksums which copies differ.
 
 use std::collections::BTreeMap;
 
 use atomix_protocol::comparison::ChecksumReport;
-use atomix_protocol::{Index, ResourceId, ServerId};
+use atomix_protocol::{ResourceId, ServerId};
+
+use crate::node::differences::Split;
 
 /// Maximum number of differences of one member that a pass names. One cause can hit all resources.
 const MAX_NAMED: usize = 4;
 
-/// A member, the resource in which it differs, and whether a majority agrees on another copy.
-type Finding = (ServerId, ResourceId, bool);
+/// A resource, and how its copies differ.
+type Finding = (ResourceId, Split);
 
 /// What the rounds of a pass have shown.
 #[derive(Debug, Default)]
 pub(super) struct Verdict {
-    /// The members that differ from a majority, each with its executable and the snapshot of its state.
-    pub(super) wrong: BTreeMap<ServerId, (u64, Index)>,
-    /// Whether some resource has no majority of equal copies. Then no member is known to be right.
-    pub(super) is_undecided: bool,
     findings: Vec<Finding>,
-    /// Number of findings for each member.
+    /// Number of findings for each odd member.
     named: BTreeMap<ServerId, usize>,
 }
 
@@ -31,7 +29,6 @@ impl Verdict {
         leader: ServerId,
         is_majority: &dyn Fn(&[ServerId]) -> bool,
     ) -> Option<ResourceId> {
-        self.is_undecided |= !is_majority(&Vec::from_iter(reports.keys().copied()));
         let pages = || reports.iter().filter_map(|(member, report)| Some((*member, report.page.as_ref()?)));
         // Pages may end at different resources. Only what all of them cover counts.
         let ends = pages().filter(|(_, page)| page.has_more);
@@ -51,20 +48,11 @@ impl Verdict {
                 continue;
             }
             // The members that lack the resource form a group too.
-            let mut groups = BTreeMap::<Option<&u32>, Vec<ServerId>>::new();
-            reports.keys().for_each(|member| groups.entry(values.get(member)).or_default().push(*member));
-            let majority = groups.iter().find(|(_, members)| is_majority(members)).map(|(value, _)| *value);
-            self.is_undecided |= majority.is_none();
-            let expected = majority.unwrap_or(values.get(&leader));
-            for (member, report) in reports.iter().filter(|(member, _)| values.get(member) != expected) {
-                if majority.is_some() {
-                    self.wrong.insert(*member, (report.program, report.since));
-                }
-                let named = self.named.entry(*member).or_default();
-                if *named < MAX_NAMED {
-                    *named += 1;
-                    self.findings.push((*member, resource, majority.is_some()));
-                }
+            let hashes = BTreeMap::from_iter(reports.keys().map(|member| (*member, values.get(member))));
+            let split = Split::of(&hashes, leader, is_majority);
+            if split.odd.iter().any(|member| self.named.get(member).is_none_or(|named| *named < MAX_NAMED)) {
+                split.odd.iter().for_each(|member| *self.named.entry(*member).or_default() += 1);
+                self.findings.push((resource, split));
             }
         }
         last.map(|last| ResourceId(last.0.saturating_add(1)))
@@ -91,31 +79,29 @@ mod tests {
         ChecksumReport { program: 7, page: Some(page), ..ChecksumReport::default() }
     }
 
-    /// Server 1 leads, and servers 1 to 3 vote. Returns the wrong servers, or `None` without a decision.
-    fn judge(reports: Vec<ChecksumReport>) -> (Option<Vec<u64>>, Vec<Finding>, Option<ResourceId>) {
+    /// Server 1 leads, and servers 1 to 3 vote.
+    fn judge(reports: Vec<ChecksumReport>) -> (Vec<Finding>, Option<ResourceId>) {
         let mut verdict = Verdict::default();
         let is_majority = |servers: &[ServerId]| servers.iter().filter(|server| server.0 <= 3).count() >= 2;
         let next = verdict.add_round(&(1..).map(ServerId).zip(reports).collect(), ServerId(1), &is_majority);
-        let wrong = verdict.wrong.keys().map(|server| server.0).collect();
-        ((!verdict.is_undecided).then_some(wrong), verdict.take_findings(), next)
+        (verdict.take_findings(), next)
     }
 
     #[test]
-    fn m14_only_a_majority_of_the_voters_makes_a_copy_wrong() {
-        let [right, other, third, none] = [&[(5, 1)][..], &[(5, 2)], &[(5, 3)], &[]];
-        for (copies, wrong, named) in [
-            (&[right, right, right][..], Some(vec![]), &[][..]),
-            (&[right, right, other], Some(vec![3]), &[3]),
-            (&[other, right, right], Some(vec![1]), &[1]),
-            (&[right, none, right], Some(vec![2]), &[2]),
-            (&[none, none, right], Some(vec![3]), &[3]),
-            (&[right, right, right, other, other], Some(vec![4, 5]), &[4, 5]),
-            (&[right, other, third], None, &[2, 3]),
-            (&[right, other, third, right, right], None, &[2, 3]),
-            (&[right, other], None, &[2]),
+    fn m14_a_difference_names_all_sides() {
+        let [one, other, third, none] = [&[(5, 1)][..], &[(5, 2)], &[(5, 3)], &[]];
+        let ids = |servers: Vec<u64>| Vec::from_iter(servers.into_iter().map(ServerId));
+        for (copies, sides, odd, has_majority) in [
+            (&[one, one, other][..], vec![vec![1, 2], vec![3]], vec![3], true),
+            (&[other, one, one], vec![vec![1], vec![2, 3]], vec![1], true),
+            (&[one, none, one], vec![vec![1, 3], vec![2]], vec![2], true),
+            (&[none, none, one], vec![vec![1, 2], vec![3]], vec![3], true),
+            (&[one, one, one, other, other], vec![vec![1, 2, 3], vec![4, 5]], vec![4, 5], true),
+            (&[one, other, third, one, one], vec![vec![1, 4, 5], vec![2], vec![3]], vec![2, 3], false),
+            (&[one, other], vec![vec![1], vec![2]], vec![2], false),
         ] {
-            let finding = |server: &u64| (ServerId(*server), ResourceId(5), wrong.is_some());
-            let expected = (wrong.clone(), named.iter().map(finding).collect(), None);
+            let split = Split { sides: sides.into_iter().map(ids).collect(), odd: ids(odd), has_majority };
+            let expected = (vec![(ResourceId(5), split)], None);
             assert_eq!(judge(copies.iter().map(|copies| report(copies)).collect()), expected, "{copies:?}");
         }
     }
@@ -125,15 +111,15 @@ mod tests {
         let mut short = report(&[(5, 1)]);
         short.page.as_mut().unwrap().has_more = true;
         let reports = vec![report(&[(5, 1), (8, 1)]), report(&[(5, 1), (8, 2)]), short];
-        assert_eq!(judge(reports), (Some(vec![]), vec![], Some(ResourceId(6))));
+        assert_eq!(judge(reports), (vec![], Some(ResourceId(6))));
     }
 
     #[test]
     fn m14_a_programs_own_resources_are_compared_only_within_one_executable() {
-        for (program, wrong) in [(7, vec![2, 3]), (8, vec![2])] {
+        for (program, differences) in [(7, 2), (8, 1)] {
             let third = ChecksumReport { program, ..report(&[(5, 1), (OWN, 2)]) };
             let reports = vec![report(&[(5, 1), (OWN, 1)]), report(&[(5, 2), (OWN, 1)]), third];
-            assert_eq!(judge(reports).0, Some(wrong));
+            assert_eq!(judge(reports).0.len(), differences);
         }
     }
 }

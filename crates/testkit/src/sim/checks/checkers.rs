@@ -33,6 +33,8 @@ pub(crate) struct Checkers {
     pub(crate) backlog: super::backlog::Backlog,
     pub(crate) election_safety: ElectionSafety,
     pub(crate) state_machine_safety: StateMachineSafety,
+    /// The members that may have a wrong copy, in a run whose servers make errors.
+    pub(crate) suspects: std::collections::BTreeSet<atomix_protocol::ServerId>,
     membership_safety: MembershipSafety,
     pub(crate) majority_kept: MajorityKept,
     data_integrity: DataIntegrity,

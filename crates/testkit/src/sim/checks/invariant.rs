@@ -141,8 +141,8 @@ invariants! {
     /// Each server has exactly the levels of the committed log.
     VersionSafety
         "The level of a kind rises only to operations that every member with data supports.";
-    DivergenceRepair
-        "A server that has applied an entry wrongly gets a right copy in the end.";
+    DivergenceSafety
+        "A right copy survives while its server keeps up with the log, and the leader reports wrong ones.";
     FrameIntegrity
         "A corrupt frame closes its connection, and an intact one is read as it was written.";
     NoUnexpectedStop

@@ -1,9 +1,13 @@
 //! Servers that sometimes apply a command wrongly, so that their copy of a resource differs from the others.
+//!
+//! A member is *suspect* once it has made such an error, or has needed the snapshot of a suspect because it lacked
+//! entries. Each other member must keep the right copy, however many others outvote it.
 
 use std::cell::Cell;
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use atomix_engine::Engine;
+use atomix_protocol::{Index, ServerId};
 use atomix_resource::prelude::*;
 use atomix_resource::{Apply, Handle, NoEvent, Resource, ResourceHandle, operations};
 use serde::{Deserialize, Serialize};
@@ -15,22 +19,18 @@ use crate::sim::nodes::server::Server;
 use crate::sim::run::random::mix;
 use crate::sim::run::settings::{SECOND, Time};
 use crate::sim::run::world::World;
-use crate::sim::workload::application::seed_of;
 
 /// One of this number of steps goes wrong.
 const ERROR_ODDS: u64 = 100;
 
-/// Time in which a leader collects the hashes of all voters.
-const DIGEST_TIMEOUT: Time = 10 * SECOND;
-
-/// Comparisons within which all wrong copies are replaced. The pause doubles if a repaired server errs again.
+/// Comparisons within which a leader reports different copies.
 const PASSES: u64 = 100;
 
-/// Time for which a client uses the resource after the faults.
-const USE: Time = 3 * SECOND;
+/// Time for which a comparison may wait for a member that has failed.
+const REPORT_TIMEOUT: Time = 30 * SECOND;
 
 thread_local! {
-    /// The error of the server that steps now. Zero if it works correctly.
+    /// The error of the server that steps now. Zero if it works correctly, or has made the error.
     static ERROR: Cell<u64> = const { Cell::new(0) };
 }
 
@@ -47,7 +47,7 @@ impl DivergentCounter {
     #[command(1)]
     fn call(&mut self) -> u64 {
         self.calls += 1;
-        self.errors += ERROR.get();
+        self.errors |= ERROR.take();
         self.calls
     }
 }
@@ -89,73 +89,90 @@ impl ResourceHandle for BuiltInHandle {
     }
 }
 
-/// Which servers apply commands wrongly.
+/// Which resource some servers apply wrongly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Divergence {
-    /// All servers, in a program's own resource. Without a majority of equal copies, the resource stops.
+    /// A program's own. It stops if many copies differ.
     Own,
-    /// Each third server, in a built-in resource. Without such a majority, the copies stay as they are.
+    /// A built-in one.
     BuiltIn,
 }
 
-/// Runs a step of a server, which adds `error` at each command. Other servers and the reference copy are not
-/// affected.
-pub(crate) fn with_error<T>(error: u64, step: impl FnOnce() -> T) -> T {
+/// Runs a step of a server, whose first increment makes the `error`. Other servers and the reference copy are not
+/// affected. Also returns whether the server has made the error.
+pub(crate) fn with_error<T>(error: u64, step: impl FnOnce() -> T) -> (T, bool) {
     ERROR.set(error);
     let result = step();
-    ERROR.set(0);
-    result
+    (result, ERROR.take() != error)
 }
 
 impl World {
     /// Whether servers make errors in this run.
     pub(crate) fn has_divergence(&self) -> bool {
-        self.divergence().is_some()
-    }
-
-    fn divergence(&self) -> Option<Divergence> {
-        self.settings.program.as_ref()?.divergence
+        self.settings.program.as_ref().is_some_and(|program| program.divergence.is_some())
     }
 
     /// Draws the error of a server's next step. Zero if it works correctly.
     pub(crate) fn draw_error(&self, server: Node) -> u64 {
+        if !self.has_divergence() || !self.faults.enabled {
+            return 0;
+        }
         let is_drawn = mix(self.seed ^ self.scheduler.events, server as u64).is_multiple_of(ERROR_ODDS);
-        let is_faulty = self.divergence().is_some_and(|divergence| {
-            divergence == Divergence::Own || mix(self.seed, 0) % 3 == server as u64 % 3
-        });
-        if is_faulty && self.faults.enabled && is_drawn { server as u64 + 1 } else { 0 }
+        let is_third = mix(self.seed, 0) % 3 == server as u64 % 3;
+        let own_error = 1 << (server % 64);
+        match self.seed % 3 {
+            // Most servers share one wrong copy, and outvote the right one.
+            0 if !is_third => 1,
+            // Few servers err, but their snapshots may spread that.
+            1 if is_third && is_drawn => own_error,
+            // Each server errs in its own way.
+            2 if is_drawn => own_error,
+            _ => 0,
+        }
     }
 
-    /// The next use of the resource reveals wrong copies, and the servers replace them.
-    pub(crate) fn expect_agreement(&mut self) -> Check {
+    fn member_id_at(&self, server: Node) -> Option<ServerId> {
+        let at = &self.servers[server];
+        at.raft().map(|raft| raft.server()).or(at.id)
+    }
+
+    /// Whether a server may have a wrong copy without a fault of the product.
+    pub(crate) fn is_suspect(&self, server: Node) -> bool {
+        self.member_id_at(server).is_some_and(|id| self.checkers.suspects.contains(&id))
+    }
+
+    /// A server has applied a command wrongly.
+    pub(crate) fn on_wrong_command(&mut self, server: Node) {
+        let id = self.member_id_at(server);
+        self.checkers.suspects.extend(id);
+    }
+
+    /// A leader reads its snapshot through `last` for a follower.
+    pub(crate) fn on_snapshot_for(&mut self, leader: Node, follower: ServerId, last: Index) {
+        let has_entries = self.servers[leader]
+            .raft()
+            .is_some_and(|raft| raft.matches().any(|(id, matched)| id == follower && matched >= last));
+        if self.is_suspect(leader) && !has_entries {
+            self.checkers.suspects.insert(follower);
+        }
+    }
+
+    /// The copies are equal, or the leader reports that they differ.
+    pub(crate) fn expect_differences_reported(&mut self) -> Check {
         if !self.has_divergence() {
             return Ok(());
         }
-        let user = (0..self.settings.clients).find(|client| seed_of(self.seed, *client, 0).is_some());
-        if let Some(user) = user {
-            self.clients[user].retired = false;
-            self.expect_progress(user)?;
-            self.clients[user].active = true;
-            self.run(self.now + USE, |_| false)?;
-            self.expect_quiet()?;
-            // The server limit of sessions may have been reached.
-            self.expect_progress(self.settings.clients)?;
-        }
-        let is_built_in = self.divergence() == Some(Divergence::BuiltIn);
-        let comparisons = if is_built_in { PASSES * self.settings.additions.compare_interval } else { 0 };
-        let deadline = self.progress_deadline() + DIGEST_TIMEOUT + comparisons;
-        self.expect_none(Invariant::DivergenceRepair, deadline, "servers keep different copies", |world| {
+        let deadline =
+            self.progress_deadline() + REPORT_TIMEOUT + PASSES * self.settings.additions.compare_interval;
+        self.expect_none(Invariant::DivergenceSafety, deadline, "copies differ without a report", |world| {
+            let engines = || world.replicas().filter_map(Server::engine_with_state);
+            let mut counters = engines().flat_map(Engine::named_counters);
+            if counters.any(|(name, value)| name == "differing_copies" && value > 0) {
+                return None;
+            }
             let state = |at: &Engine| (at.table().applied().0, digest(at.table(), at.machine()));
-            let engines = || world.replicas().filter_map(Server::engine);
-            let states =
-                BTreeMap::from_iter(engines().filter_map(|at| Some((at.raft()?.server(), state(at)))));
-            let first = states.values().next()?;
-            let other = states.values().find(|state| *state != first)?;
-            let raft = engines().next()?.raft()?;
-            let has_majority =
-                states.values().any(|state| raft.is_majority(|voter| states.get(&voter) == Some(state)));
-            let is_one_index = states.values().all(|(index, _)| *index == first.0);
-            (!is_built_in || has_majority || !is_one_index).then_some((*first, *other))
+            let states = BTreeSet::from_iter(engines().map(state));
+            (states.len() > 1).then_some(states)
         })
     }
 }

@@ -87,7 +87,10 @@ impl World {
         if at.process.is_none() {
             return Ok(());
         }
-        let emitted = with_error(error, || at.turn(at.clock.read(self.now)));
+        let (emitted, has_erred) = with_error(error, || at.turn(at.clock.read(self.now)));
+        if has_erred {
+            self.on_wrong_command(server);
+        }
         self.await_call(server);
         self.add_to_hash(server as u64 + emitted.len() as u64 * 8);
         self.checkers.follower_freshness.after_step(
@@ -254,11 +257,15 @@ impl World {
         match notice {
             Notice::SnapshotInstalled(_) => self.installed(),
             Notice::UpgradeHeld(_) => self.coverage.count(Situation::UpgradeHeld, 1),
-            Notice::CopyDiffers(difference) => check!(
-                Invariant::StateMachineSafety,
-                self.has_divergence(),
-                "the comparison finds {difference:?}"
-            )?,
+            Notice::Differs { .. } => self.coverage.divergence.reported += 1,
+            Notice::CopyDiffers { path, split } => {
+                self.coverage.divergence.reported += 1;
+                check!(
+                    Invariant::StateMachineSafety,
+                    self.has_divergence(),
+                    "the comparison finds {split:?} in {path}"
+                )?
+            }
             Notice::HungCall(call) => self.model.hung.extend(call.session),
             Notice::FilesReplaced => self.coverage.count(Situation::FilesReplaced, 1),
             Notice::Failed { told, why } => {
@@ -282,6 +289,9 @@ impl World {
 
     fn start_task(&mut self, server: Node, output: Output) -> Check {
         self.check_silent(server, &output)?;
+        if let Output::ReadChunk { to, meta, .. } = &output {
+            self.on_snapshot_for(server, *to, meta.last.index);
+        }
         let Some(lane) = lane_of(&output) else {
             return fail!(Invariant::NoUnexpectedStop, "asks for the unknown {output:?}");
         };
@@ -407,12 +417,18 @@ impl World {
     /// Compares the state of a server with the committed log.
     pub(crate) fn compare_state(&mut self, server: Node, applied: Index) -> Check {
         let Some(Process { machine, call: None, .. }) = &self.servers[server].process else { return Ok(()) };
-        if self.has_divergence() {
+        if self.is_suspect(server) {
             // The servers must find wrong copies themselves.
             return state_machine_safety::check_table(&self.model, machine, applied);
         }
-        let had_peer =
-            self.checkers.state_machine_safety.check(&self.history, &self.model, server, machine, applied)?;
+        let checked =
+            self.checkers.state_machine_safety.check(&self.history, &self.model, server, machine, applied);
+        let had_peer = match checked {
+            Err(failure) if self.has_divergence() && failure.invariant == Invariant::StateMachineSafety => {
+                return fail!(Invariant::DivergenceSafety, "has lost a right copy: {}", failure.detail);
+            }
+            checked => checked?,
+        };
         self.coverage.digests += u64::from(had_peer);
         Ok(())
     }

@@ -316,8 +316,8 @@ pub struct Coverage {
     pub digests: u64,
     /// Sessions opened.
     pub sessions: u64,
-    /// Repairs of wrong copies.
-    pub divergence: DivergenceRepairs,
+    /// Reactions to wrong copies.
+    pub divergence: Divergences,
     /// Runs that ended without service, because no resource could ever be created.
     pub without_service: u64,
     /// Runs in which no majority worked alone, because all servers were needed.
@@ -379,21 +379,18 @@ impl Coverage {
         self.committed += other.committed;
         self.digests += other.digests;
         self.sessions += other.sessions;
-        self.divergence.replaced += other.divergence.replaced;
-        self.divergence.odd_leaders += other.divergence.odd_leaders;
+        self.divergence.reported += other.divergence.reported;
         self.divergence.stopped += other.divergence.stopped;
         self.without_service += other.without_service;
         self.without_majority += other.without_majority;
     }
 }
 
-/// Repairs of servers with wrong copies.
+/// Reactions of leaders to wrong copies.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DivergenceRepairs {
-    /// Number of states that a leader has begun to replace.
-    pub replaced: u64,
-    /// Number of leaders that handed over because their own copy was wrong.
-    pub odd_leaders: u64,
+pub struct Divergences {
+    /// Number of differences that leaders have reported.
+    pub reported: u64,
     /// Number of resources that servers have stopped.
     pub stopped: u64,
 }

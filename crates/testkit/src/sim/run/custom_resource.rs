@@ -5,7 +5,7 @@ use std::ops::Range;
 use atomix_resource::{Operations, Resource, ResourceHandle};
 
 use crate::sim::faults::divergence::{BuiltInHandle, DistributedDivergentCounter, Divergence, Increment};
-use crate::sim::run::coverage::{Coverage, DivergenceRepairs, Use};
+use crate::sim::run::coverage::{Coverage, Divergences, Use};
 use crate::sim::run::plan::Options;
 use crate::sim::run::profile::Profile;
 use crate::sim::run::random::Random;
@@ -27,7 +27,7 @@ where
     let coverage = try_seeds(Program::new(act), seeds).unwrap_or_else(|violation| panic!("{violation}"));
     assert_eq!(
         coverage.divergence,
-        DivergenceRepairs::default(),
+        Divergences::default(),
         "servers with equal copies took them for different ones"
     );
     let kind = H::State::KIND;
@@ -40,12 +40,12 @@ where
     }
 }
 
-/// Simulates a resource with wrong copies on some servers, while everything else fails too. Finally all
-/// servers must have equal states.
+/// Simulates a resource with wrong copies on some servers, while everything else fails too. Right copies
+/// must survive, and the leader must report the difference.
 ///
 /// # Errors
-/// If the states differ, or if another check fails.
-pub fn check_divergence(seeds: Range<u64>) -> Result<DivergenceRepairs, Violation> {
+/// If a right copy is lost, or if another check fails.
+pub fn check_divergence(seeds: Range<u64>) -> Result<Divergences, Violation> {
     let program =
         Program::new::<DistributedDivergentCounter>(async |counter: &DistributedDivergentCounter, _| {
             // The resource may have been stopped.
@@ -55,12 +55,11 @@ pub fn check_divergence(seeds: Range<u64>) -> Result<DivergenceRepairs, Violatio
         .map(|coverage| coverage.divergence)
 }
 
-/// Does the same as [`check_divergence`] with a kind that counts as one of Atomix's own. Finally all servers
-/// must have equal states, unless no majority agrees.
+/// Does the same as [`check_divergence`] with a kind that counts as one of Atomix's own.
 ///
 /// # Errors
-/// If the states differ, or if another check fails.
-pub fn check_built_in_divergence(seeds: Range<u64>) -> Result<DivergenceRepairs, Violation> {
+/// If a right copy is lost, or if another check fails.
+pub fn check_built_in_divergence(seeds: Range<u64>) -> Result<Divergences, Violation> {
     let program = Program::new::<BuiltInHandle>(async |counter: &BuiltInHandle, _| {
         drop(counter.0.command(&Increment {}).await)
     });
@@ -68,12 +67,12 @@ pub fn check_built_in_divergence(seeds: Range<u64>) -> Result<DivergenceRepairs,
         .map(|coverage| coverage.divergence)
 }
 
-/// Runs enough seeds of [`check_divergence`] to include a follower that waits long for a right state.
+/// Runs enough seeds of [`check_built_in_divergence`] to include a right copy that a majority outvotes.
 ///
 /// # Errors
 /// As [`check_divergence`].
 pub fn wrong_copies() -> Result<(), String> {
-    let violation = check_divergence(0..300).err();
+    let violation = check_built_in_divergence(0..300).err();
     violation.map_or(Ok(()), |Violation { invariant, detail, .. }| Err(format!("{invariant}: {detail}")))
 }
 

@@ -46,7 +46,7 @@ impl World {
         self.run(self.now + LONGEST, |world| world.scheduler.events >= options.events)?;
         self.expect_quiet()?;
         self.expect_revocations()?;
-        self.expect_agreement()?;
+        self.expect_differences_reported()?;
         self.expect_events()?;
         self.expect_applications()?;
         self.expect_equal()?;

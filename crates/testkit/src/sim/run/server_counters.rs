@@ -67,8 +67,6 @@ impl World {
                 RemovedRefused removed_refused;
                 HandedOverAtShutdown handed_over_at_shutdown;
             }
-            coverage.divergence.replaced += now.states_replaced - was.states_replaced;
-            coverage.divergence.odd_leaders += now.odd_leaders - was.odd_leaders;
             coverage.divergence.stopped += now.stopped_for_differences - was.stopped_for_differences;
         }
     }

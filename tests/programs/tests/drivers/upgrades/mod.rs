@@ -64,6 +64,16 @@ fn upgrade(world: &mut World, fleet: &Fleet, servers: &[&str]) {
     }
 }
 
+fn remove(world: &mut World, fleet: &Fleet, name: &str) {
+    let status = fleet.status(name);
+    let remove = Vec::from_iter(status.server);
+    let action =
+        ManageAction::Change(Change { expected: status.configuration_index, remove, ..Change::default() });
+    world.complete("operator", 30 * SECOND, async move |process| {
+        Ok(manage_over(process.transport(), process.servers(), action, 20 * SECOND).await?)
+    });
+}
+
 #[test]
 fn m10_a_limiter_gains_a_counter_under_load_and_faults_and_no_copy_differs() {
     atomix_programs::simulate(&["a server was rolled back"], 4, |world| {
@@ -187,16 +197,10 @@ fn m10_removing_a_dead_old_server_completes_the_upgrade() {
         let fleet = Fleet::start(world, FIRST, many_snapshots);
         load(world);
         upgrade(world, &fleet, &["red", "green"]);
-        let blue = fleet.status("blue");
-        let remove = Vec::from_iter(blue.server);
-        let change = Change { expected: blue.configuration_index, remove, ..Change::default() };
-        let action = ManageAction::Change(change);
         world.inject("blue", Fault::Crash, 600 * SECOND);
         world.run_for(5 * SECOND);
         assert_eq!(counters(world), None, "a server that is down may return with the old release");
-        world.complete("operator", 30 * SECOND, async move |process| {
-            Ok(manage_over(process.transport(), process.servers(), action, 20 * SECOND).await?)
-        });
+        remove(world, &fleet, "blue");
         assert_counts(world);
     });
 }
@@ -227,9 +231,14 @@ fn m10_after_an_unguarded_change_the_error_names_the_upgrade() {
         assert!(reason.contains("since an upgrade") && reason.contains("cx.revision()"), "{reason}");
         assert!(!reason.contains("HashMap"), "{reason}");
 
-        // The remedy that the error names works.
+        // The remedy that the error names works. The operator keeps the copy of one server.
         world.run_for(3 * SECOND);
-        upgrade(world, &fleet, &SERVERS);
+        for name in ["green", "blue"] {
+            remove(world, &fleet, name);
+            world.inject(name, Fault::Crash, 600 * SECOND);
+            world.run_for(3 * SECOND);
+        }
+        upgrade(world, &fleet, &["red"]);
         let resumed = world.complete("operator", 30 * SECOND, async |process| {
             Ok(process.atomix().await?.resume("/limiter").await?)
         });
