@@ -2,6 +2,8 @@
 //!
 //! Each check looks only at the server that has stepped. So its cost does not grow with the run.
 
+use std::collections::BTreeSet;
+
 use atomix_engine::Input;
 use atomix_protocol::peer::PeerMessage;
 use atomix_protocol::{EntryId, EntryKind, Index, ServerId, WriteBatch};
@@ -34,7 +36,7 @@ pub(crate) struct Checkers {
     pub(crate) election_safety: ElectionSafety,
     pub(crate) state_machine_safety: StateMachineSafety,
     /// The members that may have a wrong copy, in a run whose servers make errors.
-    pub(crate) suspects: std::collections::BTreeSet<atomix_protocol::ServerId>,
+    pub(crate) suspects: BTreeSet<ServerId>,
     membership_safety: MembershipSafety,
     pub(crate) majority_kept: MajorityKept,
     data_integrity: DataIntegrity,
