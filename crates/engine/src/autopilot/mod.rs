@@ -5,6 +5,7 @@
 pub(crate) mod departure;
 pub(crate) mod policy;
 pub(crate) mod removal;
+pub(crate) mod standing;
 
 use core::time::Duration;
 

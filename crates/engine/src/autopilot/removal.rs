@@ -3,13 +3,18 @@
 //!
 //! The log records only the removals by operators. They are rare, while each deployment may cause many automatic
 //! ones.
+//!
+//! The leader of a copy of the cluster gives the same verdict. So a server acts on it only with further evidence.
 
-use atomix_protocol::Incarnation;
+use core::time::Duration;
+
 use atomix_protocol::change::{Change, ChangeRefused};
 use atomix_protocol::feature::Record;
 use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
+use atomix_protocol::{Address, Incarnation, LocalTime};
 
+use super::standing;
 use crate::node::Node;
 use crate::output::StopReason;
 
@@ -17,6 +22,19 @@ use crate::output::StopReason;
 const AUTOMATIC: &str = "the leader has removed this member, because it was gone or has left";
 const BY_OPERATOR: &str = "an operator has removed this member";
 const REMEDY: &str = "to add it again, start it with an empty data directory";
+
+/// Time for which a refusal counts. A refused server dials again much sooner.
+const REFUSAL_TIME: Duration = Duration::from_secs(3);
+/// Time for which a verdict with weak evidence must last: a multiple of `replace_after`. A leader waits as long
+/// before it removes a silent member.
+const PATIENCE: u32 = 10;
+
+/// The unbroken series of refusals from one address, while this server is stranded.
+#[derive(Debug)]
+pub(crate) struct Witness {
+    since: LocalTime,
+    last: LocalTime,
+}
 
 fn name_of(directory: Incarnation) -> String {
     Record::Removed.name(&format!("{:x}", directory.0))
@@ -68,4 +86,36 @@ pub(crate) fn reason_to_stop(node: &Node, refusal: &Refusal) -> Option<StopReaso
     } else {
         refusal.detail.starts_with(AUTOMATIC).then_some(StopReason::MustJoinAgain)
     }
+}
+
+/// Notes that the server at an address refuses this one as a member. Returns whether the evidence is now enough
+/// to act on a verdict from there.
+pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
+    let Some(settings) = &node.options.autopilot else { return false };
+    let patience = settings.replace_after.saturating_mul(PATIENCE);
+    // This server's own log shows the removal, and the verdict adds only the cause.
+    let is_unlisted = node.configuration().is_some_and(|latest| node.own_record(latest).is_none());
+    if is_unlisted && !standing::has_leader(node) {
+        return true;
+    }
+    if !standing::is_stranded(node) || standing::reaches_majority(node) {
+        node.roster.witnesses.clear();
+        return false;
+    }
+    let now = node.now;
+    let witnesses = &mut node.roster.witnesses;
+    witnesses.retain(|_, witness| now.since(witness.last) < REFUSAL_TIME);
+    let witness = witnesses.entry(address.clone()).or_insert(Witness { since: now, last: now });
+    witness.last = now;
+    let has_lasted = now.since(witness.since) >= patience;
+
+    // A seed may be another name of a member's address, so the two counts are not added.
+    let witnesses = &node.roster.witnesses;
+    let members = witnesses.keys().filter(|address| standing::is_members_address(node, address)).count();
+    let seeds = witnesses.keys().filter(|address| node.options.join.contains(address)).count();
+    let votes = node.raft.as_ref().is_some_and(|raft| raft.configuration().is_voter(raft.server()));
+    let has_own_witness = members > 0;
+    let has_enough_witnesses = !votes || members.max(seeds) > 1;
+    // Silent members may be down for a moment, or may all have been replaced. Only time tells.
+    if has_lasted { has_own_witness || has_enough_witnesses } else { has_own_witness && has_enough_witnesses }
 }

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::identity::{self, Remote};
 use super::{Connections, probing, relayed, token_check};
-use crate::autopilot::removal;
+use crate::autopilot::{removal, standing};
 use crate::forming::{Forming, bootstrap};
 use crate::node::Node;
 use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
@@ -20,6 +20,8 @@ use crate::{access, limits};
 
 /// Maximum length of a text taken over from another process.
 const DETAIL_CHARS: usize = 256;
+/// Follows a refusal that would stop this server if there were more evidence.
+const UNCONFIRMED: &str = "this server goes on until its own members confirm that, because the address may lead to a copy of its cluster";
 
 impl Connections {
     pub(crate) fn on_first_frame(
@@ -294,27 +296,41 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
     let detail: String = refusal.detail.chars().take(DETAIL_CHARS).collect();
     node.notice(Notice::Refused { link: id, detail: format!("by the other end: {detail}") });
     let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
+    let (verdict, is_confirmed) = match (refusal.reason, &dialed) {
+        (RefusalReason::NotAMember, Some(address)) => {
+            (removal::reason_to_stop(node, refusal), removal::weigh_refusal(node, address))
+        }
+        (RefusalReason::DuplicateIdentity, _) => (
+            Some(StopReason::DuplicateIdentity(detail.clone())),
+            standing::is_duplicate(node, dialed.as_ref()),
+        ),
+        _ => (None, false),
+    };
     if let Some(address) = &dialed {
         node.peers.slow_down(address);
-        let needs_operator = matches!(refusal.reason, RefusalReason::NotAMember | RefusalReason::Version);
+        let is_doubted = verdict.is_some() && !is_confirmed;
+        let detail = if is_doubted { format!("{detail} ({UNCONFIRMED})") } else { detail.clone() };
+        let needs_operator =
+            is_doubted || matches!(refusal.reason, RefusalReason::NotAMember | RefusalReason::Version);
         // A server with seeds learns from the leader what its removal means, and logs that.
         let is_explained_later = node.options.autopilot.is_some() && detail.contains(identity::WAS_REMOVED);
         // Each dial meets the same refusal, so only a new reason is logged.
         if needs_operator && node.peers.refused(address, &detail) && !is_explained_later {
-            node.notice(Notice::Rejected { address: address.clone(), detail: detail.clone() });
+            node.notice(Notice::Rejected { address: address.clone(), detail });
         }
     }
     // After a complete handshake, only the leader's check of a joining server refuses a version.
     let is_unfit = node.joins() && matches!(node.links.stage(id), Some(LinkStage::Forming(_)));
     node.close(id);
+    if let Some(reason) = verdict.filter(|_| is_confirmed) {
+        return node.stop(reason);
+    }
     match (refusal.reason, dialed) {
-        (_, Some(_)) if let Some(reason) = removal::reason_to_stop(node, refusal) => node.stop(reason),
         (RefusalReason::WrongRole, Some(address)) if detail == identity::THIS_SERVER => {
             node.peers.met_this_server(&address, node.options.autopilot.is_some());
             forming.discover(node);
         }
         (RefusalReason::Version, _) if is_unfit => node.stop(StopReason::Outdated(detail)),
-        (RefusalReason::DuplicateIdentity, _) => node.stop(StopReason::DuplicateIdentity(detail)),
         (RefusalReason::ForeignCluster, Some(address)) => forming.met_foreign(node, &address),
         _ => {}
     }

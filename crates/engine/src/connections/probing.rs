@@ -23,6 +23,9 @@ const SILENCE: Duration = Duration::from_secs(10);
 /// Dials the addresses whose pause is over.
 pub(crate) fn dial_due(node: &mut Node) {
     while let Some((address, target)) = node.peers.take_due(node.now) {
+        if node.roster.standing.skips_seeds && !target.member {
+            continue;
+        }
         let link = node.links.next_id();
         target.link = Some(link);
         node.links.insert(link, Some(address.clone()), LinkStage::Dialing);

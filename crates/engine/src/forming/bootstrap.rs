@@ -119,7 +119,12 @@ impl Forming {
         configuration: Option<Configuration>,
     ) {
         match configuration {
-            Some(configuration) => self.meet_cluster(node, id, configuration),
+            Some(configuration) => {
+                self.note_report(node, address, &configuration);
+                if joining::may_join_at(node, address) {
+                    self.meet_cluster(node, id, configuration);
+                }
+            }
             None => {
                 if let Some(target) = node.peers.targets.get_mut(address) {
                     target.empty = Some(incarnation);
@@ -233,7 +238,8 @@ pub(crate) fn send_messages(node: &mut Node, id: LinkId) {
     let (message, join) = match (&node.membership, &node.roster.committed) {
         (Membership::Empty { outside_of }, _) => {
             // Only the cluster that this server has chosen gets a join request.
-            let joins = node.joins() && hello.cluster.is_some() && hello.cluster == *outside_of;
+            let is_chosen = hello.cluster.is_some() && hello.cluster == *outside_of;
+            let joins = node.joins() && is_chosen && joining::may_join_at(node, &address);
             let join = joins.then(|| BootstrapMessage::Join(node.join_request()));
             (Some(BootstrapMessage::Probe { address }), join)
         }

@@ -87,7 +87,9 @@ impl Forming {
         // The other servers behind a shared address may be this one's. It can't lead without them, so it may
         // wait.
         let is_shared = |address| node.options.shared_addresses.contains(address);
-        let may_meet_own = !node.is_majority_alone() && node.peers.foreign().any(is_shared);
+        // While the other members are down, one stale address may be all that the seeds name.
+        let may_be_stale = node.options.autopilot.is_some() && node.peers.foreign().count() == 1;
+        let may_meet_own = !node.is_majority_alone() && (may_be_stale || node.peers.foreign().any(is_shared));
         if self.is_confirmed || may_meet_own || !node.peers.is_misplaced(&node.options) {
             return;
         }

@@ -5,7 +5,9 @@ use core::time::Duration;
 
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::{self, Frame};
-use atomix_protocol::{Configuration, EntryKind, LinkId, MemberKind, ServerId};
+use atomix_protocol::{
+    Address, Configuration, EntryKind, Index, LinkId, Member, MemberKind, ServerId, limits,
+};
 
 use super::{Forming, REPEAT};
 use crate::node::Node;
@@ -28,6 +30,31 @@ impl Forming {
         let (leader, heard) = self.full_list?;
         let is_outside = matches!(node.membership, Membership::Empty { outside_of: Some(_) });
         (is_outside && node.now.since(heard) < FULL_LIST_TIME).then_some(leader)
+    }
+
+    /// Returns the configuration of the cluster whose list is too full for this server. Its clients use that cluster.
+    pub(crate) fn full_configuration<'a>(&self, node: &'a Node) -> Option<&'a Configuration> {
+        self.leader_of_full_list(node)?;
+        let Membership::Empty { outside_of } = node.membership else { return None };
+        let targets = node.roster.join_addresses.iter().filter_map(|address| node.peers.targets.get(address));
+        let reports = targets.filter_map(|target| target.report.as_ref()).map(|(report, _)| report);
+        reports.filter(|report| Some(report.cluster) == outside_of).max_by_key(|report| report.index)
+    }
+
+    /// Notes the configuration that the server at an address has reported, if this one is empty and has seeds.
+    pub(super) fn note_report(&mut self, node: &mut Node, address: &Address, configuration: &Configuration) {
+        let is_searching =
+            node.options.autopilot.is_some() && matches!(node.membership, Membership::Empty { .. });
+        if !is_searching || configuration.members.len() > limits::MEMBERS {
+            return;
+        }
+        if let Some(target) = node.peers.targets.get_mut(address) {
+            target.report = Some((configuration.clone(), node.now));
+        }
+        // The indexes of a cluster and of its copy can't be compared.
+        if agreements(node, configuration).any(|agrees| !agrees) {
+            self.absent_from = Index::ZERO;
+        }
     }
 
     /// Continues an interrupted join after a restart. If the join was not interrupted, a server with a lower
@@ -71,6 +98,32 @@ impl Forming {
             node.send(link, &Frame::Bootstrap(BootstrapMessage::Join(node.join_request())));
         }
     }
+}
+
+/// Returns whether this empty server may join through an address. A cluster and its copy have one id, but no member
+/// at the same address. If the seeds name both, the one with fewer seeds is left out.
+pub(super) fn may_join_at(node: &Node, address: &Address) -> bool {
+    if node.options.autopilot.is_none() {
+        return true;
+    }
+    let report = node.peers.targets.get(address).and_then(|target| target.report.as_ref());
+    let Some((configuration, _)) = report else { return false };
+    let margin: i32 = agreements(node, configuration).map(|agrees| if agrees { 1 } else { -1 }).sum();
+    margin >= 0
+}
+
+/// Returns, for each seed that has lately reported the same cluster id, whether the two have a member in common.
+fn agreements<'a>(node: &'a Node, configuration: &'a Configuration) -> impl Iterator<Item = bool> + 'a {
+    let is_common = move |member: &Member| {
+        let record = configuration.member_by_incarnation(member.incarnation);
+        record.is_some_and(|record| record.peer_address == member.peer_address)
+    };
+    let reports = node.peers.listed(&node.options).filter_map(|target| target.report.as_ref());
+    reports
+        .filter(move |(report, at)| {
+            report.cluster == configuration.cluster && node.now.since(*at) < JOIN_TIMEOUT
+        })
+        .map(move |(report, _)| report.members.iter().any(is_common))
 }
 
 /// Connects to all members of the cluster that this server wants to join, since one of them leads.

@@ -30,7 +30,7 @@ pub(super) fn index_of(recovered: &Recovered) -> Option<Index> {
 
 impl Forming {
     /// Returns whether this server's cluster comes from a restore, and has never had another member.
-    pub(super) fn is_restored_alone(&self, node: &Node) -> bool {
+    pub(crate) fn is_restored_alone(&self, node: &Node) -> bool {
         node.configuration().is_some_and(|configuration| Some(configuration.index) == self.restored_at)
     }
 

@@ -10,6 +10,9 @@ use atomix_protocol::{
     Address, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, ServerId,
 };
 
+use crate::autopilot::removal::Witness;
+use crate::autopilot::standing::Standing;
+
 /// How far this server is on its way from an empty directory to a member of a cluster.
 #[derive(Debug)]
 pub(crate) enum Membership {
@@ -95,6 +98,9 @@ pub(crate) struct Roster {
     pub(crate) intent: Intent,
     /// The last leader that has sent this reserve member the configuration, and when it did.
     pub(crate) configured_by: Option<(ServerId, LocalTime)>,
+    pub(crate) standing: Standing,
+    /// The addresses whose servers have lately refused this one as a member.
+    pub(crate) witnesses: BTreeMap<Address, Witness>,
 }
 
 impl Roster {

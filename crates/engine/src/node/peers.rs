@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::collections::BTreeMap;
 
 use atomix_protocol::autopilot::Discovery;
-use atomix_protocol::{Address, ClusterId, Incarnation, LinkId, LocalTime, ServerId};
+use atomix_protocol::{Address, ClusterId, Configuration, Incarnation, LinkId, LocalTime, ServerId};
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
 
@@ -21,7 +21,7 @@ const STABLE: Duration = Duration::from_secs(1);
 #[derive(Debug, Default)]
 pub(crate) struct Target {
     /// Whether a member should answer there, and not only a listed server.
-    member: bool,
+    pub(crate) member: bool,
     pub(crate) link: Option<LinkId>,
     /// When to dial. `None` while there is a link, and when none is needed any more.
     next_dial: Option<LocalTime>,
@@ -43,6 +43,8 @@ pub(crate) struct Target {
     pub(crate) discovered: Option<(Incarnation, Discovery)>,
     /// The address that the last such server has advertised.
     pub(crate) advertised: Option<Address>,
+    /// The configuration that the server there has last reported to this empty one, and when.
+    pub(crate) report: Option<(Configuration, LocalTime)>,
     /// Whether the last answer there came from this very server.
     pub(crate) is_this_server: bool,
     /// Whether the address leads to no other server, as each address of the seeds does.
@@ -193,7 +195,7 @@ impl Peers {
     }
 
     /// Returns the other servers that are listed.
-    fn listed<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Target> {
+    pub(crate) fn listed<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Target> {
         let is_listed = |address| options.bootstrap.contains(address) || options.join.contains(address);
         let listed = self.targets.iter().filter(move |(address, _)| is_listed(address));
         listed.map(|(_, target)| target).filter(|target| !target.is_this_server)

@@ -45,6 +45,7 @@ mod sizes;
 mod slow_calls;
 mod slow_disk;
 mod snapshots;
+mod stale_addresses;
 mod support;
 mod transfer;
 mod upgrades;
