@@ -53,6 +53,6 @@ impl Atomix {
     /// As [`request_over`]. The timeout is the client's connect timeout.
     pub async fn upgrade(&self, action: UpgradeAction) -> Result<UpgradeStatus, Error> {
         let (options, transport) = self.reach();
-        request_over(transport, options.servers.clone(), action, options.connect_timeout).await
+        request_over(transport, options.with_present_members().servers, action, options.connect_timeout).await
     }
 }

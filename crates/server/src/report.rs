@@ -151,6 +151,11 @@ impl Drop for Report {
 }
 
 impl Receivers {
+    pub(crate) fn status_reader(&self) -> impl Fn() -> Status + Send + Sync + use<> {
+        let latest = self.latest.clone();
+        move || latest.lock().status.clone()
+    }
+
     /// Returns the latest status, also while the program borrows an earlier one from the channel.
     pub(crate) fn status(&self) -> Status {
         self.latest.lock().status.clone()

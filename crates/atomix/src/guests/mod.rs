@@ -192,6 +192,7 @@ impl From<&Atomix> for Reception {
         // The own client id would let a guest's session replace the gateway's.
         let mut options = ClientOptions::new(own.servers.clone());
         options.cluster = own.cluster;
+        options.own_server.clone_from(&own.own_server);
         options.host = own.host.clone();
         options.clock_drift = own.clock_drift;
         options.on_behalf_of = Some(Introduction::default());

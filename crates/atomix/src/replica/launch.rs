@@ -1,9 +1,10 @@
 //! The start of a replica: its storage, its server and its client.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_client::read_addresses;
+use atomix_client::{OwnServer, read_addresses};
 use atomix_protocol::Address;
 use atomix_resource::StateMachine;
 use atomix_server::Server;
@@ -48,21 +49,16 @@ impl ReplicaBuilder {
             }
             (None, None) => return Err(Error::Settings("no data directory was given".into())),
         };
-        let asked = self.server.address.clone();
-        let mut servers = [self.server.bootstrap.as_slice(), &self.server.join, &self.server.seeds].concat();
         let mut routes = GuestRoutes::of(&renewal);
         let (listening, acceptor) = routes.with_acceptor(transport.clone());
         self.client.embedded_kinds = self.registry.kinds().into_iter().map(|known| known.kind).collect();
         let longest_hand_over = if has_seeds { self.server.hand_over_timeout } else { Duration::ZERO };
         let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
         let server = server.map_err(|error| Error::starting(self.data_dir.as_deref(), error))?;
-        // The replica's own server comes first, with the address at which it really listens.
-        servers.retain(|address| *address != asked);
-        servers.insert(0, server.address().clone());
         let mut client_options = self.client;
-        client_options.servers = servers;
-        // After a restart, the server knows its cluster.
-        client_options.cluster = server.status().cluster;
+        // The listed servers may include those of another cluster, so the clients learn all others from this one.
+        client_options.servers = vec![server.address().clone()];
+        client_options.own_server = Some(OwnServer(Arc::new(server.status_reader())));
         routes.local_acceptor = acceptor.map(|acceptor| (server.address().clone(), acceptor));
         let client = OwnClient::new(Atomix::lazy(reading_here(&client_options), transport.clone(), routes));
         if has_seeds {

@@ -93,7 +93,7 @@ impl Replica {
     /// same text.
     ///
     /// # Errors
-    /// If the server stops, or the listed servers belong to different clusters.
+    /// If the server stops, or the cluster refuses its client.
     pub async fn ready(&self) -> Result<(), Error> {
         tokio::select! {
             ready = self.served() => ready,
@@ -135,6 +135,9 @@ impl Replica {
     /// [`Replica::ready`] has done so. If the session of the last client has ended, this returns a new
     /// client.
     ///
+    /// The client waits until this replica's server belongs to a cluster, and takes the members from that server.
+    /// It never dials the seeds, which may name another cluster's server.
+    ///
     /// This replica answers the client's linearizable reads from its own copy, after it has asked the leader for a
     /// read index. If the copy lags, the leader answers.
     #[must_use]
@@ -145,7 +148,7 @@ impl Replica {
     }
 
     /// Returns a builder for a further client with the settings and the rights of [`Replica::atomix`], and
-    /// the addresses to connect it to.
+    /// the addresses to connect it to. They name only this replica, and the builder knows the other members.
     pub fn client_builder(&self) -> (AtomixBuilder, Vec<Address>) {
         let builder = AtomixBuilder::with_options(self.client_options.clone());
         (builder.transport(self.transport.clone()), self.client_options.servers.clone())

@@ -32,7 +32,7 @@ mod window;
 use std::time::Duration;
 
 use atomix_protocol::access::Denial;
-use atomix_protocol::client::{Consistency, Leadership};
+use atomix_protocol::client::{Consistency, Leadership, Servers};
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{Address, ClusterId, Index, LocalTime, Sequence, SessionId};
@@ -368,6 +368,13 @@ impl Core {
     #[must_use]
     pub fn servers(&self) -> &[Address] {
         self.router.servers()
+    }
+
+    /// Takes the addresses of members that are known before the first connection. Unlike configured addresses, the
+    /// client forgets them when the cluster reports others.
+    #[doc(hidden)]
+    pub fn begin_with_members(&mut self, addresses: Vec<Address>) {
+        self.router.learn(Servers { configuration: Index::ZERO, addresses });
     }
 
     /// Returns whether the client gave the session up by itself, so that the cluster may still keep it.
