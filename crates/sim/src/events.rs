@@ -129,6 +129,9 @@ impl State {
     /// the simulator can't ask.
     fn learn(&mut self, pid: ProcessId, fields: &Fields) {
         let machine = pid.machine;
+        if self.neighbours.contains(&machine) {
+            return;
+        }
         match &*fields.message {
             "role changed" => {
                 self.machines[machine].server = Some(fields.server);

@@ -76,6 +76,10 @@ pub(crate) struct State {
     pub(crate) threads: Vec<Thread>,
     /// The machines whose servers form the cluster.
     pub(crate) servers: Vec<usize>,
+    /// The machines whose servers form a second cluster.
+    pub(crate) neighbours: Vec<usize>,
+    /// The machines that the seeds name beside `servers`.
+    pub(crate) stale_seeds: Vec<usize>,
     /// The highest term that had a leader.
     pub(crate) term: u64,
     /// The machine that leads in `term`, until it ends or steps down.

@@ -10,7 +10,6 @@ use bytes::Bytes;
 use rand::RngExt;
 
 use super::socket::{End, Port};
-use crate::Process;
 use crate::shared::{ProcessId, state};
 
 /// Maximum frame size, as over TCP.
@@ -31,6 +30,10 @@ impl Transport for Frames {
             0
         };
         let address = &if found.is_empty() { address.into() } else { found.swap_remove(chosen) };
+        if !state().may_dial(self.0.machine, address) {
+            let reason = "a neighbour dials only neighbours".into();
+            return Err(TransportError::Unreachable { address: address.into(), reason });
+        }
         let connected = End::connect(self.0, address).await.map(connection);
         connected.map_err(|error| TransportError::Unreachable {
             address: address.into(),
@@ -48,7 +51,7 @@ impl Transport for Frames {
     }
 
     async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
-        Ok(if address == SEEDS { Process { pid: self.0 }.servers() } else { vec![address.into()] })
+        Ok(if address == SEEDS { state().seeds_of(self.0.machine) } else { vec![address.into()] })
     }
 
     fn frame_bytes(&self) -> usize {

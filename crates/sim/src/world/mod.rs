@@ -1,6 +1,7 @@
 //! The machines of a run, as the test sets them up and lets time pass.
 
 mod instances;
+mod neighbours;
 mod scheduler;
 mod wall_clock;
 

@@ -39,7 +39,7 @@ fn start(world: &mut World, count: usize, replace_after: Duration) {
     });
 }
 
-async fn observe(process: &Process, replica: &Replica) {
+pub(crate) async fn observe(process: &Process, replica: &Replica) {
     loop {
         let status = replica.status();
         {
@@ -52,7 +52,7 @@ async fn observe(process: &Process, replica: &Replica) {
     }
 }
 
-async fn write(process: &Process, replica: &Replica) {
+pub(crate) async fn write(process: &Process, replica: &Replica) {
     loop {
         let number = process.random(0..u64::MAX);
         let written: Result =
@@ -66,7 +66,7 @@ async fn write(process: &Process, replica: &Replica) {
 
 /// Lets time pass until all instances are ready, and three of them are the voters.
 #[track_caller]
-fn settle(world: &mut World) {
+pub(crate) fn settle(world: &mut World) {
     let names = world.instance_names();
     let is_settled = |status: &Status| {
         let voters = status.members.iter().filter(|member| member.kind == MemberKind::Voter);
@@ -91,7 +91,7 @@ fn settle(world: &mut World) {
     panic!("the voters have not returned:\n{statuses}");
 }
 
-fn check_writes(world: &mut World) {
+pub(crate) fn check_writes(world: &mut World) {
     let acknowledged = RECORD.lock().acknowledged.clone();
     let stored: BTreeSet<u64> = world.complete("auditor", 60 * SECOND, async |process| {
         let mut values = process.atomix().await?.set("/written").await?.range(..);

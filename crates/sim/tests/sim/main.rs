@@ -3,6 +3,7 @@
 mod dev_cluster;
 mod faults;
 mod instances;
+mod neighbours;
 mod network;
 mod replay;
 mod reports;
