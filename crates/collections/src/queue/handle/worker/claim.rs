@@ -210,7 +210,8 @@ impl TaskClaim {
         let task = self.attempt.id().0;
         let attempt = self.attempt.number();
         if !matches!(retry, Retry::Postponed(_)) {
-            tracing::warn!(queue, task, attempt, error = text, "a worker has not done its task");
+            // A reader of a JSON log may round the number.
+            tracing::warn!(queue, task, attempt, error = text, task_text = %task, "a worker has not done its task");
         }
         if is_shortage {
             retry = Retry::Postponed(milliseconds(self.shortage.note(self.hold.session().now())));
