@@ -122,7 +122,8 @@ impl Atomix {
     ) -> Result<(Index, ClusterId), Error> {
         let written = async {
             let through = self.acknowledged().await.map_err(Fault::Cluster)?;
-            let (server, backup) = self.begin(&mut self.reach().0.servers.iter(), through).await?;
+            let servers = self.reach().0.with_present_members().servers;
+            let (server, backup) = self.begin(&mut servers.iter(), through).await?;
             let cluster = backup.meta.configuration.cluster;
             Ok::<_, Fault>((copy(backup, server, stream).await?, cluster))
         };
@@ -138,7 +139,7 @@ impl Atomix {
         let target = Arc::new(blocking(move || Target::new(&path, limit)).await?);
         let through = self.acknowledged().await.map_err(Fault::Cluster)?;
         let mut listed = Vec::new();
-        for server in &options.servers {
+        for server in &options.with_present_members().servers {
             // Each connection to a shared address reaches the next server.
             let times = if transport.is_shared(server.as_str()).await { limits::VOTERS } else { 1 };
             listed.extend(std::iter::repeat_n(server.clone(), times));
@@ -172,6 +173,7 @@ impl Atomix {
     #[doc(hidden)]
     pub async fn report_backup(&self, cluster: ClusterId) {
         let (options, transport) = self.reach();
+        let options = options.with_present_members();
         let report_timeout = options.connect_timeout.min(REPORT_TIMEOUT);
         if let Err(error) =
             atomix_client::report_backup(transport, &options.servers, cluster, report_timeout).await

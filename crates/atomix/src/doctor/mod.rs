@@ -87,6 +87,7 @@ impl Atomix {
 impl Doctor {
     /// Returns a doctor for the cluster of a client, which reports the same process as that client.
     pub(crate) fn like(client: &ClientOptions, transport: Arc<dyn Transport>) -> Self {
+        let client = client.with_present_members();
         let mut doctor = Doctor::new(transport, client.servers.clone());
         doctor.options.host = client.host.clone();
         doctor.options.cluster = client.cluster;

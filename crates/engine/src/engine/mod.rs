@@ -16,7 +16,7 @@ use atomix_session::table::Table;
 
 use self::calls::Calls;
 use self::postponing::Postponed;
-use crate::autopilot::Autopilot;
+use crate::autopilot::{Autopilot, standing};
 use crate::checksums::Checksums;
 use crate::connections::{Connections, probing};
 use crate::digests::OwnDigests;
@@ -266,6 +266,7 @@ impl Engine {
         self.forming.repeat_join(node);
         self.members.report_address(node);
         self.autopilot.on_time(node, &mut self.members);
+        standing::observe(node, &self.forming);
         probing::dial_due(node);
         disk_watch::on_time(node);
         if node.is_lent() {
