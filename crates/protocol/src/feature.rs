@@ -20,7 +20,7 @@ pub struct Release {
 const V0_1_1: Release = Release { version: "0.1.1", handshake_level: handshake::ACCESS };
 const V0_1_2: Release = Release { version: "0.1.2", handshake_level: handshake::OPERATORS };
 const V0_1_3: Release = Release { version: "0.1.3", handshake_level: handshake::UPGRADES };
-const V0_1_4: Release = Release { version: "0.1.4", handshake_level: handshake::EVIDENCE };
+const V0_1_4: Release = Release { version: "0.1.4", handshake_level: handshake::ABSENT_CALLERS };
 
 /// Which programs offer a feature. The others can apply it, but have no use for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -119,10 +119,6 @@ features! {
     Delegation: "(0.1.3 delegated sessions)", V0_1_3, Registry;
     /// Resources learn of each new leader in its first entry.
     LeaderChanges: "(0.1.3 leader changes)", V0_1_3, Registry;
-    /// Copies of a program's own resources are compared, but not replaced.
-    KeptCopies: "(0.1.4 kept copies)", V0_1_4, OwnKinds;
-    /// An import keeps ids and tokens rising.
-    Imports: "(0.1.4 imports)", V0_1_4, Registry;
     /// A grant passes over a gateway's caller that has stopped waiting, and a silent holder is protected once.
     AbsentCallers: "(0.1.4 absent callers)", V0_1_4, Registry;
 }

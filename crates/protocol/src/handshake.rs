@@ -14,10 +14,10 @@ pub const MAGIC: u32 = 0x4154_4d58;
 pub const VERSIONS: (u16, u16) = (1, 1);
 
 /// Set of frames that this code understands. Each level includes the lower ones.
-pub const FEATURE_LEVEL: u32 = EVIDENCE;
+pub const FEATURE_LEVEL: u32 = ABSENT_CALLERS;
 
-/// The first feature level at which a server gives up no data on the word of one other server.
-pub const EVIDENCE: u32 = 7;
+/// The first feature level at which a server can pass over the absent callers of a gateway.
+pub const ABSENT_CALLERS: u32 = 7;
 
 /// The first feature level at which a leader holds upgrades and compares all copies, a joining server reports
 /// its kinds, a server stops at a feature that it lacks, and a follower answers linearizable reads.
