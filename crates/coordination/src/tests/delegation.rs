@@ -221,17 +221,29 @@ fn l31_a_lock_stays_free_until_an_absent_caller_returns() {
 }
 
 #[test]
-fn l31_a_writer_holds_readers_back_only_while_it_polls() {
+fn l31_a_writer_holds_readers_back_only_if_it_keeps_polling() {
     let scene = Scene::new();
     let lock = ready(DistributedReadWriteLock::open(&scene.gateway, "/l")).unwrap();
-    let _first = ready(lock.read()).unwrap();
+    let first = ready(lock.read()).unwrap();
     assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
     let second = lock.read();
     assert_eq!(ready(lock.readers()).unwrap(), 1);
     assert_eq!(scene.end_poll(), Answer::Busy);
-    let _second = ready(second).unwrap();
-    assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
+    let second = ready(second).unwrap();
+
+    // A writer that has returned must not starve, so no reader enters between its polls.
+    scene.wait_in_vain();
     assert!(ready(lock.try_read()).unwrap().is_none());
+    let third = lock.read();
+    scene.wait_in_vain();
+    assert_eq!(ready(lock.readers()).unwrap(), 2);
+
+    // A free lock still passes over it.
+    drop((first, second));
+    let third = ready(third).unwrap();
+    assert_eq!(scene.act(ask(acquire(), 0)), Answer::Waiting);
+    drop(third);
+    assert!(matches!(scene.end_poll(), Answer::Granted(..)));
 }
 
 #[test]

@@ -43,6 +43,16 @@ pub use self::wire::{
 };
 use crate::state::context::Caller;
 
+/// The time between two polls of a request. The request gets no grant meanwhile.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Absence {
+    /// The caller may have skipped its turn, so all requests pass it.
+    First,
+    /// The caller polls in a loop, so requests pass it only while what it wants is free. Otherwise new readers
+    /// would enter between any two polls of a writer, and starve it.
+    Repeated,
+}
+
 /// What a kind tells the registry, so that delegated sessions can hold its grants.
 #[derive(Debug)]
 pub struct Holdable<R> {

@@ -8,6 +8,7 @@ use atomix_session::Context as EntryContext;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::Absence;
 use super::wire::{Call, Name, Origin, wake_address};
 use crate::receipts::wire::{Hash, hash};
 
@@ -59,10 +60,39 @@ pub(super) struct Holding {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(from = "StoredStage", into = "StoredStage")]
 pub(super) enum Stage {
     /// The caller has not been promised the grant, although the resource may have given it.
     Asked(Asked),
     Promised(Promised),
+}
+
+/// [`Stage`] in a snapshot. The released form of [`Asked`] has no room for a further field.
+#[derive(Serialize, Deserialize)]
+enum StoredStage {
+    Asked(Asked),
+    Promised(Promised),
+    Returned(Asked),
+}
+
+impl From<Stage> for StoredStage {
+    fn from(stage: Stage) -> Self {
+        match stage {
+            Stage::Asked(asked) if asked.has_returned => StoredStage::Returned(asked),
+            Stage::Asked(asked) => StoredStage::Asked(asked),
+            Stage::Promised(promised) => StoredStage::Promised(promised),
+        }
+    }
+}
+
+impl From<StoredStage> for Stage {
+    fn from(stored: StoredStage) -> Self {
+        match stored {
+            StoredStage::Asked(asked) => Stage::Asked(asked),
+            StoredStage::Promised(promised) => Stage::Promised(promised),
+            StoredStage::Returned(asked) => Stage::Asked(Asked { has_returned: true, ..asked }),
+        }
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -71,6 +101,9 @@ pub(super) struct Asked {
     pub(super) polls: Vec<(PollId, ClusterTime)>,
     /// Time at which the request is cancelled.
     pub(super) until: ClusterTime,
+    /// Whether a poll has ended an absence. Never set before the level `(0.1.4 absent callers)`.
+    #[serde(skip)]
+    pub(super) has_returned: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -236,9 +269,10 @@ impl Holding {
         if let Stage::Asked(asked) = &self.stage { Some(asked) } else { None }
     }
 
-    /// Returns whether this is a request for which no poll waits.
-    pub(super) fn is_absent(&self) -> bool {
-        self.asked().is_some_and(|asked| asked.polls.is_empty())
+    /// Returns the absence of a request for which no poll waits.
+    pub(super) fn absence(&self) -> Option<Absence> {
+        let asked = self.asked().filter(|asked| asked.polls.is_empty())?;
+        Some(if asked.has_returned { Absence::Repeated } else { Absence::First })
     }
 
     pub(super) fn promised(&self) -> Option<&Promised> {

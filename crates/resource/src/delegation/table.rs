@@ -1,5 +1,6 @@
 //! All delegated sessions, and the timer for the earliest of their deadlines.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use atomix_protocol::client::EndReason;
@@ -8,6 +9,7 @@ use atomix_session::{Context as EntryContext, TimerId};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
+use super::Absence;
 use super::session::Delegate;
 use super::wire::Origin;
 use crate::state::ordered::Ordered;
@@ -22,9 +24,9 @@ pub(crate) struct Delegations {
     deadlines: OrdSet<(ClusterTime, SessionId)>,
     /// The sessions that count for the limits of gateways. Invariant: derived from `sessions`.
     origins: OrdSet<(Origin, SessionId)>,
-    /// The absent requests of each session that has any, in ascending order. They stay while their session is taken
-    /// out, because resources ask for them then. Invariant: between entries, derived from `sessions`.
-    absent: OrdMap<SessionId, Vec<InstanceId>>,
+    /// The absent requests of each session that has any. They stay while their session is taken out,
+    /// because resources ask for them then. Invariant: between entries, derived from `sessions`.
+    absent: OrdMap<SessionId, BTreeMap<InstanceId, Absence>>,
     /// The session that the present entry ends. `None` between entries.
     ending: Option<(SessionId, EndReason)>,
 }
@@ -54,16 +56,16 @@ impl Delegations {
         of_gateway.fold((0, 0), |(all, own), (other, _)| (all + 1, own + u64::from(*other == origin)))
     }
 
-    /// Returns whether a request only keeps its place, because no poll waits for it.
+    /// Returns the absence of a request for which no poll waits.
     #[inline]
-    pub(crate) fn is_absent(&self, session: SessionId, instance: InstanceId) -> bool {
-        self.absent.get(&session).is_some_and(|absent| absent.binary_search(&instance).is_ok())
+    pub(crate) fn absence(&self, session: SessionId, instance: InstanceId) -> Option<Absence> {
+        self.absent.get(&session)?.get(&instance).copied()
     }
 
     /// Updates the absent requests of a session.
     pub(super) fn note_absences(&mut self, session: SessionId, delegate: &Delegate) {
-        let absent = delegate.holdings.iter().filter(|(_, holding)| holding.is_absent());
-        let absent = Vec::from_iter(absent.map(|(instance, _)| *instance));
+        let absent = delegate.holdings.iter().filter_map(|(instance, it)| Some((*instance, it.absence()?)));
+        let absent = BTreeMap::from_iter(absent);
         if absent.is_empty() {
             self.absent.remove(&session);
         } else {
@@ -199,7 +201,10 @@ mod tests {
             stage,
         };
         let poll = PollId(SessionId(8), 9);
-        let asked = Stage::Asked(Asked { polls: vec![(poll, ClusterTime(20))], until: ClusterTime(21) });
+        let [asked, returned] = [false, true].map(|has_returned| {
+            Stage::Asked(Asked { polls: vec![(poll, ClusterTime(20))], until: ClusterTime(21), has_returned })
+        });
+        assert_eq!(codec::to_bytes(&returned), vec![2_u8, 1, 8, 9, 20, 21]);
         let loss = Some(Lost { is_revoked: true, noticed: ClusterTime(23), is_given_back: false });
         let until = ClusterTime(22);
         let promised = Stage::Promised(Promised {

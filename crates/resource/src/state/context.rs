@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::garbage::Garbage;
 use super::recorder::Recorder;
-use crate::delegation::Delegations;
+use crate::delegation::{Absence, Delegations};
 use crate::encoding::Encoding;
 use crate::fencing::TokenCheck;
 use crate::revocation::Revocations;
@@ -343,9 +343,10 @@ impl Context<'_> {
         self.entry.is_on(feature)
     }
 
-    /// Returns whether a grant must pass over a waiting request, because it is [absent](crate::delegation).
-    pub(crate) fn is_absent(&self, request: Caller) -> bool {
-        self.delegations.is_absent(request.session, request.instance) && self.is_on(Feature::AbsentCallers)
+    /// Returns the absence of a waiting request. `None` if it can use a grant.
+    pub(crate) fn absence(&self, request: Caller) -> Option<Absence> {
+        let absence = self.delegations.absence(request.session, request.instance)?;
+        self.is_on(Feature::AbsentCallers).then_some(absence)
     }
 
     /// Returns the requests that the present transaction completes. If one of them has lost its grant, the

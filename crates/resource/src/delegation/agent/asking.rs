@@ -52,7 +52,7 @@ impl Agent<'_, '_> {
         };
         let Ask { name, terms, request, cancel, release, is_released_at_close, .. } = ask;
         let reply = self.call(instance, REQUESTING, &request);
-        let stage = Stage::Asked(Asked { polls: Vec::new(), until: self.cx.time() });
+        let stage = Stage::Asked(Asked { polls: Vec::new(), until: self.cx.time(), has_returned: false });
         let holding = Holding { name: name.clone(), terms, cancel, release, is_released_at_close, stage };
         self.session.holdings.insert(instance, holding);
         let answer = match self.standing(instance) {
@@ -97,7 +97,7 @@ impl Agent<'_, '_> {
 
     /// Lets other requests pass a request, if its last poll has ended.
     fn begin_absence(&mut self, instance: InstanceId) {
-        let is_absent = self.session.holdings.get(&instance).is_some_and(Holding::is_absent);
+        let is_absent = self.session.holdings.get(&instance).and_then(Holding::absence).is_some();
         if !is_absent || !self.registry.is_on(self.cx, Feature::AbsentCallers) {
             return;
         }
@@ -112,10 +112,11 @@ impl Agent<'_, '_> {
     /// Lets an absent request compete again from its place, because a poll has come.
     fn end_absence(&mut self, instance: InstanceId, poll: PollId) {
         let (now, linger) = (self.cx.time(), self.linger());
-        if self.registry.state.delegations.is_absent(self.id, instance)
+        if self.registry.state.delegations.absence(self.id, instance).is_some()
             && self.registry.is_on(self.cx, Feature::AbsentCallers)
             && let Some(Holding { stage: Stage::Asked(asked), .. }) = self.session.holdings.get_mut(&instance)
         {
+            asked.has_returned = true;
             asked.set_poll(poll, Some(now), now, linger);
             self.report_presence(instance);
         }

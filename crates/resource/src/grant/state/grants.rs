@@ -81,7 +81,7 @@ pub struct Grants<C: Capacity, E = GrantEvent<()>> {
     held: OrdMap<Caller, (Index, C::Wants)>,
     /// Grants up to this index are revoked, and not given back yet.
     revoked: Index,
-    /// Invariant: the first request that is not absent does not fit beside `held`, unless `rest` is set.
+    /// Invariant: the first request that is not passed over does not fit beside `held`, unless `rest` is set.
     queue: WaitQueue<C::Wants>,
     /// Set if more requests fit than one entry grants: fires at once, to go on.
     rest: Option<TimerId>,
@@ -115,7 +115,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         if !self.capacity.can_hold(&wants) {
             return Verdict::Refused(Refusal::TooMany);
         }
-        if !self.queue.has_present(cx) && self.capacity.take(&wants) {
+        let fits = |wants: &C::Wants| self.capacity.clone().take(wants);
+        if !self.queue.has_contender(cx, fits) && self.capacity.take(&wants) {
             self.hold(cx, request, wants);
             return Verdict::Granted(());
         }
@@ -343,8 +344,12 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         }
         let mut place = Index::ZERO;
         for _ in 0..PER_ENTRY {
-            let next =
-                if C::IS_HELD { self.queue.next_holder_from(cx, &mut place) } else { self.queue.first(cx) };
+            let fits = |wants: &C::Wants| self.capacity.clone().take(wants);
+            let next = if C::IS_HELD {
+                self.queue.next_holder_from(cx, &mut place, fits)
+            } else {
+                self.queue.first(cx)
+            };
             let Some((request, wants)) = next else { return };
             if !self.capacity.take(wants) {
                 return;

@@ -7,7 +7,7 @@ use atomix_session::{Participants, Slice, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::delegation::Standing;
+use crate::delegation::{Absence, Standing};
 use crate::state::context::{Caller, Context};
 
 /// How many waiting commands of an ended session are removed with one entry of the log.
@@ -135,37 +135,45 @@ impl<T: Clone> WaitQueue<T> {
     /// a session would keep a grant unused until its timeout has passed. A caller over HTTP keeps its place
     /// between two of its requests, but is passed over meanwhile.
     pub fn next_holder(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
-        self.next_holder_from(cx, &mut Index(0))
+        self.next_holder_from(cx, &mut Index(0), |_| true)
     }
 
     /// As [`WaitQueue::next_holder`]. The commands before `place` were passed over already. It advances, so a
-    /// series of grants looks at each absent command once.
+    /// series of grants looks at each absent command once. An absent command is returned only if `fits` is
+    /// false for it.
     pub(crate) fn next_holder_from(
         &mut self,
         cx: &mut Context<'_>,
         place: &mut Index,
+        fits: impl Fn(&T) -> bool,
     ) -> Option<(Caller, &T)> {
         while let Some((command, _)) = self.first(cx)
             && cx.is_expelled(command.session)
         {
             self.leave(cx, command);
         }
-        self.first_present(cx, place)
+        self.first_contender(cx, place, fits)
     }
 
     /// Returns whether a command waits that a new one must not pass.
-    pub(crate) fn has_present(&mut self, cx: &mut Context<'_>) -> bool {
-        self.first(cx).is_some() && self.first_present(cx, &mut Index(0)).is_some()
+    pub(crate) fn has_contender(&mut self, cx: &mut Context<'_>, fits: impl Fn(&T) -> bool) -> bool {
+        self.first(cx).is_some() && self.first_contender(cx, &mut Index(0), fits).is_some()
     }
 
-    /// Returns the first command. If that is absent, returns the first one from `place` on that can use a grant.
-    fn first_present(&self, cx: &Context<'_>, place: &mut Index) -> Option<(Caller, &T)> {
+    /// Returns the first command. If that is absent, returns the first one from `place` on that is not passed over.
+    fn first_contender(
+        &self,
+        cx: &Context<'_>,
+        place: &mut Index,
+        fits: impl Fn(&T) -> bool,
+    ) -> Option<(Caller, &T)> {
         let (_, (first, wants)) = self.queue.get_min()?;
-        if !cx.is_absent(*first) {
+        if cx.absence(*first).is_none() {
             return Some((*first, wants));
         }
-        let (found, (command, wants)) = self.queue.range(*place..).find(|(_, (command, _))| {
-            !cx.is_absent(*command) && !cx.has_ended(command.session) && !cx.is_expelled(command.session)
+        let (found, (command, wants)) = self.queue.range(*place..).find(|(_, (command, wants))| {
+            let is_passed = cx.absence(*command).is_some_and(|it| it == Absence::First || fits(wants));
+            !is_passed && !cx.has_ended(command.session) && !cx.is_expelled(command.session)
         })?;
         *place = *found;
         Some((*command, wants))
