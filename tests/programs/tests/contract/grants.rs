@@ -1,4 +1,4 @@
-//! Work ends with its grant, however it is run. Each test tries the table of all ways under one fault.
+//! Work ends with its grant, however it is run. Each test tries the table of ways under one fault.
 
 use std::future::pending;
 use std::pin::Pin;
@@ -96,6 +96,18 @@ pub(super) fn ways() -> Vec<Way> {
     }
 }
 
+/// Returns all ways at the full size of the tests, and the `chosen` ones at the small size.
+fn sized(chosen: impl Fn(&Way) -> bool) -> Vec<Way> {
+    ways().into_iter().filter(|way| test_sizes::is_full() || chosen(way)).collect()
+}
+
+/// Returns all ways at the full size, and a sample of those in this place at the small size.
+fn sample(place: Place) -> Vec<Way> {
+    // Between them, these ways use each caller of `run_while_valid`.
+    let names = ["LockGuard::run", "Shard::run", "Shard::run in a task", "Worker::run_spawned"];
+    sized(|way| way.place == place && names.contains(&way.name))
+}
+
 impl Way {
     fn machine(&self) -> String {
         self.name.replace("::", "-").replace(' ', "-")
@@ -171,12 +183,9 @@ impl Program {
 struct Holders(Vec<(Way, Arc<Progress>)>);
 
 impl Holders {
-    fn of_all_ways(world: &mut World, work: Work) -> Self {
-        Holders::start(world, ways(), work, QueueSettings::default())
-    }
-
     /// Returns when all work has begun.
     fn start(world: &mut World, ways: Vec<Way>, work: Work, settings: QueueSettings) -> Self {
+        assert!(!ways.is_empty(), "no way has the chosen name");
         world.cluster(1);
         world.coarse_timers();
         let all = Vec::from_iter(ways.into_iter().map(|way| (way, Arc::<Progress>::default())));
@@ -235,8 +244,8 @@ fn assert_none(running: &[&str]) {
 }
 
 /// Lets all sessions expire under faults during which only the work in `awake` can be polled.
-fn expire(world: &mut World, work: Work, faults: &[Fault], awake: Place) {
-    let holders = Holders::of_all_ways(world, work);
+fn expire(world: &mut World, ways: Vec<Way>, work: Work, faults: &[Fault], awake: Place) {
+    let holders = Holders::start(world, ways, work, QueueSettings::default());
     // Keep-alives move the deadline for which the work began to wait.
     world.run_for(2 * SECOND);
     holders.assert_all_run();
@@ -255,7 +264,7 @@ fn expire(world: &mut World, work: Work, faults: &[Fault], awake: Place) {
 #[test]
 fn l2_no_step_begins_after_the_process_was_frozen() {
     simulate(&[], 2, |world| {
-        let holders = Holders::of_all_ways(world, Work::Steps);
+        let holders = Holders::start(world, ways(), Work::Steps, QueueSettings::default());
         holders.inject(world, Fault::Pause);
         world.run_for(FAULT + SECOND);
         holders.assert_all_dropped();
@@ -264,23 +273,31 @@ fn l2_no_step_begins_after_the_process_was_frozen() {
 
 #[test]
 fn l2_no_step_begins_after_the_loss_while_the_runtime_stands_still() {
-    simulate(&[], 2, |world| expire(world, Work::Steps, &[Fault::StallTasks], Place::Main));
+    simulate(&[], 2, |world| {
+        expire(world, sample(Place::Main), Work::Steps, &[Fault::StallTasks], Place::Main)
+    });
 }
 
 #[test]
 fn l2_waiting_work_is_dropped_on_time_while_the_runtime_stands_still() {
-    simulate(&[], 2, |world| expire(world, Work::Wait, &[Fault::StallTasks], Place::Main));
+    simulate(&[], 2, |world| {
+        expire(world, sample(Place::Main), Work::Wait, &[Fault::StallTasks], Place::Main)
+    });
 }
 
 #[test]
 fn l2_no_step_begins_after_the_loss_while_main_is_blocked() {
-    simulate(&[], 2, |world| expire(world, Work::Steps, &[Fault::StallMain, Fault::Isolate], Place::Task));
+    simulate(&[], 2, |world| {
+        // For work in `main`, this fault is like a frozen process.
+        let chosen = sized(|way| way.place == Place::Task);
+        expire(world, chosen, Work::Steps, &[Fault::StallMain, Fault::Isolate], Place::Task);
+    });
 }
 
 #[test]
 fn waiting_work_ends_with_its_session_while_main_is_blocked() {
     simulate(&[], 1, |world| {
-        let spawned = ways().into_iter().filter(|way| way.place == Place::Task).collect();
+        let spawned = sample(Place::Task).into_iter().filter(|way| way.place == Place::Task).collect();
         let holders = Holders::start(world, spawned, Work::Wait, QueueSettings::default());
         holders.inject(world, Fault::StallMain);
         let sessions =
@@ -300,7 +317,8 @@ fn waiting_work_ends_with_its_session_while_main_is_blocked() {
 #[test]
 fn a_handler_ends_with_its_time_limit_while_main_is_blocked() {
     simulate(&[], 1, |world| {
-        let spawned = ways().into_iter().filter(|way| way.name.starts_with("Worker::run_spawned")).collect();
+        let mut spawned = sample(Place::Task);
+        spawned.retain(|way| way.name.starts_with("Worker::run_spawned"));
         let limit = FAULT / 2;
         let holders = Holders::start(world, spawned, Work::Wait, QueueSettings::default().time_limit(limit));
         holders.inject(world, Fault::StallMain);
@@ -312,7 +330,8 @@ fn a_handler_ends_with_its_time_limit_while_main_is_blocked() {
 #[test]
 fn work_keeps_its_grant_while_main_is_blocked() {
     simulate(&[], 1, |world| {
-        let holders = Holders::of_all_ways(world, Work::Steps);
+        let chosen = sized(|way| ["Worker::run", "Worker::run_spawned"].contains(&way.name));
+        let holders = Holders::start(world, chosen, Work::Steps, QueueSettings::default());
         holders.inject(world, Fault::StallMain);
         world.run_for(FAULT + SECOND);
         holders.assert_all_run();
