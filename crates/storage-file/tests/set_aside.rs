@@ -63,11 +63,23 @@ fn u4_the_first_set_and_the_last_two_stay() {
     assert!(names.map(|name| image.file(name)) == [3, 4, 0].map(|life: usize| &manifests[life][..]));
 }
 
+/// Adopts another cluster than that of the workloads' snapshots.
+fn join_other() -> Step {
+    let configuration = Some(Configuration { cluster: ClusterId(7), ..Configuration::default() });
+    Step::Write(WriteBatch { configuration, ..WriteBatch::default() })
+}
+
+#[test]
+fn a_directory_that_was_set_aside_may_join_another_cluster() {
+    let emptied = set_aside(with_data(Image::default())).image();
+    let joined = after(emptied, &[identify(), join_other()]);
+    assert_eq!(open(&joined, SEGMENT).unwrap().recovered.snapshot, None);
+}
+
 #[test]
 fn the_snapshot_of_another_cluster_does_not_empty_the_log() {
-    let configuration = Some(Configuration { cluster: ClusterId(7), ..Configuration::default() });
-    let configure = Step::Write(WriteBatch { configuration, ..WriteBatch::default() });
-    let mut image = after(Image::default(), &[identify(), configure, append(entries(2, 1..=3, 20))]).image();
+    let mut image =
+        after(Image::default(), &[identify(), join_other(), append(entries(2, 1..=3, 20))]).image();
     let other = with_data(Image::default());
     for name in other.named("snapshot-") {
         image.add(&name, other.file(&name).to_vec());

@@ -223,8 +223,8 @@ impl DatabaseDirectory for Directory {
             std::fs::copy(self.path.join(DATABASE), &copy).and_then(|_| File::open(&copy)?.sync_all());
         if let Err(error) = copied {
             let _ = remove(&copy);
-            return Err(StorageError::Corrupt(format!(
-                "{DATABASE} has lost entries, and the copy that precedes its repair has failed: {error}"
+            return Err(StorageError::Failed(format!(
+                "{DATABASE} has lost entries, and its repair needs space for a copy of it: {error}"
             )));
         }
         self.keep(UNFINISHED, CORRUPT)

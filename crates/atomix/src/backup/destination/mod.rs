@@ -143,7 +143,9 @@ impl Target {
             // With the checksum in it, the name can't be that of a different backup.
             format!("entry-{}-{:08x}", theirs.index(), theirs.meta.checksum)
         });
-        // Some file systems have no hard links, and a link replaces no file.
+        // A link replaces no file. Unlike a rename, it leaves a backup under the usual name if the run ends here.
+        let _ = fs::remove_file(&aside);
+        // Some file systems have no hard links.
         fs::hard_link(&self.path, &aside).or_else(|_| fs::rename(&self.path, &aside))?;
         File::open(self.directory())?.sync_all()?;
         Ok(aside)
