@@ -73,6 +73,19 @@ impl Raft {
         self.release_compactable();
     }
 
+    /// Gives up the entries through `index`, once a snapshot covers them all. A follower that lacks one of them
+    /// then gets the snapshot.
+    #[doc(hidden)]
+    pub fn release_through(&mut self, index: Index) {
+        let snapshots = &mut self.server.snapshots;
+        if index <= snapshots.published_index() {
+            snapshots.tail = snapshots.tail.max(index);
+            let through = index.min(self.compactable_index());
+            self.server.log.drop_oldest(through, 0);
+            self.server.log.compact(through);
+        }
+    }
+
     /// Drops the oldest applied entries from memory while it holds more than `kept_bytes`. A leader keeps
     /// those that a follower lacks.
     ///

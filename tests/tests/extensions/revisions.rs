@@ -1,5 +1,7 @@
 //! A resource whose code is fixed after it has panicked, while the servers are replaced one by one (M5).
 
+use std::time::Duration;
+
 use atomix::{Cluster, Index, ResourceError, Resumed};
 use atomix_tests::ClusterExt as _;
 use tokio::sync::watch;
@@ -45,18 +47,23 @@ fn divide_if_possible(sum: u64, among: u64) -> u64 {
 release!(first, 1, divide);
 release!(second, 2, divide_if_possible);
 
+/// Starts servers with the first release. Once the sender has `true`, a server starts with the second.
+async fn start(servers: usize) -> (Cluster, watch::Sender<bool>) {
+    let (upgrade, is_upgraded) = watch::channel(false);
+    let builder = Cluster::dev(servers).configure(move |_, server| {
+        if *is_upgraded.borrow() {
+            server.registry(|registry| registry.with::<second::Share>())
+        } else {
+            server.registry(|registry| registry.with::<first::Share>())
+        }
+    });
+    (builder.await.expect("the cluster starts"), upgrade)
+}
+
 #[tokio::test(start_paused = true)]
 async fn a_stopped_resource_does_nothing_until_it_is_resumed() {
     for servers in [1, 3] {
-        let (upgrade, is_upgraded) = watch::channel(false);
-        let builder = Cluster::dev(servers).configure(move |_, server| {
-            if *is_upgraded.borrow() {
-                server.registry(|registry| registry.with::<second::Share>())
-            } else {
-                server.registry(|registry| registry.with::<first::Share>())
-            }
-        });
-        let mut cluster = builder.await.expect("the cluster starts");
+        let (mut cluster, upgrade) = start(servers).await;
         let atomix = cluster.client().await.expect("it connects");
         let share: first::DistributedShare = atomix.get("/share").await.expect("it opens");
         assert_eq!((share.add(10).await, share.add(10).await), (Ok(10), Ok(20)));
@@ -64,8 +71,8 @@ async fn a_stopped_resource_does_nothing_until_it_is_resumed() {
         assert!(reason.contains("divide by zero"), "{reason}");
         assert_eq!(share.add(5).await, Err(ResourceError::Stopped(reason.clone())));
         for server in 0..servers {
-            // A server that is replaced before it has applied the refused call needs another one to correct
-            // it. No upgrade is that quick.
+            // A server that is replaced before it has applied the refused call would apply it with the new
+            // code. No upgrade is that quick.
             let mut statuses = cluster.running(server).statuses();
             let snapshot = statuses.wait_for(|status| status.snapshot_index > Index::ZERO).await;
             drop(snapshot.expect("the server runs"));
@@ -80,4 +87,21 @@ async fn a_stopped_resource_does_nothing_until_it_is_resumed() {
         assert_eq!(atomix.resume("/share").await, Ok(Resumed::Resumed));
         assert_eq!(share.add(5).await, Ok(25), "no refused call was applied");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn m5_a_server_that_was_down_during_a_panic_does_not_apply_it_with_fixed_code() {
+    let (mut cluster, upgrade) = start(3).await;
+    let atomix = cluster.client().await.expect("it connects");
+    let share: first::DistributedShare = atomix.get("/share").await.expect("it opens");
+    assert_eq!(share.add(10).await, Ok(10));
+    cluster.stop(2).await.expect("the server had not failed");
+    assert!(matches!(share.split(0).await, Err(ResourceError::Stopped(_))));
+    tokio::time::sleep(Duration::from_secs(5)).await;
+
+    upgrade.send_replace(true);
+    cluster.start_stopped().await;
+    tokio::time::sleep(Duration::from_secs(5)).await;
+    let installed = [0, 1, 2].map(|server| cluster.running(server).status().counters.snapshots_installed);
+    assert_eq!(installed, [0, 0, 1]);
 }

@@ -81,6 +81,7 @@ impl Snapshots {
                 raft.abandon_install(last);
             }
         }
+        release_panic(node);
         self.begin(node, leader);
     }
 
@@ -327,6 +328,17 @@ fn has_panic_in_log(node: &mut Node) -> bool {
     node.raft
         .as_ref()
         .is_some_and(|raft| raft.snapshot_index() < panicked && panicked <= raft.applied_index())
+}
+
+/// Stops passing on an entry at which a resource has panicked, once a snapshot covers it. A server that was down
+/// may return with corrected code, so it needs the snapshot. The majority that has the entry keeps its copies.
+fn release_panic(node: &mut Node) {
+    let panicked = node.machine.traced().map(|traced| traced.last_panic()).unwrap_or_default();
+    if panicked > Index::ZERO
+        && let Some(raft) = &mut node.raft
+    {
+        raft.release_through(panicked);
+    }
 }
 
 /// Lets storage drop the entries that neither this server nor a follower needs.
