@@ -180,7 +180,7 @@ pub use crate::registry::local::SharedState;
 #[doc(hidden)]
 pub use crate::registry::releases::RELEASES;
 #[doc(hidden)]
-pub use crate::registry::snapshot::{StoredResource, stored_resources};
+pub use crate::registry::snapshot::{StoredResource, stored_resources, stored_resources_with_ids};
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 #[doc(hidden)]
 pub use crate::state::hooks::Hooks;

@@ -4,8 +4,8 @@ use std::fs::File;
 use std::io::{self, BufReader, Seek};
 use std::os::unix::fs::FileExt;
 
-use atomix_protocol::ClusterTime;
-use atomix_resource::{RestoreError, Stored, StoredResource, stored_resources};
+use atomix_protocol::{ClusterTime, ResourceId};
+use atomix_resource::{RestoreError, Stored, StoredResource, stored_resources_with_ids};
 use atomix_session::table::Restored;
 
 use super::{BackupError, Header};
@@ -27,6 +27,14 @@ impl Contents {
     /// # Errors
     /// If the file is not a whole backup.
     pub fn read(file: File, under: &str) -> Result<Self, BackupError> {
+        Ok(Self::read_with_ids(file, under)?.0)
+    }
+
+    /// As [`Contents::read`], and also returns the id of each resource.
+    ///
+    /// # Errors
+    /// If the file is not a whole backup.
+    pub fn read_with_ids(file: File, under: &str) -> Result<(Self, Vec<ResourceId>), BackupError> {
         let unreadable = |RestoreError(reason)| BackupError::Unreadable(reason);
         let mut input = BufReader::new(&file);
         input.rewind()?;
@@ -35,7 +43,8 @@ impl Contents {
         input.seek(io::SeekFrom::Start(start))?;
         let part = Restored::find_machine(&mut input, header.meta.size).map_err(unreadable)?;
         let registry = Stored::new(move |offset, buffer| file.read_exact_at(buffer, start + offset), part);
-        let resources = stored_resources(registry, under).map_err(unreadable)?;
-        Ok(Contents { now: header.meta.time, header, resources })
+        let (ids, resources) =
+            stored_resources_with_ids(registry, under).map_err(unreadable)?.into_iter().unzip();
+        Ok((Contents { now: header.meta.time, header, resources }, ids))
     }
 }

@@ -10,8 +10,8 @@ use atomix::collections::tables::stored_entries;
 use atomix::coordination::latch::Latch;
 use atomix::coordination::semaphore::Semaphore;
 use atomix::queue::op::Origin;
-use atomix::queue::stored_queue;
-use atomix::resource::{Bytes, ClusterTime, Index, RestoreError, Stored, StoredResource};
+use atomix::queue::stored_queue_with_ids;
+use atomix::resource::{Bytes, ClusterTime, ResourceId, RestoreError, Stored, StoredResource};
 use atomix::shards::Shards;
 use atomix::variables::long::Long;
 use atomix::variables::value::Value;
@@ -43,8 +43,8 @@ pub(crate) async fn run(args: &Export) -> Result {
         Some(backup) => (seekable(backup)?, backup.as_path()),
         None => (download(&args.cluster).await?, Path::new("the state of the cluster")),
     };
-    let Contents { header, now, resources } =
-        Contents::read(file, &args.path).map_err(|error| backup::refused(source, error))?;
+    let (Contents { header, now, resources }, ids) =
+        Contents::read_with_ids(file, &args.path).map_err(|error| backup::refused(source, error))?;
     if resources.is_empty() {
         let place = if args.from.is_some() {
             "in the backup; `atomix backup inspect` lists"
@@ -66,7 +66,7 @@ pub(crate) async fn run(args: &Export) -> Result {
             .and_then(|time| jiff::Timestamp::try_from(time).ok())
             .map(|time| time.to_string()),
     }));
-    write_resources(resources, &header.cluster().to_string(), now, &mut output)?;
+    write_resources(resources, &ids, &header.cluster().to_string(), now, &mut output)?;
     output.line(&Line::End {});
     write(&output.0);
     Ok(())
@@ -89,6 +89,7 @@ impl Output {
 
 fn write_resources(
     resources: Vec<StoredResource>,
+    ids: &[ResourceId],
     cluster: &str,
     now: ClusterTime,
     output: &mut Output,
@@ -98,14 +99,14 @@ fn write_resources(
     if io::stdout().is_terminal() {
         bar.set_draw_target(ProgressDrawTarget::hidden());
     }
-    for resource in resources {
+    for (resource, id) in resources.into_iter().zip(ids) {
         let end = bar.position() + length(&resource);
         let Some(kind) = exportable(&resource) else {
             output.line(&Line::Skipped { path: resource.path, kind: resource.kind });
             bar.set_position(end);
             continue;
         };
-        let StoredResource { id, path, state, .. } = resource;
+        let StoredResource { path, state, .. } = resource;
         let hash = Sha256::digest(format!("{cluster} {}", id.0));
         let source = u64::from_le_bytes(std::array::from_fn(|place| hash[place]));
         let unreadable = |RestoreError(reason)| {
@@ -147,19 +148,15 @@ fn records(kind: Kind, source: u64, mut state: Stored, now: ClusterTime) -> Resu
             return Ok(Box::new(state.list::<(Bytes, Entry)>()?.map(move |entry| entry.map(record))));
         }
         Kind::Queue => {
-            let queue = stored_queue(state, now)?;
+            let queue = stored_queue_with_ids(state, now)?;
             let (is_configured, is_paused) = (queue.is_configured, queue.is_paused);
             let has_setup = is_configured || is_paused || queue.settings != QueueSettings::default();
             let setup = QueueSetup { settings: queue.settings.into(), is_configured, is_paused };
             let first = has_setup.then_some(Ok(Record::Settings(setup))).into_iter();
-            let mut previous: Option<Index> = None;
-            let mut origin = move |id: Index| {
-                let first = previous.replace(id).map_or(id, |previous| previous.plus(1));
-                Origin { queue: source, first, id }
-            };
+            let origin = move |id| Origin { queue: source, id };
             let queued = queue
                 .records
-                .map(move |read| read.map(|(id, record)| Record::Queued(record, id.map(&mut origin))));
+                .map(move |read| read.map(|(id, record)| Record::Queued(record, id.map(origin))));
             return Ok(Box::new(first.chain(queued)));
         }
         Kind::Value => {

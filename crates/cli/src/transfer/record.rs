@@ -276,7 +276,7 @@ fn task_line(path: String, record: TaskRecord, origin: Option<Origin>) -> line::
         attempts,
         returned,
         errors: errors.into_iter().map(error).collect(),
-        origin: origin.map(|Origin { queue, first, id }| format!("{queue:016x}:{}-{}", first.0, id.0)),
+        origin: origin.map(|Origin { queue, id }| format!("{queue:016x}:{}", id.0)),
     }
 }
 
@@ -300,8 +300,7 @@ fn task_of(line: line::Task) -> Result<Record, String> {
 }
 
 fn origin_of(text: &str) -> Option<Origin> {
-    let (queue, ids) = text.split_once(':')?;
-    let (first, id) = ids.split_once('-')?;
+    let (queue, id) = text.split_once(':')?;
     let queue = u64::from_str_radix(queue, 16).ok()?;
-    Some(Origin { queue, first: Index(first.parse().ok()?), id: Index(id.parse().ok()?) })
+    Some(Origin { queue, id: Index(id.parse().ok()?) })
 }

@@ -82,6 +82,33 @@ async fn a_later_export_adds_only_the_tasks_that_are_missing() {
 }
 
 #[tokio::test]
+async fn an_older_export_brings_back_a_task_that_a_newer_one_lacked() {
+    let (_cluster, shell) = served().await;
+    let tasks =
+        [0, 1, 0].map(|rank| format!(r#"{{"type":"task","path":"/in","value":"job","priority":{rank}}}"#));
+    import(&shell, &tasks.join("\n"), "", 0).await;
+    let older = shell.out("export /in").await;
+    shell.out("queue pop /in").await;
+    assert_eq!(import(&shell, &shell.out("export /in").await, "--to /out", 0).await, [2, 0, 0, 0, 0]);
+    assert_eq!(import(&shell, &older, "--to /out", 0).await, [1, 2, 0, 0, 0]);
+}
+
+#[tokio::test]
+async fn the_export_of_a_restored_cluster_stops_only_for_an_id_beyond_reach() {
+    let (_cluster, shell) = served().await;
+    let header = r#"{"type":"export","format":1,"path":"/","cluster":"c","index":220000000000000}"#;
+    let early = 200_u64 << 12;
+    let late = 219_999_999_999_999_u64 << 12;
+    for (id, code, words) in [(late, 1, "may be such an id"), (early, 0, "warning")] {
+        let order = format!(r#"{{"type":"map","path":"/m","key":"order-{id}","value":1798751729000}}"#);
+        shell.write("input", [header, &order, r#"{"type":"end"}"#].join("\n"));
+        shell.run("import input").await.check(code, &[words]);
+    }
+    let next: u64 = shell.out("ids next /ids").await.trim().parse().expect("an id");
+    assert!(next > early, "{next}");
+}
+
+#[tokio::test]
 async fn a_later_export_with_equal_items_is_another_import() {
     let (_cluster, shell) = served().await;
     for _ in 0..2 {
@@ -107,7 +134,7 @@ async fn an_export_names_what_it_leaves_out_and_an_import_keeps_ids_rising() {
     export.check(0, &["/team/lock (lock)"]);
     // The index of a cluster that was restored.
     second.write("far", export.out.replace(r#""index":"#, r#""index":220000000000"#));
-    second.run("import far").await.check(1, &["atomix restore", "--allow-lower-tokens"]);
+    second.run("import far").await.check(1, &["/team/lock", "atomix restore", "--allow-lower-tokens"]);
     second.run("import far --to /other --allow-lower-tokens").await.check(0, &[]);
     second.run("import plain --to /other").await.check(0, &["empty entries"]);
     assert_eq!(second.out("list").await, "/other/count\tlong\n");

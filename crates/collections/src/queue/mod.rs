@@ -87,4 +87,4 @@ pub use self::op::{Inspection, Outcome, Returned, Submitted, TaskCounts, TaskSta
 pub use self::settings::QueueSettings;
 pub use self::state::Queue;
 #[doc(hidden)]
-pub use self::state::export::{StoredQueue, stored_queue};
+pub use self::state::export::{StoredQueue, stored_queue, stored_queue_with_ids};

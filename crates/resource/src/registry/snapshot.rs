@@ -278,8 +278,6 @@ impl Registry {
 /// A resource in a stored snapshot.
 #[derive(Debug)]
 pub struct StoredResource {
-    /// Its id.
-    pub id: ResourceId,
     /// Its path.
     pub path: String,
     /// Its kind.
@@ -294,7 +292,18 @@ pub struct StoredResource {
 ///
 /// # Errors
 /// If the bytes are no snapshot, or can't be read.
-pub fn stored_resources(mut snapshot: Stored, under: &str) -> Result<Vec<StoredResource>, RestoreError> {
+pub fn stored_resources(snapshot: Stored, under: &str) -> Result<Vec<StoredResource>, RestoreError> {
+    Ok(stored_resources_with_ids(snapshot, under)?.into_iter().map(|(_, resource)| resource).collect())
+}
+
+/// As [`stored_resources`], with the id of each.
+///
+/// # Errors
+/// If the bytes are no snapshot, or can't be read.
+pub fn stored_resources_with_ids(
+    mut snapshot: Stored,
+    under: &str,
+) -> Result<Vec<(ResourceId, StoredResource)>, RestoreError> {
     let mut resources = Vec::new();
     while !snapshot.is_empty() {
         let length = u64::from_le_bytes(snapshot.read()?);
@@ -303,11 +312,11 @@ pub fn stored_resources(mut snapshot: Stored, under: &str) -> Result<Vec<StoredR
         if name == RESOURCE {
             let ResourceHeader { id, path, kind } = part.read()?;
             if is_below(&path, under) {
-                resources.push(StoredResource { id, path, kind, version, state: part.at(part.range()) });
+                resources.push((id, StoredResource { path, kind, version, state: part.at(part.range()) }));
             }
         }
     }
-    resources.sort_unstable_by(|one, other| one.path.cmp(&other.path));
+    resources.sort_unstable_by(|(_, one), (_, other)| one.path.cmp(&other.path));
     Ok(resources)
 }
 

@@ -15,6 +15,7 @@ use encoding_rs_io::DecodeReaderBytesBuilder;
 use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
+use super::numbers::Signs;
 use super::sizes;
 use crate::exit::{Result, bail, failure};
 use crate::output::text::excerpt;
@@ -38,6 +39,7 @@ pub(super) struct Input {
 pub(super) struct Facts {
     /// Highest log index of the exported clusters.
     pub(super) index: u64,
+    pub(super) signs: Signs,
     /// Where the last export is imported. `None` if the input has no export.
     pub(super) folder: Option<String>,
     /// The time of the export from each of these lines on.
@@ -191,6 +193,7 @@ impl<'a> Reading<'a> {
             }
             _ => {}
         }
+        self.facts.signs.search(&line, self.facts.index);
         let Some((path, kind, record)) = Record::of(line)? else { return Ok(None) };
         self.count_deadline(&record);
         let target = self.target_of(&full_path(&path))?;
@@ -200,6 +203,7 @@ impl<'a> Reading<'a> {
             }
             Some(_) => {}
             None => {
+                self.facts.signs.search_text(&path, self.facts.index);
                 let export = self.open.as_ref().map(|export| format!("{} {}", export.cluster, export.index));
                 let hash = Sha256::digest(export.unwrap_or_default() + &path);
                 let export_hash = std::array::from_fn(|place| hash[place]);

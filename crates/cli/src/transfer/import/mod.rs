@@ -29,9 +29,7 @@ pub(crate) async fn run(args: &Import) -> Result {
     let settings = |builder: AtomixBuilder| builder.command_bytes(sizes::COMMAND_BYTES);
     session::with_settings(&args.cluster, settings, async |atomix| {
         let session = atomix.session().await?;
-        if !args.allow_lower_tokens {
-            numbers::check(&session, &input)?;
-        }
+        let goal = if args.allow_lower_tokens { None } else { Some(numbers::goal(&session, &input)?) };
         warn_of_times(&input);
         let compared = Pass::run(atomix, &input, args, false).await;
         let compared =
@@ -47,9 +45,9 @@ pub(crate) async fn run(args: &Import) -> Result {
             bail!("nothing was imported, because the cluster has other content for {conflicts} of the lines");
         }
         if !args.dry_run {
-            if !args.allow_lower_tokens {
+            if let Some(goal) = goal {
                 // This comes first, so that no program sees the data while ids can still repeat.
-                let raised = numbers::raise(&session, &input).await;
+                let raised = numbers::raise(&session, &input, goal).await;
                 raised.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
             }
             let effect = "a part may be imported: run the same command again to import the rest";

@@ -2,16 +2,18 @@
 //!
 //! Clients of all releases derive these numbers from the log's index. An export can't tell whether a folder has used
 //! any, because a lock or a generator without a client is no resource. So every import makes the log as long as the
-//! exported one.
+//! exported one. If that would take too long, the [`Signs`] in the input decide.
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix::resource::encoding::Any;
 use atomix::resource::management::no_op;
 use atomix::{NotDone, ResourceError, Session};
 
 use super::input::Input;
 use crate::exit::{Result, bail, note};
+use crate::transfer::line::Line;
 use crate::transfer::progress;
 
 /// Maximum number of no-ops that one import logs. They take some minutes.
@@ -19,29 +21,108 @@ const MAX_NO_OPS: u64 = 20_000_000;
 const NO_OPS_AT_ONCE: u64 = 1_000;
 /// Pause after the client has exceeded its rate limit.
 const PAUSE: Duration = Duration::from_millis(100);
+/// The kinds that hand out fencing tokens or ids as their main work.
+const NUMBERING_KINDS: [&str; 5] = ["lock", "std/lock", "std/election", "std/shards", "std/ids"];
+/// A generated id is an index followed by this many bits.
+const ID_BITS: u32 = 12;
+/// A restore moves the index beyond this one.
+const RESTORED_INDEX: u64 = 1 << 47;
+
+/// Signs that the exported folders use ids or fencing tokens.
+#[derive(Default)]
+pub(super) struct Signs {
+    /// A resource that hands them out.
+    resource: Option<String>,
+    /// Highest number in the data that may be a generated id.
+    id: u64,
+}
+
+impl Signs {
+    /// Searches a line of an export that has the index `exported`.
+    pub(super) fn search(&mut self, line: &Line, exported: u64) {
+        match line {
+            Line::Skipped { path, kind } if NUMBERING_KINDS.contains(&kind.as_str()) => {
+                self.resource = Some(path.clone());
+            }
+            Line::Shards { path, .. } => self.resource = Some(path.clone()),
+            Line::Map(entry) | Line::Multimap(entry) => {
+                self.search_data(&entry.key, exported);
+                self.search_data(&entry.value, exported);
+            }
+            Line::Set(element) | Line::Value(element) => self.search_data(&element.value, exported),
+            Line::Long { value, .. } => self.search_data(value, exported),
+            Line::Task(task) => {
+                self.search_data(&task.value, exported);
+                self.search_text(task.key.as_deref().unwrap_or_default(), exported);
+            }
+            _ => {}
+        }
+    }
+
+    fn search_data(&mut self, data: &Any, exported: u64) {
+        match data {
+            Any::Unsigned(number) => self.consider(u64::try_from(*number).unwrap_or_default(), exported),
+            Any::Text(text) => self.search_text(text, exported),
+            Any::List(elements) => elements.iter().for_each(|element| self.search_data(element, exported)),
+            Any::Map(entries) => {
+                for (key, value) in entries {
+                    self.search_data(key, exported);
+                    self.search_data(value, exported);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn search_text(&mut self, text: &str, exported: u64) {
+        let words = text.as_bytes().split(|byte| !byte.is_ascii_alphanumeric());
+        for number in words.filter_map(|word| str::from_utf8(word).ok()?.parse::<u64>().ok()) {
+            self.consider(number, exported);
+        }
+    }
+
+    fn consider(&mut self, number: u64, exported: u64) {
+        let index = number >> ID_BITS;
+        // A restore has skipped nearly all of these indexes, and timestamps fall among them.
+        let is_skipped = exported >= RESTORED_INDEX && (MAX_NO_OPS..RESTORED_INDEX).contains(&index);
+        if index <= exported && !is_skipped {
+            self.id = self.id.max(number);
+        }
+    }
+}
 
 /// Returns by how many entries the log was too short when the session began. A session's id is its first index.
-fn gap(session: &Arc<dyn Session>, input: &Input) -> u64 {
-    input.facts.index.saturating_sub(session.id().0)
+fn gap(session: &Arc<dyn Session>, goal: u64) -> u64 {
+    goal.saturating_sub(session.id().0)
 }
 
-/// Announces what [`raise`] will do, or refuses a gap that it can't close.
-pub(super) fn check(session: &Arc<dyn Session>, input: &Input) -> Result {
-    match gap(session, input) {
-        0 => {}
-        gap @ 1..=MAX_NO_OPS => note(&format!(
-            "the import first logs up to {gap} empty entries, so that ids and fencing tokens go on above those of the exported cluster; --allow-lower-tokens leaves that out"
-        )),
-        gap => bail!(
-            "the exported cluster's log is {gap} entries ahead, so this cluster would hand out lower ids and fencing tokens; to raise them, replace this cluster by `atomix restore` of its own backup, and import again; if no program keeps such numbers, add --allow-lower-tokens; nothing was imported"
-        ),
+/// Returns and announces the index that the log must reach. Refuses an input that needs one beyond reach.
+pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
+    let mut goal = input.facts.index;
+    if gap(session, goal) > MAX_NO_OPS {
+        let Signs { resource, id } = &input.facts.signs;
+        let danger = "the exported cluster has a far longer log, so this one may repeat its ids and hand out lower fencing tokens";
+        let remedy = "to raise them, replace this cluster by `atomix restore` of its own backup, or accept that with --allow-lower-tokens; nothing was imported";
+        if let Some(path) = resource {
+            bail!("{danger}, and {path} uses them; {remedy}");
+        }
+        goal = *id >> ID_BITS;
+        if gap(session, goal) > MAX_NO_OPS {
+            bail!("{danger}, and {id} in the data may be such an id; {remedy}");
+        }
+        note(&format!("warning: {danger}; that matters if you keep such numbers anywhere"));
     }
-    Ok(())
+    if let entries @ 1.. = gap(session, goal) {
+        note(&format!(
+            "the import first logs up to {entries} empty entries, to raise this cluster's ids and fencing tokens; --allow-lower-tokens leaves that out"
+        ));
+    }
+    Ok(goal)
 }
 
-/// Logs no-ops until the log has the index of the export.
-pub(super) async fn raise(session: &Arc<dyn Session>, input: &Input) -> Result {
-    let total = gap(session, input);
+/// Logs no-ops until the log has the index `goal`.
+pub(super) async fn raise(session: &Arc<dyn Session>, input: &Input, goal: u64) -> Result {
+    let total = gap(session, goal);
     let bar = progress::step("raising ids and tokens", Some(total));
     let mut left = total;
     while left > 0 {
@@ -50,7 +131,7 @@ pub(super) async fn raise(session: &Arc<dyn Session>, input: &Input) -> Result {
         for logged in sent {
             match logged.await {
                 Err(ResourceError::NotDone(NotDone::TooFast)) => is_too_fast = true,
-                index => left = input.facts.index.saturating_sub(index?.0),
+                index => left = goal.saturating_sub(index?.0),
             }
         }
         bar.set_position(total - left);

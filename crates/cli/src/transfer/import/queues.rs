@@ -17,7 +17,9 @@ use crate::transfer::record::{QueueSetup, Record};
 /// What the input has of a queue.
 struct Summary {
     setup: Option<(u64, QueueSetup)>,
-    /// The hash of the export and of the records without an origin. Queues remember it from released versions.
+    /// The hash of the export and of its records. Queues remember it from imports by version 0.1.3.
+    id_of_file: ImportId,
+    /// The same hash of only the records without an origin.
     id_of_rest: ImportId,
     /// A hash of all records that is equal for two exports with the same tasks.
     id_of_all: ImportId,
@@ -90,10 +92,20 @@ async fn find_progress(pass: &Pass<'_>, queue: &Handle<Queue>, summary: &Summary
     let count = |import| queue.query(&Imported { import }, Consistency::Linearizable);
     let mut known_origins = 0;
     if summary.origins > 0 {
-        let counted = count(summary.id_of_all).await?.1;
-        // An import that began before the upgrade of the servers goes on in the same way.
-        if counted > 0 || !knows_origins(queue).await? {
-            return Ok(Progress { uses_origins: false, import: summary.id_of_all, counted, known_origins });
+        // An import that began before the upgrade goes on in the same way.
+        for import in [summary.id_of_file, summary.id_of_all] {
+            let counted = count(import).await?.1;
+            if counted > 0 {
+                return Ok(Progress { uses_origins: false, import, counted, known_origins });
+            }
+        }
+        if !knows_origins(queue).await? {
+            return Ok(Progress {
+                uses_origins: false,
+                import: summary.id_of_all,
+                counted: 0,
+                known_origins,
+            });
         }
         for batch in pass.batches() {
             let origins = batch?.iter().filter_map(|(_, record)| origin_of(record)).collect();
@@ -136,6 +148,7 @@ async fn taken_keys(pass: &Pass<'_>, queue: &Handle<Queue>) -> Result<u64> {
 
 fn summarize(pass: &Pass<'_>) -> Result<Summary> {
     let mut rest = Sha256::new_with_prefix(pass.resource.export_hash);
+    let mut file = rest.clone();
     let mut all = Sha256::new();
     let mut setup = None;
     let mut first_task = None;
@@ -153,14 +166,15 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
             tasks += 1;
             first_task = first_task.or(Some(line));
         }
-        if let Some(Origin { queue, id, .. }) = origin {
+        let bytes = postcard::to_allocvec(&record).map_err(|error| failure!("{error}"))?;
+        file.update(&bytes);
+        if let Some(Origin { queue, id }) = origin {
             origins += 1;
             ascends &= last_origin.replace((queue, id)) < Some((queue, id));
             all.update(queue.to_le_bytes());
             all.update(id.0.to_le_bytes());
             continue;
         }
-        let bytes = postcard::to_allocvec(&record).map_err(|error| failure!("{error}"))?;
         rest.update(&bytes);
         match &record {
             QueueRecord::Task(_) => all.update(&bytes),
@@ -174,14 +188,14 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
     if !ascends {
         check_origins(pass)?;
     }
-    let [id_of_rest, id_of_all] = [rest, all].map(|hash| {
+    let [id_of_file, id_of_rest, id_of_all] = [file, rest, all].map(|hash| {
         let hash = hash.finalize();
         ImportId(std::array::from_fn(|place| hash[place]))
     });
-    Ok(Summary { setup, id_of_rest, id_of_all, records, tasks, origins, first_task })
+    Ok(Summary { setup, id_of_file, id_of_rest, id_of_all, records, tasks, origins, first_task })
 }
 
-/// Refuses two lines whose origins overlap, such as a copied one. The queue would skip the second.
+/// Refuses two lines with one origin. The queue would skip the second.
 fn check_origins(pass: &Pass<'_>) -> Result {
     let mut origins = Vec::new();
     for record in pass.records() {
@@ -190,10 +204,10 @@ fn check_origins(pass: &Pass<'_>) -> Result {
     }
     origins.sort_unstable_by_key(|(origin, line): &(Origin, u64)| (origin.queue, origin.id, *line));
     for [(one, first), (next, second)] in origins.array_windows::<2>() {
-        if one.queue == next.queue && next.first <= one.id {
+        if one == next {
             bail!(
                 Usage,
-                "the origins of lines {first} and {second} overlap; remove `origin` from a copied line, and import exports of one queue one by one"
+                "lines {first} and {second} have the same origin; remove `origin` from a copied line, and import exports of one queue one by one"
             );
         }
     }

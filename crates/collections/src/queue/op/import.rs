@@ -14,8 +14,6 @@ pub struct ImportId(pub [u8; 16]);
 pub struct Origin {
     /// A hash that identifies the exported queue and its cluster.
     pub queue: u64,
-    /// The export has no other task from this id up to `id`. So the origins of an export join to one range.
-    pub first: Index,
     /// Id of the task in that queue.
     pub id: Index,
 }

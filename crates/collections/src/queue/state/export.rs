@@ -76,6 +76,19 @@ impl Tasks {
 /// # Errors
 /// If the bytes hold no queue.
 pub fn stored_queue(
+    queue: Stored,
+    now: ClusterTime,
+) -> Read<StoredQueue<impl Iterator<Item = Read<QueueRecord>>>> {
+    let StoredQueue { settings, is_configured, is_paused, records } = stored_queue_with_ids(queue, now)?;
+    let records = records.map(|read| read.map(|(_, record)| record));
+    Ok(StoredQueue { settings, is_configured, is_paused, records })
+}
+
+/// As [`stored_queue`], with the id of each task.
+///
+/// # Errors
+/// If the bytes hold no queue.
+pub fn stored_queue_with_ids(
     mut queue: Stored,
     now: ClusterTime,
 ) -> Read<StoredQueue<impl Iterator<Item = Read<Record>>>> {

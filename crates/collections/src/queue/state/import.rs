@@ -19,6 +19,7 @@ use crate::queue::op::{
 const KEPT_IMPORTS: usize = 16;
 
 /// The ranges of ids that a queue has imported: the first id of each, by the exported queue and the last id.
+/// A range spans no other id, because an older export may still bring that task.
 /// Invariant: the ranges of one queue neither overlap nor touch.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Origins(#[serde(with = "atomix_resource::ordered")] OrdMap<(u64, Index), Index>);
@@ -29,7 +30,7 @@ impl Origins {
     }
 
     pub(super) fn memory(&self) -> usize {
-        self.0.len() * memory::item::<Origin>()
+        self.0.len() * memory::item::<(Origin, Index)>()
     }
 
     /// Returns the first range that has one of the ids `from..=to`.
@@ -42,8 +43,8 @@ impl Origins {
         self.overlapping(origin.queue, origin.id.0, origin.id.0).is_some()
     }
 
-    fn insert(&mut self, Origin { queue, first, id }: Origin) {
-        let mut first = first.min(id);
+    fn insert(&mut self, Origin { queue, id }: Origin) {
+        let mut first = id;
         let mut last = id;
         while let Some((from, to)) =
             self.overlapping(queue, first.0.saturating_sub(1), last.0.saturating_add(1))

@@ -60,11 +60,11 @@ fn golden_bytes_of_an_import() {
 
 #[test]
 fn golden_bytes_of_origins_that_join_to_one_range() {
-    let origin = |first, id| Origin { queue: 99, first: Index(first), id: Index(id) };
-    assert_eq!(postcard::to_allocvec(&HasOrigins { origins: vec![origin(3, 4)] }).unwrap(), [1, 99, 3, 4]);
+    let origin = |id| Origin { queue: 99, id: Index(id) };
+    assert_eq!(postcard::to_allocvec(&HasOrigins { origins: vec![origin(4)] }).unwrap(), [1, 99, 4]);
     let loopback = loopback();
     let tasks = numbers(&loopback, defaults());
-    let records = [(3, 4), (8, 9), (5, 7)].map(|(first, id)| (origin(first, id), QueueRecord::Task(task(0))));
+    let records = [3, 5, 4].map(|id| (origin(id), QueueRecord::Task(task(0))));
     ready(tasks.handle().command(&ImportOnce { records: records.into() })).unwrap().1.unwrap();
-    assert!(loopback.snapshot().windows(7).any(|bytes| bytes == [1, 0, 1, 1, 99, 9, 3]));
+    assert!(loopback.snapshot().windows(7).any(|bytes| bytes == [1, 0, 1, 1, 99, 5, 3]));
 }

@@ -92,7 +92,7 @@ tasks() {
 imported_tasks() {
     cat >"$OWN_DATA/$HALF.jsonl" <<END
 {"type":"task","path":"$at/imported","value":"revived","dead":true,"attempts":1}
-{"type":"task","path":"$at/imported","value":"grouped","group":"ada","headers":[["trace","7"]],"origin":"a:1-2"}
+{"type":"task","path":"$at/imported","value":"grouped","group":"ada","headers":[["trace","7"]],"origin":"a:2"}
 END
     atomix import "$OWN_DATA/$HALF.jsonl" 2>/dev/null
     atomix tasks revive $at/imported --all; atomix tasks discard $at/imported --all

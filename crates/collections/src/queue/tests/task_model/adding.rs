@@ -185,18 +185,17 @@ impl World {
         self.local_ticks.clear();
     }
 
-    /// Imports a task whose origin may repeat, touch or enclose earlier ones.
+    /// Imports a task whose origin may repeat or touch earlier ones.
     pub(super) fn import_once(&mut self, step: &Step) {
         let draft = self.draft(step);
         let queue = step.below(2);
-        let first = step.below(8);
-        let id = first + step.below(3);
-        let origin = Origin { queue, first: Index(first), id: Index(id) };
+        let id = step.below(8);
+        let origin = Origin { queue, id: Index(id) };
         let is_known = self.origins.contains(&(queue, id));
         assert_eq!(self.client.ask(HasOrigins { origins: vec![origin] }), [is_known]);
         assert_eq!(self.client.run(ImportOnce { records: vec![(origin, draft.record())] }), Ok(()));
         if !is_known {
-            self.origins.extend((first..=id).map(|id| (queue, id)));
+            self.origins.insert((queue, id));
             self.admit(&draft);
         }
         self.learn_ids();

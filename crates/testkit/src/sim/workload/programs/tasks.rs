@@ -142,7 +142,7 @@ impl User {
             totals.push(queue.command(&Import { import, first, records }).await?.1?);
         }
         totals.push(queue.query(&Imported { import }, Consistency::Linearizable).await?.1);
-        let origin = Origin { queue: number, first: Index(1), id: Index(2) };
+        let origin = Origin { queue: number, id: Index(2) };
         queue.command(&ImportOnce { records: vec![(origin, imported_task(3)); 2] }).await?.1?;
         let known = queue.query(&HasOrigins { origins: vec![origin] }, Consistency::Linearizable).await?.1;
         let tasks = queue.query(&Survey {}, Consistency::Linearizable).await?.1.tasks;
