@@ -2,21 +2,35 @@
 //! server has started may also name servers of another cluster.
 
 use std::fmt;
+use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, MemberKind};
-use tokio::time::{Instant, sleep};
+use atomix_transport::Transport;
+use tokio::time::{Instant, sleep, timeout};
 
+use crate::server_list::ClusterCheck;
 use crate::{ClientError, ClientOptions};
 
 /// Pause between two looks at a server that has no cluster yet.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
+/// Pause before the listed servers are asked for their cluster again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// Reads the status of a replica's server. A channel of statuses would block while the program borrows one.
+/// The server of a replica.
 #[derive(Clone)]
-pub struct OwnServer(pub Arc<dyn Fn() -> Status + Send + Sync>);
+pub struct OwnServer {
+    /// Reads its status. A channel of statuses would block while the program borrows one.
+    pub read_status: Arc<dyn Fn() -> Status + Send + Sync>,
+    /// The list with which it forms a cluster, if it neither joins nor has seeds.
+    pub bootstrap: Arc<[Address]>,
+}
+
+// `ClientOptions` has these traits in released versions. Reading a status changes nothing.
+impl UnwindSafe for OwnServer {}
+impl RefUnwindSafe for OwnServer {}
 
 impl fmt::Debug for OwnServer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -30,7 +44,7 @@ impl ClientOptions {
     #[must_use]
     pub fn with_present_members(&self) -> Self {
         let mut options = self.clone();
-        if let Some(OwnServer(read_status)) = &self.own_server {
+        if let Some(OwnServer { read_status, .. }) = &self.own_server {
             options.cluster = read_status().cluster.or(self.cluster);
             options.servers = self.own_members(&[]);
         }
@@ -40,7 +54,7 @@ impl ClientOptions {
     /// Returns the addresses of the own server, and then those of its members that have a copy. Empty without an own
     /// server. A server without a leader may be out of date, so the `last_known` addresses follow in that case.
     pub(crate) fn own_members(&self, last_known: &[Address]) -> Vec<Address> {
-        let Some(OwnServer(read_status)) = &self.own_server else { return Vec::new() };
+        let Some(OwnServer { read_status, .. }) = &self.own_server else { return Vec::new() };
         let status = read_status();
         let members = status.members.iter().filter(|member| member.kind != MemberKind::Reserve);
         let last_known = last_known.iter().filter(|_| status.leader.is_none());
@@ -54,19 +68,33 @@ impl ClientOptions {
     }
 
     /// Waits until the own server, if there is one, belongs to a cluster. From then on, that is the expected one.
-    pub(crate) async fn expect_own_cluster(&mut self) -> Result<(), ClientError> {
-        let Some(OwnServer(read_status)) = &self.own_server else { return Ok(()) };
+    pub(crate) async fn expect_own_cluster(
+        &mut self,
+        transport: &Arc<dyn Transport>,
+    ) -> Result<(), ClientError> {
+        let Some(OwnServer { read_status, bootstrap }) = &self.own_server else { return Ok(()) };
         let begun = Instant::now();
         loop {
             self.cluster = read_status().cluster;
             if self.cluster.is_some() {
                 return Ok(());
             }
-            if begun.elapsed() >= self.connect_timeout {
+            let time_left = self.connect_timeout.saturating_sub(begun.elapsed());
+            if time_left.is_zero() {
                 let reason = format!("this replica belongs to no cluster: {}", read_status().notice);
                 return Err(ClientError::Unreachable { tried: self.servers.clone(), reason });
             }
-            sleep(POLL_INTERVAL).await;
+            // A listed server that has lost its directory never joins. Its cluster is that of most of the list.
+            let stays_outside = !bootstrap.is_empty() && read_status().role == "joiner";
+            if stays_outside {
+                let majority = timeout(time_left, ClusterCheck::ask(transport, bootstrap).majority()).await;
+                if let Ok(Some((cluster, servers))) = majority {
+                    self.cluster = Some(cluster);
+                    self.servers.extend(servers);
+                    return Ok(());
+                }
+            }
+            sleep(if stays_outside { RETRY_INTERVAL } else { POLL_INTERVAL }).await;
         }
     }
 }

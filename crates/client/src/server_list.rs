@@ -80,6 +80,21 @@ impl ClusterCheck {
         self.check()
     }
 
+    /// Waits until most of the servers have reported one cluster. Returns it, and those servers.
+    pub(crate) async fn majority(mut self) -> Option<(ClusterId, Vec<Address>)> {
+        let asked = self.requests.len();
+        while let Some(answer) = self.requests.join_next().await {
+            self.note(answer);
+            let Some((_, cluster)) = self.found.last() else { continue };
+            let agreeing = self.found.iter().filter(|(_, other)| other == cluster);
+            let servers: Vec<Address> = agreeing.map(|(server, _)| server.clone()).collect();
+            if servers.len() * 2 > asked {
+                return Some((*cluster, servers));
+            }
+        }
+        None
+    }
+
     fn note(&mut self, answer: Result<Option<(Address, ClusterId)>, JoinError>) {
         // Servers without an answer or without a cluster are ignored.
         if let Ok(Some(found)) = answer {

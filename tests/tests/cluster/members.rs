@@ -144,3 +144,26 @@ async fn joining_through_nobody_is_refused() {
     let error = builder.join::<&str>([]).await.expect_err("nobody");
     assert!(matches!(error, Error::Settings(_)), "{error}");
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_client_of_a_listed_server_without_its_directory_uses_the_other_servers() {
+    let list = ["one", "two", "three"];
+    let network = Arc::new(atomix_transport::MemoryNetwork::new());
+    let start = async |address: &str| {
+        let storage = Box::new(atomix_storage::MemoryStorage::new());
+        let builder = Replica::builder(address).transport(network.clone()).storage(storage);
+        builder.bootstrap(list).await.expect("it starts")
+    };
+    let (first, second, third) = (start("one").await, start("two").await, start("three").await);
+    for replica in [&first, &second, &third] {
+        replica.ready().await.expect("it runs");
+    }
+    let map: Map = first.atomix().map("/numbers").await.expect("the map opens");
+    map.put(&0, &7).await.expect("done");
+    third.shutdown().await.expect("it had not failed");
+
+    let outside = start("three").await;
+    let map: Map = outside.atomix().map("/numbers").await.expect("the map opens");
+    assert_eq!(map.get(&0).await.expect("answered"), Some(7));
+    assert_eq!(outside.status().cluster, None);
+}

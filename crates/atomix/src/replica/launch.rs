@@ -53,12 +53,14 @@ impl ReplicaBuilder {
         let (listening, acceptor) = routes.with_acceptor(transport.clone());
         self.client.embedded_kinds = self.registry.kinds().into_iter().map(|known| known.kind).collect();
         let longest_hand_over = if has_seeds { self.server.hand_over_timeout } else { Duration::ZERO };
+        let bootstrap = Arc::from(self.server.bootstrap.as_slice());
         let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
         let server = server.map_err(|error| Error::starting(self.data_dir.as_deref(), error))?;
+        let own_server = OwnServer { read_status: Arc::new(server.status_reader()), bootstrap };
         let mut client_options = self.client;
         // The listed servers may include those of another cluster, so the clients learn all others from this one.
         client_options.servers = vec![server.address().clone()];
-        client_options.own_server = Some(OwnServer(Arc::new(server.status_reader())));
+        client_options.own_server = Some(own_server);
         routes.local_acceptor = acceptor.map(|acceptor| (server.address().clone(), acceptor));
         let client = OwnClient::new(Atomix::lazy(reading_here(&client_options), transport.clone(), routes));
         if has_seeds {

@@ -136,7 +136,8 @@ impl Replica {
     /// client.
     ///
     /// The client waits until this replica's server belongs to a cluster, and takes the members from that server.
-    /// It never dials the seeds, which may name another cluster's server.
+    /// It never dials the seeds, which may name another cluster's server. If a server with a
+    /// [list](ReplicaBuilder::bootstrap) has lost its directory, the client uses the cluster of most listed servers.
     ///
     /// This replica answers the client's linearizable reads from its own copy, after it has asked the leader for a
     /// read index. If the copy lags, the leader answers.

@@ -92,7 +92,7 @@ pub(crate) fn reason_to_stop(node: &Node, refusal: &Refusal) -> Option<StopReaso
 /// to act on a verdict from there.
 pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     let Some(settings) = &node.options.autopilot else { return false };
-    let patience = settings.replace_after.saturating_mul(PATIENCE);
+    let replace_after = settings.replace_after;
     // This server's own log shows the removal, and the verdict adds only the cause.
     let is_unlisted = node.configuration().is_some_and(|latest| node.own_record(latest).is_none());
     if is_unlisted && !standing::has_leader(node) {
@@ -107,7 +107,7 @@ pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     witnesses.retain(|_, witness| now.since(witness.last) < REFUSAL_TIME);
     let witness = witnesses.entry(address.clone()).or_insert(Witness { since: now, last: now });
     witness.last = now;
-    let has_lasted = now.since(witness.since) >= patience;
+    let refused_for = now.since(witness.since);
 
     // A seed may be another name of a member's address, so the two counts are not added.
     let witnesses = &node.roster.witnesses;
@@ -116,6 +116,10 @@ pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     let votes = node.raft.as_ref().is_some_and(|raft| raft.configuration().is_voter(raft.server()));
     let has_own_witness = members > 0;
     let has_enough_witnesses = !votes || members.max(seeds) > 1;
+    // Several seeds that all refuse are no stale address among right ones.
+    let are_seeds_unanimous = seeds > 1 && seeds >= node.peers.listed(&node.options).count();
+    let patience = if are_seeds_unanimous { 1 } else { PATIENCE };
+    let has_lasted = refused_for >= replace_after.saturating_mul(patience);
     // Silent members may be down for a moment, or may all have been replaced. Only time tells.
     if has_lasted { has_own_witness || has_enough_witnesses } else { has_own_witness && has_enough_witnesses }
 }

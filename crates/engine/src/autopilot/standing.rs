@@ -16,7 +16,8 @@ const ELECTIONS: u32 = 5;
 /// What a server that has started from seeds remembers of its leader.
 #[derive(Debug, Default)]
 pub(crate) struct Standing {
-    leaderless_since: Option<LocalTime>,
+    /// Since when this member has had no leader, or no link of its own to the leader.
+    searching_since: Option<LocalTime>,
     /// Whether this server dials only the addresses of members.
     pub(crate) skips_seeds: bool,
 }
@@ -28,11 +29,14 @@ pub(crate) fn observe(node: &mut Node, forming: &Forming) {
     }
     let is_member = matches!(node.membership, Membership::Member { .. });
     let is_leaderless = is_member && !has_leader(node);
-    let since = &mut node.roster.standing.leaderless_since;
-    *since = is_leaderless.then_some(since.unwrap_or(node.now));
+    // After all servers have moved, the leader may find this one first. Only the seeds have the leader's address.
+    let is_unreached = |leader| Some(leader) != node.server() && !node.peers.reaches(leader);
+    let is_searching = is_member && node.known_leader().is_none_or(is_unreached);
+    let since = &mut node.roster.standing.searching_since;
+    *since = is_searching.then_some(since.unwrap_or(node.now));
     // A server that needs no other vote must find out whether it has started beside another cluster.
     let checks_cluster = (is_leaderless && node.is_majority_alone()) || forming.is_restored_alone(node);
-    let skips_seeds = !checks_cluster && !is_stranded(node);
+    let skips_seeds = !checks_cluster && !needs_seeds(node);
     if core::mem::replace(&mut node.roster.standing.skips_seeds, skips_seeds) && !skips_seeds {
         node.update_targets();
     }
@@ -51,12 +55,17 @@ pub(super) fn reaches_majority(node: &Node) -> bool {
 
 /// Returns whether this server is no member, or its own members have had their time to give it a leader.
 pub(super) fn is_stranded(node: &Node) -> bool {
+    !has_leader(node) && needs_seeds(node)
+}
+
+/// Returns whether this server is no member, or the addresses of its members have not led it to a leader in time.
+fn needs_seeds(node: &Node) -> bool {
     if !matches!(node.membership, Membership::Member { .. }) {
         return true;
     }
-    let Some(since) = node.roster.standing.leaderless_since else { return false };
+    let Some(since) = node.roster.standing.searching_since else { return false };
     let elections = if reaches_majority(node) { ELECTIONS } else { 1 };
-    !has_leader(node) && node.now.since(since) >= node.options.raft.election_timeout.1 * elections
+    node.now.since(since) >= node.options.raft.election_timeout.1 * elections
 }
 
 /// Returns whether this server's configuration names an address.
@@ -68,8 +77,8 @@ pub(super) fn is_members_address(node: &Node, address: &Address) -> bool {
 /// Returns whether this server must stop, after a refusal that reports another process with its identity. `dialed`
 /// is `None` if a member has opened the link.
 pub(crate) fn is_duplicate(node: &Node, dialed: Option<&Address>) -> bool {
-    // The only member leads anywhere, which shows nothing.
-    if node.configuration().is_none_or(|configuration| configuration.members.len() == 1) {
+    // The copy of an only voter elects itself, and would grant the same locks as its original.
+    if node.configuration().is_none() || (node.is_majority_alone() && !node.peers.have_met_own()) {
         return true;
     }
     if node.options.autopilot.is_none() {

@@ -104,6 +104,7 @@ impl Engine {
     pub fn succeed(&mut self, earlier: Engine) {
         self.node.outputs.extend(earlier.node.links.ids().into_iter().map(Output::Close));
         self.node.links.continue_after(&earlier.node.links);
+        self.forming.former_cluster = earlier.node.configuration().map(|former| former.cluster);
         self.node.options.join.clone_from(&earlier.node.options.join);
         self.node.options.limits.clone_from(&earlier.node.options.limits);
         self.node.push(Output::Retire(RetiredState(Box::new(earlier))));

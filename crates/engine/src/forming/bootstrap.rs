@@ -183,7 +183,11 @@ impl Forming {
     fn stay_outside(&mut self, node: &mut Node, configuration: &Configuration) {
         let Membership::Empty { outside_of } = &mut node.membership else { return };
         let cluster = configuration.cluster;
-        let presence = |cluster| node.peers.presence(cluster, &node.options);
+        let presence = |cluster| {
+            let (count, is_connected) = node.peers.presence(cluster, &node.options);
+            // The clients of a server that joins again still use its former cluster.
+            (is_connected && self.former_cluster == Some(cluster), count, is_connected)
+        };
         if outside_of.is_some_and(|met| met != cluster && presence(met) >= presence(cluster)) {
             return;
         }

@@ -10,7 +10,7 @@ mod restored;
 use core::time::Duration;
 use std::collections::BTreeMap;
 
-use atomix_protocol::{Address, Index, LocalTime, ServerId};
+use atomix_protocol::{Address, ClusterId, Index, LocalTime, ServerId};
 
 /// Time after which a message about forming or joining a cluster is sent again.
 pub(crate) const REPEAT: Duration = Duration::from_millis(500);
@@ -20,6 +20,8 @@ pub(crate) const REPEAT: Duration = Duration::from_millis(500);
 pub(crate) struct Forming {
     /// The newest configuration of their cluster that did not name this server.
     absent_from: Index,
+    /// The cluster that has removed this server, if it now joins again.
+    pub(crate) former_cluster: Option<ClusterId>,
     /// When to send the next join request.
     next_join: Option<LocalTime>,
     /// Until when the listed servers may report their cluster. Set if the list names servers that the

@@ -88,10 +88,62 @@ fn u5_a_new_server_joins_the_side_that_has_most_of_its_seeds() {
 
 #[test]
 fn u4_a_voter_whose_members_are_all_gone_joins_again_after_a_long_wait() {
-    let (mut world, _) = copied(true);
-    world.servers[0].join = [6, 7, 8].map(address).into();
-    world.servers[0].autopilot.as_mut().expect("settings").replace_after = REPLACE_AFTER / 10;
+    // A silent seed makes the wait ten times as long.
+    for (seeds, replace_after) in [([6, 7, 8, 0], REPLACE_AFTER), ([6, 7, 8, 1], REPLACE_AFTER / 10)] {
+        let (mut world, _) = copied(true);
+        world.servers[0].join = seeds.map(address).into();
+        world.servers[0].autopilot.as_mut().expect("settings").replace_after = replace_after;
+        world.start(0);
+        assert_none_stops(&mut world, REPLACE_AFTER);
+        world.run(REPLACE_AFTER);
+        assert_eq!(world.servers[0].stopped, Some(StopReason::MustJoinAgain));
+    }
+}
+
+#[test]
+fn u4_a_server_that_joins_again_prefers_its_former_cluster() {
+    let mut world = World::service(3);
+    for _ in 0..3 {
+        let stranger = world.instance(&[3, 4, 5]);
+        world.start(stranger);
+    }
+    world.until_ready();
+    let earlier = world.servers[0].engine.take().expect("it runs");
+    world.crash(0);
+    world.wipe(0);
     world.start(0);
-    assert_none_stops(&mut world, REPLACE_AFTER);
-    world.until("a verdict", |world| world.servers[0].stopped == Some(StopReason::MustJoinAgain));
+    world.servers[0].engine.as_mut().expect("it runs").succeed(earlier);
+    world.step(0, Input::Seeds([1, 3, 4].map(address).into()));
+    world.until("a cluster", |world| world.status(0).cluster.is_some());
+    assert_eq!(world.status(0).cluster, world.status(1).cluster);
+}
+
+#[test]
+fn u5_all_servers_move_and_start_one_after_the_other() {
+    let mut world = World::service(3);
+    ORIGINALS.into_iter().for_each(|server| world.crash(server));
+    for original in ORIGINALS {
+        let moved = world.instance(&[3, 4, 5]);
+        world.servers[moved].disk = world.servers[original].disk.clone();
+        world.start(moved);
+        world.run(SECOND);
+    }
+    world.until("the new addresses", |world| world.with_role(Voter) == [3, 4, 5]);
+}
+
+#[test]
+fn u5_the_copy_of_an_only_voter_stops_beside_its_original() {
+    let mut world = World::new(0);
+    for server in 0..2 {
+        world.instance(&[0]);
+        world.servers[server].autopilot.as_mut().expect("settings").voters = 1;
+        world.start(server);
+        world.until_ready();
+    }
+    world.run(SECOND);
+    let copy = world.instance(&[0]);
+    world.servers[copy].disk = world.servers[0].disk.clone();
+    world.start(copy);
+    world.until("its end", |world| world.running() == [0, 1]);
+    assert!(matches!(world.servers[copy].stopped, Some(StopReason::DuplicateIdentity(_))));
 }
