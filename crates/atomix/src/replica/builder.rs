@@ -138,7 +138,7 @@ impl ReplicaBuilder {
     /// Sets the shortest pause between two comparisons of all members' copies of the resources. The leader's
     /// setting counts. The default is one minute, and zero switches the comparison off.
     ///
-    /// A copy that differs from the majority's is replaced. [`Atomix::doctor`](crate::Atomix::doctor) reports each difference.
+    /// [`Atomix::doctor`](crate::Atomix::doctor) reports each difference, and names the repair. No copy is replaced.
     pub fn compare_interval(mut self, interval: Duration) -> Self {
         self.server.compare_interval = interval;
         self
