@@ -149,7 +149,7 @@ async fn execute(
 ) -> Result<u8> {
     match command {
         Command::Demo => demo::run().await?,
-        Command::Serve(args) => serve::run(config::load(&args, line)?, register, storages).await?,
+        Command::Serve(args) => Box::pin(serve::run(config::load(&args, line)?, register, storages)).await?,
         Command::Dev(args) => dev::run(args, register).await?,
         Command::Config(args) => config::run(&args, line)?,
         Command::Etcd(args) => etcd::run(args).await?,
