@@ -210,7 +210,7 @@ fn flipped_bits_in_the_log() {
     assert!(segments(&written.image).len() >= 2);
     let mut tally = Tally::default();
     for name in segments(&written.image) {
-        for at in 0..written.image.used(&name) {
+        for at in (0..written.image.used(&name)).step_by(test_sizes::pick(5, 1)) {
             let mut damaged = written.image.clone();
             damaged.file_mut(&name)[at] ^= 1 << (at % 8);
             let text = format!("{name} at {at}");
@@ -221,8 +221,9 @@ fn flipped_bits_in_the_log() {
             }
         }
     }
+    assert!(tally.needs_repair > test_sizes::pick(200, 1_200), "{tally:?}");
     // Only the zeros that align records may change without effect.
-    assert!(tally.needs_repair > 1_200 && tally.unchanged < tally.needs_repair / 20, "{tally:?}");
+    assert!(tally.unchanged < tally.needs_repair / 20, "{tally:?}");
     assert_eq!((tally.refused, tally.mended), (0, 0), "{tally:?}");
 }
 

@@ -84,7 +84,7 @@ impl Recorded for Recording {
     fn crashes(&mut self, at: Moment, state: &mut dyn FnMut(Place)) {
         let operations = self.device.operations();
         let begin = if at == Moment::After { operations.len() } else { 0 };
-        for until in begin..=operations.len() {
+        for until in (begin..=operations.len()).rev().step_by(test_sizes::pick(7, 1)) {
             let done = &operations[..until];
             let synced = done.iter().rposition(|one| matches!(one, Operation::Sync | Operation::Named));
             let unsynced = synced.map_or(0, |at| at + 1);

@@ -146,7 +146,7 @@ fn live(device: &Device) -> (u64, bool, Option<StorageError>) {
 fn an_error_of_the_device_is_final_and_loses_nothing() {
     let mut met = 0;
     for call in [Call::Read, Call::Extend, Call::Write, Call::Sync] {
-        for after in 0..400 {
+        for after in (0..400).step_by(test_sizes::pick(13, 1)) {
             let device = Device::default();
             device.fail(call, after);
             let (acknowledged, identified, failed) = live(&device);
@@ -164,7 +164,7 @@ fn an_error_of_the_device_is_final_and_loses_nothing() {
         }
     }
     println!("{met} failures");
-    assert!(met > 150, "only {met} failures were met");
+    assert!(met > test_sizes::count(150), "only {met} failures were met");
 }
 
 #[test]

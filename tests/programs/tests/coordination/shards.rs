@@ -180,7 +180,7 @@ fn scenario(world: &mut World, count: u32) {
         changes.swap(at, world.random(0..at as u64 + 1) as usize);
     }
     let mut hits = [0; MACHINES.len()];
-    for change in changes {
+    for change in test_sizes::cases(changes) {
         let members = model.members();
         let member = members[world.random(0..members.len() as u64) as usize];
         // A third short life in a row would suspend the member, which moves its shards (L30).
@@ -192,7 +192,7 @@ fn scenario(world: &mut World, count: u32) {
         change(world, &model, member, &before);
     }
 
-    for _ in 0..3 {
+    for _ in 0..test_sizes::count(3) {
         let machine = world.random(1..MACHINES.len() as u64) as usize;
         model.wanted[machine].set(!model.wanted[machine].get());
         model.wanted[0].set(true);
