@@ -106,7 +106,7 @@ async fn m6_an_odd_copy_is_reported_and_stays() {
     within(careless.slip()).await.expect("done");
     tokio::time::sleep(Duration::from_secs(15)).await;
     let doctor = Doctor::new(cluster.transport(), cluster.address_list().split(',')).host(cluster.host());
-    let findings = within(doctor.examine()).await.expect("a report").findings;
+    let findings = within(Box::pin(doctor.examine())).await.expect("a report").findings;
     let found = findings.iter().find(|it| it.subject == Subject::DifferingCopy).expect("a finding");
     assert!(found.severity == Severity::Critical && found.problem.contains("/careless"), "{found:?}");
     assert_eq!(within(careless.slips()).await, Ok(1), "the leader keeps its copy and its role");
