@@ -32,7 +32,7 @@ impl Rig {
     fn searching(has_closed: bool) -> (Self, LinkId) {
         let mut rig = Rig::connected();
         let addresses = ["leader", "b", "c"].map(Address::from).to_vec();
-        let servers = atomix_protocol::client::Servers { configuration: Index(1), addresses };
+        let servers = Servers { configuration: Index(1), addresses };
         rig.respond(MAIN, ClientResponse::Servers(servers));
         if has_closed {
             rig.core.step(rig.now, Input::Closed(MAIN));
