@@ -82,7 +82,7 @@ async fn a_copy_of_the_cluster_neither_overwrites_nor_pushes_out_the_last_backup
     place.out("cp -a data copy && mkdir nights").await;
     place.server = super::serve(&address, &place.path("copy"));
     place.address = address;
-    place.out("until atomix member list | grep -F $ATOMIX_CLUSTER; do sleep 0.1; done").await;
+    place.out("until atomix member list | grep voter | grep -F $ATOMIX_CLUSTER; do sleep 0.1; done").await;
     // The run finds its name taken.
     let now = jiff::Timestamp::now();
     let names = Vec::from_iter((0..30).map(|seconds| {
