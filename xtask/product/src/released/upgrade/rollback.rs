@@ -3,7 +3,7 @@
 
 use std::fs;
 use std::path::Path;
-use std::process::{Output, Stdio};
+use std::process::Output;
 
 use atomix_cli::cluster::{free_addresses, until};
 use serde_json::Value;
@@ -84,14 +84,17 @@ async fn verify_backup(servers: &Servers, client: &Client<'_>, reader: &Path) ->
 /// A server of the release becomes no member of the upgraded cluster, even if an operator adds it.
 async fn check_joiner(servers: &Servers, new: &Client<'_>, old: &Path) -> Result<()> {
     let address = &free_addresses(1)?[0];
+    let log = servers.cluster.directory(0).with_file_name("joiner.log");
     let mut joiner = programs::call(old);
     joiner.args(["serve", "--listen", address, "--join", &servers.addresses.join(","), "--data-dir"]);
-    joiner.arg(servers.cluster.directory(0).with_file_name("joiner")).stderr(Stdio::null());
+    joiner.arg(servers.cluster.directory(0).with_file_name("joiner")).stderr(fs::File::create(&log)?);
     let _joiner = joiner.kill_on_drop(true).spawn()?;
     let added = new.outcome("member add", &[address]).await?;
-    let has_reason = String::from_utf8_lossy(&added.stderr).contains("the cluster uses features of Atomix");
+    // From 0.1.3 on, the refused server prints the reason itself and ends, so the command may not reach it.
+    let said = [String::from_utf8_lossy(&added.stderr).into_owned(), fs::read_to_string(log)?].concat();
+    ensure!(said.contains("the cluster uses features of Atomix"), "no reason for the refusal: {said}");
     let members = new.run("member list", &[]).await?;
-    ensure!(has_reason && !members.contains(address), "an old server was added: {added:?}");
+    ensure!(!members.contains(address), "an old server was added: {added:?}");
     Ok(())
 }
 
