@@ -16,8 +16,9 @@ const REMEMBERED: Duration = Duration::from_secs(24 * 3_600);
 
 const REPAIR: &str = "first back up each copy, with `atomix backup FILE --cluster ADDRESS` and only that server's \
     address; find the right one in the files, since a majority can be wrong; make its server the leader with \
-    `atomix member transfer ADDRESS`; then, one at a time, start each server that has another copy with an empty \
-    directory and `--join`";
+    `atomix member transfer ADDRESS`, or, if members have priorities, give it the highest with \
+    `atomix member add ADDRESS --priority NUMBER`; while it leads, start each server that has another copy with an \
+    empty directory, one at a time, and with `--join` in place of `--bootstrap`; then run the doctor again";
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     // Each server reports what it has found as a leader.
@@ -49,7 +50,7 @@ fn finding(evidence: &Evidence, difference: &Difference, sides: Option<&[Vec<Ser
         return Finding::new(Severity::Critical, Subject::DifferingCopy, &problem, REPAIR);
     }
     let problem = format!("the copies of {path} differed {} ago: one was at {sides}", time(*age));
-    let remedy = "clients may have read wrong data: check the resource, test the memory of these machines, and look for a bug in the resource's code";
+    let remedy = "clients may have read wrong data: check the resource, test the memory of the machines that had a wrong copy, and look for a bug in the resource's code";
     Finding::new(Severity::Warning, Subject::DifferingCopy, &problem, remedy)
 }
 
