@@ -139,7 +139,7 @@ fn simulations(first: u64, count: u64) -> Vec<Step> {
         Step::new("clusters", &format!("xtask sim --seeds {first}..{}", first + count)),
         programs("programs", "--package atomix-programs --test programs -- coordination:: data:: drivers::"),
         programs("gateways", "--package atomix-programs --test gateways"),
-        programs("instances", "--package atomix-sim --test sim -- instances::"),
+        programs("instances", "--package atomix-sim --test sim -- instances:: neighbours::"),
     ]
 }
 
