@@ -125,8 +125,8 @@ impl World {
             0 if !is_third => 1,
             // Few servers err, but their snapshots may spread that.
             1 if is_third && is_drawn => own_error,
-            // Each server errs in its own way.
-            2 if is_drawn => own_error,
+            // Each server errs in its own way: now and then, or always, as with code that is not deterministic.
+            2 if is_drawn || self.seed.is_multiple_of(2) => own_error,
             _ => 0,
         }
     }
