@@ -121,6 +121,8 @@ features! {
     LeaderChanges: "(0.1.3 leader changes)", V0_1_3, Registry;
     /// A grant passes over a gateway's caller that has stopped waiting, and a silent holder is protected once.
     AbsentCallers: "(0.1.4 absent callers)", V0_1_4, Registry;
+    /// A worker or a shard's owner counts as faulty only if the same work has succeeded elsewhere.
+    Evidence: "(0.1.4 evidence)", V0_1_4, Registry;
 }
 
 /// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.
