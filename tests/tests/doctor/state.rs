@@ -50,7 +50,7 @@ async fn stopped_resources_come_before_dead_tasks_and_do_not_bury_them() -> Test
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_worker_that_fails_everything_is_named_once_another_one_succeeds() -> Test {
+async fn a_worker_that_fails_everything_is_named_once_another_one_does_its_tasks() -> Test {
     let servers = Servers::with(1, |_, builder| builder).await;
     let (sound, sick) = (servers.client("sound").await, servers.client("sick").await);
     let at_sound = sound.task_queue::<u32>("/mails", QueueSettings::default()).await?;
@@ -61,7 +61,11 @@ async fn a_worker_that_fails_everything_is_named_once_another_one_succeeds() -> 
     }
     report_of(&sound.doctor(), &[]).await;
     tokio::time::sleep(Duration::from_secs(1)).await;
-    at_sound.take().await?.done().await?;
+    for _ in 0..7 {
+        at_sound.take().await?.done().await?;
+    }
+    at_sick.take().await?.fail("wrong password").await?;
+    let _in_progress = at_sick.take().await?;
     let report = report_of(&sound.doctor(), &[(Warning, Subject::SickInstance)]).await;
     says(&report.findings[0], "sick", "`atomix tasks list /mails`");
     Ok(())

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use atomix_resource::delegation::{Held, Standing};
 use atomix_resource::grant::{Refusal, Verdict, Wait};
-use atomix_resource::{Caller, ClusterTime, CommandContext, Context, Index, limits};
+use atomix_resource::{Caller, ClusterTime, CommandContext, Context, Feature, Index, limits};
 use serde::{Deserialize, Serialize};
 
 use super::task::Task;
@@ -83,7 +83,7 @@ impl Queue {
             || (self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none());
         let asks_once = matches!(wait, Wait::No | Wait::Milliseconds(0));
         if is_first
-            && (asks_once || !self.pacing.is_resting(taker.session, cx.time()))
+            && (asks_once || !self.is_resting(taker.session, cx.time()))
             && self.is_open(cx.time())
             && !cx.is_expelled(taker.session)
             && let Some(item) = self.hand_out(cx, taker, claim)
@@ -116,13 +116,14 @@ impl Queue {
         self.takers.commands().find(|taker| {
             let reader = self.extension.claims.get(taker).copied().unwrap_or(Reader::ANY);
             is_reachable(cx, taker)
-                && !self.pacing.is_resting(taker.session, cx.time())
+                && !self.is_resting(taker.session, cx.time())
                 && self.waiting.next(reader, cx.time()).is_some()
         })
     }
 
     /// Hands out tasks to the requests that wait, in their order.
     pub(super) fn serve(&mut self, cx: &mut Context<'_>) {
+        self.retire_legacy_streaks(cx);
         let mut bytes = 0;
         while self.has_task(cx) {
             let Some(taker) = self.next_taker(cx) else {
@@ -292,7 +293,11 @@ impl Queue {
             return;
         };
         if let Some(mut task) = self.in_hand.remove(&id) {
-            self.note_failure(cx, owner.session, &task);
+            if cx.is_on(Feature::Evidence) {
+                self.health.note_failure(owner.session, id, cx.index());
+            } else {
+                self.note_legacy_failure(cx, owner.session, &task);
+            }
             task.record(cx.time(), Returned::TooSlow, String::new());
             self.retry(cx, id, task, Retry::AfterBackoff);
         }

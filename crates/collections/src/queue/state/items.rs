@@ -44,6 +44,7 @@ impl Queue {
         for (id, task) in referred.iter().filter_map(|id| removed.get_key_value(id)) {
             self.settle(cx, *id, task, Outcome::Removed);
         }
+        self.health.keep_tasks(self.in_hand.keys().copied());
         let keys = replace(&mut self.keys, TaskKeys::of(self.in_hand.iter()));
         let groups = replace(&mut self.groups, Groups::of(self.in_hand.iter()));
         cx.discard(keys.bytes() + groups.bytes(), (keys, groups));
@@ -97,8 +98,13 @@ impl Apply<Take> for Queue {
 impl Apply<Done> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Done { request }: Done) -> bool {
         let owner = Caller { sequence: request, ..cx.caller() };
+        let lease = self.grants.get(&owner).and_then(|grant| grant.lease);
         let Some((id, task)) = self.take_from(cx, owner) else { return false };
-        let ends_pause = self.pacing.note_success(owner.session, cx.time());
+        let now = cx.time();
+        let ends_pause = self.is_resting(owner.session, now);
+        let run_time = lease.map(|lease| now.since(lease.since)).unwrap_or_default();
+        self.health.note_success(owner.session, id, run_time);
+        self.pacing.legacy.note_success(owner.session, now);
         let may_unblock = ends_pause || self.blocks_others(id, &task);
         self.remove(cx, id, task, Outcome::Done);
         self.serve_after(cx, may_unblock);

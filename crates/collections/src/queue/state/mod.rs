@@ -9,10 +9,12 @@ mod dead;
 pub(super) mod export;
 mod grants;
 mod groups;
+mod health;
 mod hooks;
 mod import;
 mod items;
 mod keys;
+mod legacy;
 mod pacing;
 mod participants;
 mod schedules;
@@ -35,6 +37,7 @@ use serde::{Deserialize, Serialize};
 
 use self::grants::Grant;
 use self::groups::Groups;
+use self::health::Health;
 use self::import::Origins;
 use self::keys::TaskKeys;
 use self::pacing::Pacing;
@@ -71,6 +74,7 @@ pub struct Queue {
     /// Invariant: derived from `waiting` and `in_hand`.
     groups: Groups,
     pacing: Pacing,
+    health: Health,
     /// The local times that each schedule has covered.
     local_ticks: OrdMap<String, Vec<Span>>,
     /// The last imports, newest first, each with the number of records that it has added.
@@ -165,7 +169,8 @@ impl Resource for Queue {
         for claim in &claims {
             self.extension.claims.remove(claim);
         }
-        self.pacing.forget(session);
+        self.health.forget_worker(session);
+        self.pacing.legacy.forget(session);
         let waits = self.takers.end_session(cx, session);
         let watches = self.watchers.end_session(session);
         self.serve(cx);
@@ -284,6 +289,7 @@ impl Queue {
     /// Ends what refers to a task that will not run again: its key, its place in its group, a late owner, and
     /// the wait for its outcome.
     fn settle(&mut self, cx: &mut Context<'_>, id: Index, task: &Task, outcome: Outcome) {
+        self.health.forget_task(id);
         self.free_key(id, task);
         self.leave_group(cx, id, task);
         self.revoke(cx, id);

@@ -2,7 +2,7 @@
 
 use atomix_resource::{FAILING, Participants};
 
-use super::Queue;
+use super::{Queue, of_session};
 
 impl Queue {
     pub(super) fn list_in(&self, list: &mut Participants) {
@@ -27,13 +27,20 @@ impl Queue {
                 None => waiter.since_entry(*id),
             };
         }
-        for (worker, streak) in self.pacing.unhealthy_workers() {
+        for (worker, streak) in self.health.sick_workers() {
+            // A worker that has stopped may keep its session.
+            if of_session(&self.extension.claims, *worker).is_empty()
+                && of_session(&self.grants, *worker).is_empty()
+            {
+                continue;
+            }
             let detail = format!(
-                "{FAILING}it has failed {} tasks in a row while other workers have not, so it gets few tasks",
-                streak.failures
+                "{FAILING}since its last success, it has failed {} tasks that other workers have then done",
+                streak.proofs
             );
-            list.waiter(*worker).detail(detail).since_time(streak.since);
+            list.waiter(*worker).detail(detail).since_entry(streak.since);
         }
+        self.pacing.legacy.list_in(list);
         self.watchers.list_in(list);
     }
 }

@@ -11,6 +11,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::grants::Grant;
 use super::groups::Groups;
+use super::health::Health;
 use super::import::Origins;
 use super::keys::TaskKeys;
 use super::pacing::Pacing;
@@ -65,6 +66,9 @@ struct AdditionsForm<'a> {
     /// Only its position names a field, so this one needs `imports` before it.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     origins: Option<Origins>,
+    /// Needs both fields before it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    health: Option<Health>,
 }
 
 fn additions_of(tasks: &OrdMap<Index, Task>) -> Vec<(Index, Cow<'_, Additions>)> {
@@ -102,6 +106,7 @@ impl Serialize for Queue {
             Some((*owner, (grant.task, self.in_hand.get(&grant.task)?.item.clone())))
         });
         let leases = self.grants.iter().filter(|(_, grant)| grant.is_claim());
+        let has_health = self.health != Health::default();
         let extended = self.is_extended().then(|| ExtensionForm {
             timing: self.settings.timing,
             extension: self.extension.clone(),
@@ -112,8 +117,9 @@ impl Serialize for Queue {
                 pacing: self.pacing.clone(),
                 local_ticks: self.local_ticks.clone(),
                 tasks: [self.waiting.tasks(), &self.in_hand, &self.dead].map(additions_of),
-                imports: self.has_imported().then(|| self.imports.clone()),
-                origins: (!self.origins.is_empty()).then(|| self.origins.clone()),
+                imports: (has_health || self.has_imported()).then(|| self.imports.clone()),
+                origins: (has_health || !self.origins.is_empty()).then(|| self.origins.clone()),
+                health: has_health.then(|| self.health.clone()),
             })
             .filter(|additions| *additions != AdditionsForm::default()),
         });
@@ -157,6 +163,7 @@ impl<'de> Deserialize<'de> for Queue {
             tasks: [to_waiting, to_in_hand, to_dead],
             imports,
             origins,
+            health,
         } = additions.unwrap_or_default();
         let mut queue = Queue {
             settings: QueueSettings { limits: written.settings, timing, rate },
@@ -173,6 +180,7 @@ impl<'de> Deserialize<'de> for Queue {
             local_ticks,
             imports: imports.unwrap_or_default(),
             origins: origins.unwrap_or_default(),
+            health: health.unwrap_or_default(),
             ..Queue::default()
         };
         for (id, task) in tasks(written.ready.0, of_waiting, to_waiting) {

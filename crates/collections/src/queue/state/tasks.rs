@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix_resource::grant::Verdict;
-use atomix_resource::{Answer, Apply, Caller, ClusterTime, CommandContext, Context, Index, QueryContext};
+use atomix_resource::{
+    Answer, Apply, Caller, ClusterTime, CommandContext, Context, Feature, Index, QueryContext,
+};
 use imbl::OrdMap;
 
 use super::Queue;
@@ -159,8 +161,13 @@ impl Apply<Fail> for Queue {
             Retry::Postponed(_) => Returned::GivenBack,
             Retry::Unreadable(_) => Returned::Unreadable,
         };
-        if matches!(retry, Retry::AfterBackoff | Retry::After(_)) {
-            self.note_failure(cx, owner.session, &task);
+        match retry {
+            Retry::AfterBackoff | Retry::After(_) if !cx.is_on(Feature::Evidence) => {
+                self.note_legacy_failure(cx, owner.session, &task);
+            }
+            Retry::AfterBackoff => self.health.note_failure(owner.session, id, cx.index()),
+            // A handler that chooses the retry has judged its task, so the worker is not at fault.
+            _ => {}
         }
         task.record(cx.time(), reason, error);
         self.retry(cx, id, task, retry);

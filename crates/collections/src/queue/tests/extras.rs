@@ -6,7 +6,7 @@ use atomix_resource::{Consistency, Index, Registry, ResourceError, Transaction};
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
 
-use super::tasks::{MS, SECOND, defaults, numbers, only, take};
+use super::tasks::{MS, SECOND, defaults, numbers, only, take, without_evidence};
 use super::{Numbers, loopback, poll};
 use crate::queue::op::*;
 use crate::queue::*;
@@ -223,7 +223,7 @@ fn the_bytes_of_later_operations_never_change() {
         r"\x01\x03\x00\x00\x01\x02\x00\x01\x07\t\x01\x01v\x00\x00\x00\x01\x01g\x01\x01h\x01w\x01\x01n\x01t\x01\x02\x01\x01\x02\x01\x01v\x00\x00\x00\x00\x00\x00\x01\x01\x05\x06\x08\x00\x01\x05\x02\x04"
     );
 
-    let loopback = loopback();
+    let loopback = Loopback::new(without_evidence());
     let tasks = numbers(&loopback, settings);
     ready(tasks.submit_all_with([(1, in_group("g").key("k")), (2, in_group("g").header("h", "w"))])).unwrap();
     let first = take(&tasks).unwrap();

@@ -8,9 +8,9 @@ use std::time::Duration;
 use atomix_resource::Registry;
 use atomix_testkit::loopback::{Loopback, ready};
 
-use super::tasks::{MS, SECOND, defaults, numbers, take};
+use super::tasks::{MS, SECOND, defaults, numbers, take, without_evidence};
 use super::{Numbers, loopback, poll};
-use crate::queue::{QueueError, TaskCounts, TaskOptions};
+use crate::queue::{Failure, QueueError, TaskCounts, TaskOptions};
 use crate::register;
 use crate::register::bulk_loopback;
 
@@ -74,13 +74,13 @@ fn failures_beside(loopback: &Loopback, is_other_sound: bool) -> u32 {
 }
 
 #[test]
-fn l28_a_worker_that_fails_everything_slows_down_as_long_as_another_is_sound() {
-    assert!((5..=15).contains(&failures_beside(&bulk_loopback(), true)));
+fn logs_of_released_versions_slow_workers_down_by_their_own_rules() {
+    assert!((5..=15).contains(&failures_beside(&Loopback::new(without_evidence()), true)));
     assert!(
-        (150..=210).contains(&failures_beside(&bulk_loopback(), false)),
+        (150..=210).contains(&failures_beside(&Loopback::new(without_evidence()), false)),
         "all fail, so the pause stays short"
     );
-    let released = Loopback::new(register(Registry::new()).as_of("(0.1.3 task queues)", 0));
+    let released = Loopback::new(without_evidence().as_of("(0.1.3 task queues)", 0));
     assert_eq!(failures_beside(&released, true), 899);
 }
 
@@ -119,17 +119,76 @@ fn the_longest_wait_includes_tasks_behind_a_delayed_one_of_their_group() {
 }
 
 #[test]
-fn one_success_ends_the_pauses_of_a_worker() {
-    let loopback = loopback();
+fn a_pause_of_0_1_3_outlasts_a_snapshot_and_ends_with_the_upgrade() {
+    let loopback = Loopback::new(without_evidence());
     let tasks = numbers(&loopback, defaults().attempts(1));
     ready(tasks.submit_all(0..10)).unwrap();
-    let slow = take(&tasks).unwrap();
     (0..5).for_each(|_| drop(take(&tasks)));
+    loopback.snapshot_and_restore(without_evidence());
     let mut next = pin!(tasks.take());
     assert!(poll(&mut next).is_pending());
     loopback.snapshot_and_restore(register(Registry::new()));
-    ready(slow.done()).unwrap();
+    ready(tasks.submit(&10)).unwrap();
     assert!(poll(&mut next).is_ready());
+}
+
+/// Plays a history in a queue that retries at once, and returns the worker that it is about. `f`: the worker
+/// fails a task, which is then the next one. `r`: the same with `retry_after`. `d`: it does a task. `F`, `D`:
+/// another worker fails or does a task, in a second.
+fn worker_after(loopback: &Loopback, history: &str) -> Numbers {
+    let [worker, other] =
+        [(); 2].map(|()| numbers(loopback, defaults().backoff(Duration::ZERO, Duration::ZERO)));
+    let by_priority = (0..16).map(|priority| (0, TaskOptions::new().priority(priority)));
+    ready(worker.submit_all_with(by_priority)).unwrap();
+    for step in history.chars() {
+        let task = take(if step.is_lowercase() { &worker } else { &other }).unwrap();
+        loopback.advance(SECOND);
+        let has_counted = match step {
+            'd' | 'D' => ready(task.done()),
+            'r' => ready(task.fail(Failure::retry_after(Duration::ZERO, "later"))),
+            _ => ready(task.fail("no")),
+        };
+        assert_eq!(has_counted, Ok(true));
+    }
+    worker
+}
+
+#[test]
+fn l28_a_worker_slows_down_only_if_its_failed_tasks_succeed_elsewhere() {
+    for (fault, history, is_slowed) in [
+        ("the worker", "fDfDfDf", true),
+        ("a task", "DffffffFDDDf", false),
+        ("a dependency that has recovered", "fDfDfD", false),
+        ("flaky tasks", "fDfDdfDfDf", false),
+        ("a service that asks for patience", "rDrDrDr", false),
+    ] {
+        let loopback = loopback();
+        let worker = worker_after(&loopback, history);
+        let first = ready(worker.take()).unwrap();
+        let mut second = pin!(worker.take());
+        assert_eq!(poll(&mut second).is_pending(), is_slowed, "{fault}");
+        if is_slowed {
+            loopback.snapshot_and_restore(register(Registry::new()));
+            ready(first.done()).unwrap();
+            assert!(poll(&mut second).is_ready(), "one success ends the pause");
+        }
+    }
+}
+
+#[test]
+fn the_pauses_of_a_worker_cease_without_new_proofs() {
+    let loopback = loopback();
+    let worker = worker_after(&loopback, "fDfDfDf");
+    let mut pauses = 0;
+    for _ in 0..30 {
+        let mut next = pin!(worker.take());
+        if poll(&mut next).is_pending() {
+            pauses += 1;
+            loopback.advance(5 * SECOND);
+            ready(ready(next).unwrap().fail("no")).unwrap();
+        }
+    }
+    assert!((10..=14).contains(&pauses), "{pauses}");
 }
 
 #[test]

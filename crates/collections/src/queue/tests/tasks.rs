@@ -24,6 +24,11 @@ use crate::{DistributedMap, MapError, register};
 pub(super) const MS: Duration = Duration::from_millis(1);
 pub(super) const SECOND: Duration = Duration::from_secs(1);
 
+/// Returns a registry with the rules of 0.1.3.
+pub(super) fn without_evidence() -> Registry {
+    register(Registry::new()).as_of("(0.1.4 evidence)", 0)
+}
+
 pub(super) fn defaults() -> QueueSettings {
     QueueSettings::default()
 }
@@ -486,7 +491,7 @@ fn the_bytes_of_task_operations_never_change() {
     );
 
     // Replies and the snapshot of a queue that has something of everything, as in version 0.1.2.
-    let loopback = Loopback::new(register(Registry::new()).as_of("(0.1.3 task queues)", 0));
+    let loopback = Loopback::new(without_evidence().as_of("(0.1.3 task queues)", 0));
     let tasks = numbers(&loopback, settings.patience(MS));
     let submitted =
         ready(tasks.submit_all_with((0..3).map(|n| (n, TaskOptions::new().key(n.to_string()))))).unwrap();

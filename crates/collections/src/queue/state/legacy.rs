@@ -1,0 +1,170 @@
+//! How 0.1.3 slows workers down. These rules are frozen: they apply to the entries before
+//! [`Feature::Evidence`].
+
+use std::time::Duration;
+
+use atomix_resource::{
+    Caller, ClusterTime, Context, FAILING, Feature, InstanceId, Participants, Sequence, SessionId,
+};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::Queue;
+use super::task::Task;
+
+/// Tasks in a row whose first attempts a worker must fail before it slows down.
+const FAILURES_BEFORE_PAUSE: u32 = 5;
+const MIN_PAUSE: Duration = Duration::from_millis(100);
+const MAX_PAUSE: Duration = Duration::from_secs(30);
+/// Time without a failure, while others succeed, after which a worker counts as gone. A queue does not hear of the
+/// end of a session that has closed its handle.
+const FAILURE_MEMORY: Duration = Duration::from_secs(120);
+const MAX_FAILING_WORKERS: usize = 128;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Streaks {
+    /// The workers whose last task has failed.
+    #[serde(with = "atomix_resource::ordered")]
+    failing: OrdMap<SessionId, FailureStreak>,
+    /// When another worker last seemed sound. Zero while none fails.
+    last_sound: ClusterTime,
+}
+
+/// The failures of a worker since its last success.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct FailureStreak {
+    since: ClusterTime,
+    last: ClusterTime,
+    failures: u32,
+    /// The worker gets no task before this time.
+    resumes_at: ClusterTime,
+}
+
+impl Streaks {
+    pub(super) fn pause_ends(&self) -> impl Iterator<Item = ClusterTime> {
+        self.failing.values().map(|streak| streak.resumes_at)
+    }
+
+    pub(super) fn list_in(&self, list: &mut Participants) {
+        for (worker, streak) in self.unhealthy_workers() {
+            let detail = format!(
+                "{FAILING}it has failed {} tasks in a row while other workers have not, so it gets few tasks",
+                streak.failures
+            );
+            list.waiter(*worker).detail(detail).since_time(streak.since);
+        }
+    }
+
+    /// Begins the pause of a worker that has failed often enough. It lasts as long as other workers have been
+    /// sound meanwhile. So it stays short if all workers fail, because the tasks or a shared service are at fault.
+    pub(super) fn pause(&mut self, worker: SessionId, now: ClusterTime) {
+        let Some(streak) = self.failing.get_mut(&worker) else { return };
+        if streak.failures >= FAILURES_BEFORE_PAUSE {
+            streak.resumes_at = now.plus(self.last_sound.since(streak.since).clamp(MIN_PAUSE, MAX_PAUSE));
+        }
+    }
+
+    pub(super) fn is_resting(&self, worker: SessionId, now: ClusterTime) -> bool {
+        self.failing.get(&worker).is_some_and(|streak| now < streak.resumes_at)
+    }
+
+    /// Returns the workers that keep failing while others don't.
+    fn unhealthy_workers(&self) -> impl Iterator<Item = (&SessionId, &FailureStreak)> {
+        self.failing.iter().filter(|(_, streak)| {
+            streak.failures >= FAILURES_BEFORE_PAUSE
+                && self.last_sound > streak.since
+                && !self.is_over(streak)
+        })
+    }
+
+    fn is_over(&self, streak: &FailureStreak) -> bool {
+        self.last_sound.since(streak.last) >= FAILURE_MEMORY
+    }
+
+    /// Counts the failure of a first attempt. The worker whose last failure is oldest makes room.
+    fn count_failure(&mut self, worker: SessionId, now: ClusterTime) {
+        let first = FailureStreak { since: now, last: now, failures: 0, resumes_at: ClusterTime::ZERO };
+        let earlier = *self.failing.get(&worker).filter(|streak| !self.is_over(streak)).unwrap_or(&first);
+        self.failing.insert(
+            worker,
+            FailureStreak { last: now, failures: earlier.failures.saturating_add(1), ..earlier },
+        );
+        if self.failing.len() > MAX_FAILING_WORKERS
+            && let Some((&oldest, _)) = self.failing.iter().min_by_key(|(_, streak)| streak.last)
+        {
+            self.failing.remove(&oldest);
+        }
+    }
+
+    /// Notes that a worker has done a task.
+    pub(super) fn note_success(&mut self, worker: SessionId, now: ClusterTime) {
+        if self.failing.is_empty() {
+            return;
+        }
+        self.last_sound = now;
+        self.forget(worker);
+        if let Some(&(gone, _)) = self.failing.get_min().filter(|(_, streak)| self.is_over(streak)) {
+            self.forget(gone);
+        }
+    }
+
+    pub(super) fn forget(&mut self, worker: SessionId) {
+        if self.failing.remove(&worker).is_some() && self.failing.is_empty() {
+            self.last_sound = ClusterTime::ZERO;
+        }
+    }
+}
+
+impl Queue {
+    /// Ends the pauses of 0.1.3 once its rules are off. The caller must then serve the requests that wait.
+    pub(super) fn retire_legacy_streaks(&mut self, cx: &Context<'_>) {
+        if !self.pacing.legacy.failing.is_empty() && cx.is_on(Feature::Evidence) {
+            self.pacing.legacy = Streaks::default();
+        }
+    }
+
+    /// Notes that a worker has failed at a task. Only a first attempt counts, because a retry may be of a task
+    /// that fails everywhere.
+    pub(super) fn note_legacy_failure(&mut self, cx: &Context<'_>, worker: SessionId, task: &Task) {
+        let now = cx.time();
+        if !cx.is_on(Feature::TaskQueues) {
+            return;
+        }
+        if task.item.attempts == 1 {
+            self.pacing.legacy.count_failure(worker, now);
+        } else if let Some(streak) = self.pacing.legacy.failing.get_mut(&worker) {
+            streak.last = now;
+        }
+        if self.pacing.legacy.failing.contains_key(&worker) && self.has_sound_owner() {
+            self.pacing.legacy.last_sound = now;
+        }
+        self.pacing.legacy.pause(worker, now);
+    }
+
+    /// Returns whether a worker has a task, and has not failed at its last one.
+    fn has_sound_owner(&self) -> bool {
+        let first_from = |session| {
+            let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
+            self.grants.range(first..).next().map(|(owner, _)| owner.session)
+        };
+        let mut owners =
+            std::iter::successors(first_from(SessionId(0)), |owner| first_from(SessionId(owner.0 + 1)));
+        owners.any(|owner| !self.pacing.legacy.failing.contains_key(&owner))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn workers_that_fail_and_go_are_forgotten() {
+        let mut streaks = Streaks::default();
+        (1..1_000).for_each(|worker| streaks.count_failure(SessionId(worker), ClusterTime(worker)));
+        assert_eq!(streaks.failing.len(), MAX_FAILING_WORKERS);
+        for _ in 0..MAX_FAILING_WORKERS {
+            streaks.note_success(SessionId(0), ClusterTime(1_000).plus(FAILURE_MEMORY));
+        }
+        assert_eq!(streaks, Streaks::default());
+    }
+}
