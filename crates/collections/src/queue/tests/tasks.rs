@@ -267,7 +267,10 @@ fn a_producer_with_the_default_settings_erases_none() {
     // The producer comes first, and then while the queue is empty and unused.
     ready(numbers(&loopback, defaults()).submit(&1)).unwrap();
     let worker = numbers(&loopback, of_workers);
-    assert!(ready(Numbers::open(&loopback.session(), "/q", defaults())).is_err(), "as in released versions");
+    assert_eq!(ready(numbers(&loopback, defaults()).inspect()).unwrap().settings, of_workers);
+    let bounded = |settings| ready(Numbers::open(&loopback.session(), "/bounded", settings));
+    let _bounded = bounded(defaults().capacity(3)).unwrap();
+    assert!(bounded(defaults()).is_err(), "as in released versions");
     assert_eq!(ready(take(&worker).unwrap().done()), Ok(true));
     drop(worker);
     for task in 2..4 {

@@ -142,7 +142,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// and later openings with other settings succeed with a warning in the log. An attempt that is in progress
     /// keeps its patience and its time limit, and a task that waits keeps its time.
     ///
-    /// A new release with other settings opens the queue with the default ones, and then calls this:
+    /// A new release with other settings opens the queue with the default ones, and then calls this. If the
+    /// queue may have a capacity, open it with `atomix.get(path)`.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};

@@ -25,7 +25,8 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     let own = wanted.filter(|wanted| *wanted != QueueSettings::default());
     let found = declare(handle, own).await?;
     let Some(wanted) = wanted.filter(|wanted| *wanted != found) else { return Ok(()) };
-    if own.is_none() && !are_insisted_on(handle).await? {
+    // Of all settings, only a capacity concerns a producer. Released programs rely on that refusal.
+    if own.is_none() && (found.get_capacity().is_none() || !are_insisted_on(handle).await?) {
         return Ok(());
     }
     let path = handle.path().to_owned();
