@@ -1,10 +1,12 @@
 //! The keys of tasks. A key has at most one task that can run, and one *successor* that waits for its end.
 
 use atomix_resource::{Context, Index};
+use bytes::Bytes;
 use imbl::OrdMap;
 
 use super::Queue;
 use super::task::Task;
+use crate::queue::op::QueueEvent;
 
 /// The keys of the tasks that wait or are in progress.
 #[derive(Clone, Debug, Default)]
@@ -87,6 +89,19 @@ impl Queue {
             None if may_follow => Admission::After(first),
             None => Admission::Taken(first),
         }
+    }
+
+    /// Gives a waiting task the value of a rerun that it stands for.
+    pub(super) fn replace_value(&mut self, cx: &mut Context<'_>, id: Index, value: Bytes) {
+        let Some(mut task) = self.waiting.remove(id) else { return };
+        if task.item.value != value {
+            let former = std::mem::replace(&mut task.item.value, value.clone());
+            self.watchers.tell(cx, [()], &QueueEvent::Removed(former));
+            self.watchers.tell(cx, [()], &QueueEvent::Added(value));
+            task.forget_decliners();
+            self.health.forget_task(id);
+        }
+        self.waiting.insert(id, task);
     }
 
     /// Frees the key of a task that has ended, or passes it to the successor.

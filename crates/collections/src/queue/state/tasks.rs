@@ -50,9 +50,15 @@ impl Queue {
                 .key
                 .as_ref()
                 .map_or(Admission::Free, |key| self.admission(key, extras.is_rerun, &ending));
+            let renews = extras.is_rerun && cx.is_on(Feature::Evidence);
             let mut task = Task::new(task, extras, tick, cx.time());
             match admission {
-                Admission::Taken(id) => return Submitted { id, is_new: false },
+                Admission::Taken(id) => {
+                    if renews {
+                        self.replace_value(cx, id, task.item.value);
+                    }
+                    return Submitted { id, is_new: false };
+                }
                 Admission::After(first) => task.additions_mut().predecessor = Some(first),
                 Admission::Free => {}
             }

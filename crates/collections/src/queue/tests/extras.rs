@@ -54,6 +54,20 @@ fn the_end_of_a_task_wakes_a_worker_for_the_next_one_of_its_group() {
 }
 
 #[test]
+fn a_rerun_has_the_last_value() {
+    for (loopback, last) in [(loopback(), 3), (Loopback::new(without_evidence()), 2)] {
+        let tasks = numbers(&loopback, defaults());
+        let is_added =
+            |task: u8| ready(tasks.submit_with(&task, TaskOptions::new().key("k").rerun())).unwrap().is_new;
+        assert!(is_added(1));
+        let first = take(&tasks).unwrap();
+        assert!(is_added(2) && !is_added(3));
+        ready(first.done()).unwrap();
+        assert_eq!(drain(&tasks), [last]);
+    }
+}
+
+#[test]
 fn clearing_a_queue_leaves_only_the_groups_and_keys_of_tasks_in_hand() {
     for is_watched in [false, true] {
         let loopback = loopback();

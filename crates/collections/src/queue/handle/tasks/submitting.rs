@@ -48,6 +48,9 @@ impl TaskOptions {
 
     /// No worker gets the task before this much time has passed. The time does not pass while the cluster has
     /// no leader.
+    ///
+    /// The later tasks of its [group](TaskOptions::group) wait too, and count as due meanwhile. So give a
+    /// reminder no group, or one of its own.
     pub fn delay(self, delay: Duration) -> Self {
         TaskOptions { delay, ..self }
     }
@@ -68,7 +71,8 @@ impl TaskOptions {
     /// that one has ended. Use it if a task reads data that has just changed: the run in progress may have missed
     /// the change.
     ///
-    /// While a task with the key waits, further ones are still not added.
+    /// If a task with the key waits, none is added. That task gets the new value, so the last run has the last
+    /// data. It keeps its id, its options and its attempts.
     pub fn rerun(self) -> Self {
         TaskOptions { is_rerun: true, ..self }
     }

@@ -106,6 +106,13 @@ impl World {
             self.events.clear();
             return Err(Rejected::Full);
         }
+        for (draft, (at, _)) in drafts.iter().zip(&admitted) {
+            if draft.is_rerun && self.tasks[*at].value != draft.value {
+                let former = std::mem::replace(&mut self.tasks[*at].value, draft.value.clone());
+                self.tell_watchers(QueueEvent::Removed(former));
+                self.tell_watchers(QueueEvent::Added(draft.value.clone()));
+            }
+        }
         self.learn_ids();
         Ok(admitted.into_iter().map(|(at, is_new)| Submitted { id: self.tasks[at].id, is_new }).collect())
     }
