@@ -11,12 +11,11 @@ use atomix_host::files::{self, Need};
 use atomix_protocol::text::brief;
 use atomix_resource::grant::Lost;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{CallError, Effect, HasEffect, ResourceError, TransactionError};
+use atomix_resource::{CallError, Effect, HasEffect, ResourceError, TransactionError, shortage};
 #[cfg(unix)]
 use atomix_server::ServerError;
 #[cfg(unix)]
 use atomix_storage::StorageError;
-use thiserror::Error;
 
 /// Any error of a client, a handle or an embedded server.
 ///
@@ -43,14 +42,12 @@ use thiserror::Error;
 ///
 /// assert_eq!(advice(&ResourceError::Undecodable.into()), "do not repeat it");
 /// ```
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
     /// Settings that can't work, or do not go together.
-    #[error("{0}")]
     Settings(String),
     /// The data directory can't be used.
-    #[error("data directory {}: {problem}: {reason}", path.display())]
     DataDirectory {
         /// The directory.
         path: PathBuf,
@@ -60,13 +57,10 @@ pub enum Error {
         reason: String,
     },
     /// A custom storage failed to open or to read.
-    #[error("storage: {0}")]
     Storage(String),
     /// Another live process uses this server's identity. Its data directory is a copy.
-    #[error("duplicate identity: {0}")]
     DuplicateIdentity(String),
     /// The server can't listen at this address.
-    #[error("can't listen at {}: {}", brief(address), brief(reason))]
     CannotListen {
         /// The address.
         address: String,
@@ -74,7 +68,6 @@ pub enum Error {
         reason: String,
     },
     /// No server of the cluster was reached, or none that knows a leader, in time.
-    #[error("no server reached in time (tried {}): {}", brief(tried.join(", ")), brief(reason))]
     Unreachable {
         /// The addresses tried.
         tried: Vec<String>,
@@ -82,40 +75,97 @@ pub enum Error {
         reason: String,
     },
     /// The servers listed belong to different clusters.
-    #[error(transparent)]
-    DifferentClusters(#[from] DifferentClusters),
+    DifferentClusters(DifferentClusters),
     /// The disk of this process's server failed, so the server has stopped serving. Until the process ends,
     /// the server still answers status requests. The rest of the cluster goes on. To recover, repair the disk
     /// and restart the process.
-    #[error("the disk failed, and this server serves no more: {0}")]
     DiskFailed(String),
     /// The server in this process has stopped, for example because an invariant was broken. The program
     /// decides whether to restart it.
-    #[error("the server has stopped: {0}")]
     Stopped(String),
     /// The session has ended. Commands that were in progress may have taken effect.
-    #[error("the session has ended")]
     SessionEnded,
     /// A resource refused an operation. Nothing was changed.
-    #[error("{0}")]
     Refused(String),
     /// The program has lost a lock, a leadership or a permit. The work that needed it was cancelled, and may
     /// be partly done.
-    #[error(transparent)]
-    Lost(#[from] Lost),
+    Lost(Lost),
     /// A stream of events has ended.
-    #[error(transparent)]
-    StreamEnded(#[from] StreamEnd),
+    StreamEnded(StreamEnd),
     /// An operation has no result. [`ResourceError`] tells *not done*, *unknown* and *done* apart.
-    #[error(transparent)]
-    Resource(#[from] ResourceError),
+    Resource(ResourceError),
     /// The cluster does not serve this client: it lacks a right, a certificate or a token, or has reached a
     /// limit.
-    #[error(transparent)]
     Denied(Denial),
     /// A part of a transaction has failed, so the transaction has changed nothing.
-    #[error(transparent)]
     Transaction(TransactionError),
+}
+
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Settings(reason) => write!(f, "{reason}"),
+            Self::DataDirectory { path, problem, reason } => {
+                write!(f, "data directory {}: {problem}: {reason}", path.display())
+            }
+            Self::Storage(reason) => write!(f, "storage: {reason}"),
+            Self::DuplicateIdentity(reason) => write!(f, "duplicate identity: {reason}"),
+            Self::CannotListen { address, reason } => {
+                write!(f, "can't listen at {}: {}", brief(address), brief(reason))
+            }
+            Self::Unreachable { tried, reason } => {
+                write!(f, "no server reached in time (tried {}): {}", brief(tried.join(", ")), brief(reason))
+            }
+            Self::DifferentClusters(error) => fmt::Display::fmt(error, f),
+            Self::DiskFailed(reason) => {
+                write!(f, "the disk failed, and this server serves no more: {reason}")
+            }
+            Self::Stopped(reason) => write!(f, "the server has stopped: {reason}"),
+            Self::SessionEnded => write!(f, "the session has ended"),
+            Self::Refused(reason) => write!(f, "{reason}"),
+            Self::Lost(error) => fmt::Display::fmt(error, f),
+            Self::StreamEnded(error) => fmt::Display::fmt(error, f),
+            Self::Resource(error) => fmt::Display::fmt(error, f),
+            Self::Denied(error) => fmt::Display::fmt(error, f),
+            Self::Transaction(error) => fmt::Display::fmt(error, f),
+        }
+    }
+}
+
+/// A full quota, disk or queue is the source, so that a worker finds it through any wrapper.
+impl std::error::Error for Error {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Refused(text) => shortage::named_in(text),
+            Self::Resource(error) => error.source(),
+            Self::Transaction(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<DifferentClusters> for Error {
+    fn from(error: DifferentClusters) -> Self {
+        Error::DifferentClusters(error)
+    }
+}
+
+impl From<Lost> for Error {
+    fn from(error: Lost) -> Self {
+        Error::Lost(error)
+    }
+}
+
+impl From<StreamEnd> for Error {
+    fn from(error: StreamEnd) -> Self {
+        Error::StreamEnded(error)
+    }
+}
+
+impl From<ResourceError> for Error {
+    fn from(error: ResourceError) -> Self {
+        Error::Resource(error)
+    }
 }
 
 impl Error {

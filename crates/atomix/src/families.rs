@@ -18,6 +18,26 @@ pub(crate) fn families() -> Registry {
     registry
 }
 
+/// Tells the workers of task queues about the error types that their crate can't name.
+#[cfg(feature = "collections")]
+pub(crate) fn register_errors() {
+    use atomix_collections::queue::Failure;
+    Failure::recognize::<crate::Error>();
+    #[cfg(feature = "coordination")]
+    {
+        Failure::recognize::<crate::GroupError>();
+        Failure::recognize::<crate::LockError>();
+        Failure::recognize::<crate::shards::ShardsError>();
+    }
+    #[cfg(feature = "messaging")]
+    Failure::recognize::<crate::BusError>();
+    #[cfg(feature = "variables")]
+    {
+        Failure::recognize::<crate::CallError<crate::Overflow>>();
+        Failure::recognize::<crate::ValueError>();
+    }
+}
+
 #[cfg(feature = "collections")]
 mod collections {
     use atomix_collections::queue::QueueSettings;

@@ -5,7 +5,6 @@ use std::fmt::{self, Display};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Effect, HasEffect, limits};
 use atomix_session::{NotDone, SessionError};
-use thiserror::Error;
 
 use crate::client::stream::StreamEnd;
 use crate::encoding::EncodingError;
@@ -13,6 +12,7 @@ use crate::fencing::FenceRefusal;
 use crate::grant::{Denied, Lost, Refusal};
 use crate::path::KEPT_PATH_BYTES;
 use crate::permissions::PermissionRefusal;
+use crate::shortage;
 use crate::state::resource::{BadConfiguration, kind_name};
 
 /// Beginning of the text of an error whose effect is unknown.
@@ -26,28 +26,20 @@ const UNKNOWN: &str = "unknown whether it was done: ";
 ///
 /// A resource can also refuse an operation itself, for example because a key is too long. Such a refusal is
 /// part of the operation's reply, not an error of this type.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ResourceError {
     /// The operation was not done, and never will be.
-    #[error("not done: {0}")]
     NotDone(NotDone),
     /// The operation may have been done, or may yet be.
-    #[error("{UNKNOWN}{0}")]
     Unknown(String),
     /// The operation was done. It is unknown whether all clients concerned have received its events.
-    #[error("done, but it is unknown whether all clients have heard of it: {0}")]
     Unconfirmed(String),
     /// The value could not be encoded. Nothing was sent.
-    #[error("not done: the value can't be encoded")]
     Unencodable,
     /// The operation was done, but its reply does not decode as the type that this handle expects.
-    #[error("done, but the reply does not decode as the expected type")]
     Undecodable,
     /// The operation was done, but its reply is larger than a server can send.
-    #[error(
-        "done, but the reply is too large: it has {bytes} bytes, and the limit is {most}; ask for less at once"
-    )]
     ReplyTooLarge {
         /// Length of the reply.
         bytes: u64,
@@ -55,13 +47,10 @@ pub enum ResourceError {
         most: u64,
     },
     /// The value could not be encoded, or could not be read back from its encoding. Nothing was sent.
-    #[error("not done: {0}")]
     Refused(EncodingError),
     /// Events are missing because they arrived faster than this client took them.
-    #[error("events are missing: they arrived faster than this client took them")]
     Lagged,
     /// The path holds a resource of another kind.
-    #[error("{path} is {}, not {}", one(found), one(wanted))]
     WrongKind {
         /// The path.
         path: String,
@@ -73,23 +62,15 @@ pub enum ResourceError {
     /// The cluster has no level for this kind yet: not all servers are known to support it. In a new cluster,
     /// that lasts until each server has reported its kinds to the leader. If a release adds the kind, it lasts
     /// until that upgrade is finished. A call gets this error after it has waited for that in vain.
-    #[error(
-        "not all servers of the cluster know a kind of resource named {}, or their upgrade is not finished: see `atomix upgrade status`",
-        kind_name(.0)
-    )]
     UnknownKind(&'static str),
     /// The path is invalid. A path is `/` and a name, once or more, at most 512 bytes in total. Of a very
     /// long one, the error has the beginning.
-    #[error("not a path: {}", bad_path(.0))]
     BadPath(String),
     /// The configuration is invalid.
-    #[error("the configuration of {0} is invalid")]
     BadConfiguration(String),
     /// There is no resource, and it can't be created without a configuration.
-    #[error("there is nothing at {0} yet: open it with its configuration")]
     NotConfigured(String),
     /// The resource was created with another configuration.
-    #[error("{path} was created with the configuration {found}, not {wanted}")]
     OtherConfiguration {
         /// The path.
         path: String,
@@ -100,19 +81,14 @@ pub enum ResourceError {
     },
     /// The resource has stopped on all servers, because its code panicked, or because servers have different
     /// copies. The operation has changed nothing. See [`management::resume`](crate::management::resume).
-    #[error("{0}")]
     Stopped(String),
     /// The resource was deleted after this handle opened it.
-    #[error("the resource was deleted")]
     Deleted,
     /// The resource is in use and was not deleted.
-    #[error("{0} is in use")]
     InUse(String),
     /// The resource is not open in this session.
-    #[error("the resource is not open in this session")]
     NotOpen,
     /// The servers do not know the operation, or could not decode it: they run another version.
-    #[error("the cluster does not understand operation {operation} of a {kind}")]
     NotUnderstood {
         /// The kind of the resource.
         kind: &'static str,
@@ -120,17 +96,71 @@ pub enum ResourceError {
         operation: u16,
     },
     /// The call has taken effect, but has no result. The text names the reason.
-    #[error("{0}")]
     Done(String),
     /// A call of several steps has failed after some of them may have taken effect. Its effect is *unknown*.
-    #[error("partly done: {0}")]
     PartlyDone(String),
     /// The call has changed nothing. The text names the reason, for which this type has no other variant.
-    #[error("{0}")]
     Declined(String),
     /// The servers refused the token of a [fenced](crate::Handle::fenced) command. Nothing was changed.
-    #[error("refused: {0}")]
     Fenced(FenceRefusal),
+}
+
+impl fmt::Display for ResourceError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::NotDone(reason) => write!(f, "not done: {reason}"),
+            Self::Unknown(reason) => write!(f, "{UNKNOWN}{reason}"),
+            Self::Unconfirmed(reason) => {
+                write!(f, "done, but it is unknown whether all clients have heard of it: {reason}")
+            }
+            Self::Unencodable => write!(f, "not done: the value can't be encoded"),
+            Self::Undecodable => write!(f, "done, but the reply does not decode as the expected type"),
+            Self::ReplyTooLarge { bytes, most } => write!(
+                f,
+                "done, but the reply is too large: it has {bytes} bytes, and the limit is {most}; ask for less at once"
+            ),
+            Self::Refused(reason) => write!(f, "not done: {reason}"),
+            Self::Lagged => write!(f, "events are missing: they arrived faster than this client took them"),
+            Self::WrongKind { path, wanted, found } => {
+                write!(f, "{path} is {}, not {}", one(found), one(wanted))
+            }
+            Self::UnknownKind(kind) => write!(
+                f,
+                "not all servers of the cluster know a kind of resource named {}, or their upgrade is not finished: see `atomix upgrade status`",
+                kind_name(kind)
+            ),
+            Self::BadPath(path) => write!(f, "not a path: {}", bad_path(path)),
+            Self::BadConfiguration(path) => write!(f, "the configuration of {path} is invalid"),
+            Self::NotConfigured(path) => {
+                write!(f, "there is nothing at {path} yet: open it with its configuration")
+            }
+            Self::OtherConfiguration { path, wanted, found } => {
+                write!(f, "{path} was created with the configuration {found}, not {wanted}")
+            }
+            Self::Stopped(reason) => write!(f, "{reason}"),
+            Self::Deleted => write!(f, "the resource was deleted"),
+            Self::InUse(path) => write!(f, "{path} is in use"),
+            Self::NotOpen => write!(f, "the resource is not open in this session"),
+            Self::NotUnderstood { kind, operation } => {
+                write!(f, "the cluster does not understand operation {operation} of a {kind}")
+            }
+            Self::Done(reason) => write!(f, "{reason}"),
+            Self::PartlyDone(reason) => write!(f, "partly done: {reason}"),
+            Self::Declined(reason) => write!(f, "{reason}"),
+            Self::Fenced(reason) => write!(f, "refused: {reason}"),
+        }
+    }
+}
+
+/// A full quota, disk or queue is the source, so that a worker finds it through any wrapper.
+impl std::error::Error for ResourceError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::NotDone(reason @ (NotDone::Full | NotDone::OverQuota)) => Some(reason),
+            Self::Declined(text) | Self::PartlyDone(text) | Self::Unknown(text) => shortage::named_in(text),
+            _ => None,
+        }
+    }
 }
 
 fn bad_path(path: &str) -> String {
@@ -322,7 +352,14 @@ impl<E: Display> Display for CallError<E> {
     }
 }
 
-impl<E: fmt::Debug + Display> std::error::Error for CallError<E> {}
+impl<E: fmt::Debug + Display> std::error::Error for CallError<E> {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            CallError::Refused(_) => None,
+            CallError::Resource(error) => error.source(),
+        }
+    }
+}
 
 impl<E> From<ResourceError> for CallError<E> {
     fn from(error: ResourceError) -> Self {

@@ -121,6 +121,8 @@ pub mod receipts;
 mod registry;
 mod request;
 pub mod revocation;
+#[doc(hidden)]
+pub mod shortage;
 mod state;
 pub mod transaction;
 mod ttl;
@@ -160,7 +162,7 @@ pub use crate::client::joinable::Joinable;
 pub use crate::client::opening::Opening;
 pub use crate::client::per_session::{PerSession, keep_trying};
 #[doc(hidden)]
-pub use crate::client::retry::{Backoff, is_shortage};
+pub use crate::client::retry::Backoff;
 pub use crate::client::stream::{Resubscribing, StreamItem};
 pub use crate::client::value_watch::{ValueWatch, WatchEvent};
 pub use crate::client::view::{Content, Fact, View, ViewChange, ViewChanges};
@@ -181,6 +183,8 @@ pub use crate::registry::local::SharedState;
 pub use crate::registry::releases::RELEASES;
 #[doc(hidden)]
 pub use crate::registry::snapshot::{StoredResource, stored_resources, stored_resources_with_ids};
+#[doc(hidden)]
+pub use crate::shortage::is_shortage;
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 #[doc(hidden)]
 pub use crate::state::hooks::Hooks;

@@ -83,6 +83,8 @@ impl Atomix {
 
     /// Returns a client that connects when it is first used.
     pub(crate) fn lazy(options: ClientOptions, transport: Arc<dyn Transport>, routes: GuestRoutes) -> Self {
+        #[cfg(feature = "collections")]
+        crate::families::register_errors();
         let states = watch::Sender::new(ClientState::Suspended);
         Atomix { inner: Arc::new(Inner { options, transport, routes, client: OnceCell::new(), states }) }
     }

@@ -4,27 +4,24 @@ use std::fmt;
 
 use atomix_resource::encoding::EncodingError;
 use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::shortage::FullQueue;
 use atomix_resource::stream::StreamEnd;
 use atomix_resource::text::brief;
 use atomix_resource::{Effect, HasEffect, ResourceError};
-use thiserror::Error;
 
 use super::op::{Full, Rejected};
 
 /// Why an operation of a queue failed.
-#[derive(Clone, PartialEq, Eq, Error)]
+#[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum QueueError {
     /// The queue has as many items as it may have. Nothing was added.
-    #[error("not done: the queue is full")]
     Full,
     /// Too many clients wait for items already.
-    #[error("not done: too many clients wait for items")]
     TooManyWait,
     /// An item does not decode as the type of this handle. It was removed by
     /// [`DistributedQueue::pop`](super::DistributedQueue::pop), and has returned to its place after
     /// [`DistributedQueue::take`](super::DistributedQueue::take). [`HasEffect::effect`] tells these apart.
-    #[error("an item can't be read: {reason}; it holds {}", brief(value))]
     Unreadable {
         /// The value, as JSON.
         value: String,
@@ -32,11 +29,46 @@ pub enum QueueError {
         reason: EncodingError,
     },
     /// The stream of changes has ended.
-    #[error(transparent)]
-    Ended(#[from] StreamEnd),
+    Ended(StreamEnd),
     /// The operation was not done, or its outcome is unknown.
-    #[error(transparent)]
-    Resource(#[from] ResourceError),
+    Resource(ResourceError),
+}
+
+impl fmt::Display for QueueError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Full => write!(f, "not done: the queue is full"),
+            Self::TooManyWait => write!(f, "not done: too many clients wait for items"),
+            Self::Unreadable { value, reason } => {
+                write!(f, "an item can't be read: {reason}; it holds {}", brief(value))
+            }
+            Self::Ended(error) => fmt::Display::fmt(error, f),
+            Self::Resource(error) => fmt::Display::fmt(error, f),
+        }
+    }
+}
+
+/// A full quota, disk or queue is the source, so that a worker finds it through any wrapper.
+impl std::error::Error for QueueError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Full => Some(&FullQueue),
+            Self::Resource(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<StreamEnd> for QueueError {
+    fn from(error: StreamEnd) -> Self {
+        QueueError::Ended(error)
+    }
+}
+
+impl From<ResourceError> for QueueError {
+    fn from(error: ResourceError) -> Self {
+        QueueError::Resource(error)
+    }
 }
 
 impl QueueError {

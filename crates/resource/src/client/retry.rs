@@ -1,10 +1,7 @@
 //! The one retry policy of handles: which errors pass, and how long to pause before the next attempt.
 
-use std::error::Error;
-use std::iter::successors;
 use std::time::Duration;
 
-use atomix_session::NotDone;
 use atomix_session::Session;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{Rng, SeedableRng};
@@ -55,20 +52,6 @@ pub(crate) async fn pause_after_conflict(
 fn share_of(time: Duration, session: &dyn Session, salt: u64) -> Duration {
     let seed = session.id().0.rotate_left(40) ^ salt.rotate_left(20) ^ session.now().0;
     time * Xoshiro256PlusPlus::seed_from_u64(seed).next_u32() / u32::MAX
-}
-
-/// Returns whether an error of a handler says that a full quota, disk or queue has refused a write.
-///
-/// It compares texts, because most error types of handles show a cause without naming it as their source.
-#[doc(hidden)]
-#[must_use]
-pub fn is_shortage(error: &(dyn Error + 'static)) -> bool {
-    let causes = [NotDone::OverQuota.to_string(), NotDone::Full.to_string()];
-    // A faulty error could be its own source.
-    successors(Some(error), |error| (*error).source()).take(16).map(ToString::to_string).any(|text| {
-        let is_full_queue = text.contains("not done: ") && text.ends_with(": the queue is full");
-        is_full_queue || causes.iter().any(|cause| text.contains(cause))
-    })
 }
 
 /// Returns whether a later attempt may succeed, in this session or in a later one.

@@ -7,33 +7,61 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Effect, HasEffect};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
-use thiserror::Error;
 
 use crate::encoding::{Any, Encoding, decode_key, decode_postcard, decode_value};
 use crate::error::ResourceError;
+use crate::shortage;
 
 /// Why a transaction, or one of its reads, has no result.
 ///
 /// After each variant but [`TransactionError::Resource`], the transaction has changed nothing.
-#[derive(Clone, Debug, PartialEq, Eq, Error)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionError {
     /// A condition does not hold.
-    #[error("not done: {0} does not hold")]
     Unmet(Part),
     /// A resource has refused an effect. For example, a queue is full, or the task in progress is lost.
-    #[error("not done: {0} was refused: {1}")]
     Refused(Part, Refusal),
     /// Another task or client has changed what the transaction has read.
     /// [`Transaction::run`](super::Transaction::run) returns this only after 30 s of such conflicts.
-    #[error("not done: the result of {0} has changed since the transaction has read it")]
     Conflict(Part),
     /// A part can't be carried out. For example, the client lacks a right, or the resource was deleted.
-    #[error("not done: {0}: {reason}", reason = without_effect(.1))]
     Failed(Part, ResourceError),
     /// The transaction as a whole was not done, or its outcome is unknown.
-    #[error(transparent)]
-    Resource(#[from] ResourceError),
+    Resource(ResourceError),
+}
+
+impl fmt::Display for TransactionError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Unmet(part) => write!(f, "not done: {part} does not hold"),
+            Self::Refused(part, cause) => write!(f, "not done: {part} was refused: {cause}"),
+            Self::Conflict(part) => {
+                write!(f, "not done: the result of {part} has changed since the transaction has read it")
+            }
+            Self::Failed(part, cause) => {
+                write!(f, "not done: {part}: {reason}", reason = without_effect(cause))
+            }
+            Self::Resource(error) => fmt::Display::fmt(error, f),
+        }
+    }
+}
+
+/// A full quota, disk or queue is the source, so that a worker finds it through any wrapper.
+impl std::error::Error for TransactionError {
+    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
+        match self {
+            Self::Refused(_, refusal) => shortage::named_in(&refusal.to_string()),
+            Self::Failed(_, error) | Self::Resource(error) => error.source(),
+            _ => None,
+        }
+    }
+}
+
+impl From<ResourceError> for TransactionError {
+    fn from(error: ResourceError) -> Self {
+        TransactionError::Resource(error)
+    }
 }
 
 fn without_effect(error: &ResourceError) -> String {

@@ -53,6 +53,22 @@ async fn an_outage_kills_no_task_and_a_task_that_always_fails_blocks_none() -> R
 }
 
 #[tokio::test]
+async fn a_full_queue_uses_an_attempt_only_if_that_is_the_single_one() -> Result {
+    let cluster = atomix_sim::cluster(1).await?;
+    let atomix = cluster.client().await?;
+    let full = atomix.task_queue::<u32>("/full", QueueSettings::default().capacity(1)).await?;
+    full.submit(&0).await?;
+    for (path, attempts, dead) in [("/once", 1, 1), ("/twice", 2, 0)] {
+        let tasks = atomix.task_queue::<u32>(path, QueueSettings::default().attempts(attempts)).await?;
+        tasks.submit(&7).await?;
+        let work = tasks.work(async |task: u32| full.submit(&task).await.map_err(atomix::Error::from));
+        assert!(tokio::time::timeout(3 * SECOND, work).await.is_err());
+        assert_eq!(tasks.counts().await?.dead, dead, "{path}");
+    }
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_worker_that_is_aborted_as_its_client_closes_uses_no_attempt() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let atomix = cluster.client().await?;

@@ -87,7 +87,7 @@ fn logs_of_released_versions_slow_workers_down_by_their_own_rules() {
 #[test]
 fn a_worker_whose_handler_finds_no_room_slows_down_and_uses_no_attempt() {
     let loopback = loopback();
-    let tasks = numbers(&loopback, defaults().attempts(1));
+    let tasks = numbers(&loopback, defaults().attempts(2));
     ready(tasks.submit_all(0..100)).unwrap();
     let (runs, is_full) = (Cell::new(0), Cell::new(true));
     let mut worker = pin!(tasks.work(async |_| {

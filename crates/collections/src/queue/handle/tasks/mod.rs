@@ -118,8 +118,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// next task. Under backpressure from the client or the servers, the worker waits.
     ///
     /// The error may have any type. The task keeps the text of a [`Failure`](crate::queue::Failure), a
-    /// string, an `io::Error`, a `Box<dyn Error>` or an error of this crate. Of other errors it keeps the
-    /// name of their type.
+    /// string, an `io::Error`, a `Box<dyn Error>` or an error of Atomix. Of other errors it keeps the
+    /// name of their type, and a full quota, disk or queue behind them uses an attempt. So convert them to a
+    /// `Failure`.
     ///
     /// # Errors
     /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client opens

@@ -214,9 +214,17 @@ impl TaskClaim {
             tracing::warn!(queue, task, attempt, error = text, task_text = %task, "a worker has not done its task");
         }
         if is_shortage {
-            retry = Retry::Postponed(milliseconds(self.shortage.note(self.hold.session().now())));
+            let delay = self.shortage.note(self.hold.session().now());
+            if !self.is_single_attempt() {
+                retry = Retry::Postponed(milliseconds(delay));
+            }
         }
         Fail { request: self.attempt.0.request, error: text, retry }
+    }
+
+    /// Returns whether the queue allows one attempt. Only the handler may then ask for another run.
+    fn is_single_attempt(&self) -> bool {
+        self.attempt.is_last() && self.attempt.number() == 1
     }
 
     fn end_with(self, call: Call<bool>) -> Report {

@@ -1,9 +1,11 @@
 //! What a handler reports instead of a result.
 
 use std::any::{TypeId, type_name};
+use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::{self, Display, Write};
 use std::iter::successors;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, ptr};
 
@@ -17,13 +19,20 @@ use crate::queue::settings::milliseconds;
 /// Stands for the middle of a long error.
 const GAP: &str = "\n[...]\n";
 
+/// Turns the address of an error of one type into a trait object.
+type Cast = fn(*const ()) -> *const (dyn Error + 'static);
+
+/// The error types of the crates that this one can't name: see [`Failure::recognize`].
+static FURTHER_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new());
+
 /// Why a handler has not done its task, and when the task should run again.
 ///
 /// `?` converts errors and texts to a `Failure`, with the texts of their sources. The task then runs again
 /// after the [backoff](crate::queue::QueueSettings::backoff) of its queue, if it has attempts left.
 ///
 /// A full quota, disk or queue of Atomix is no fault of the task. `?` [postpones](Failure::postpone) the task for
-/// such an error. While the shortage lasts, that delay grows from 1 s to 30 s, and the worker slows down.
+/// such an error, and for any error that has it as a source. While the shortage lasts, that delay grows from 1 s to
+/// 30 s, and the worker slows down. In a queue with a single attempt, the task is dead instead.
 ///
 /// ```
 /// use std::time::Duration;
@@ -50,9 +59,25 @@ pub struct Failure {
 impl Failure {
     /// Creates a failure from anything that has a text. Above 1,024 bytes, the queue keeps its beginning and
     /// its end, because a traceback has its cause in the last line.
+    ///
+    /// This finds a shortage in Atomix's errors, also in boxed ones. For an error type of your own, use `?` or
+    /// `Failure::from`, which can follow its sources.
     #[must_use]
     pub fn new(error: impl Display) -> Self {
-        let mut text = error.to_string();
+        let is_shortage = Failure::of_known(&error).is_some_and(|known| known.is_shortage);
+        Failure { is_shortage, ..Failure::of_text(error.to_string()) }
+    }
+
+    /// Lets [`Failure::new`] and `work` read the errors of a type, which must have no lifetime parameter.
+    #[doc(hidden)]
+    pub fn recognize<E: Error + 'static>() {
+        fn cast<K: Error + 'static>(error: *const ()) -> *const (dyn Error + 'static) {
+            error.cast::<K>()
+        }
+        FURTHER_TYPES.lock().unwrap_or_else(PoisonError::into_inner).insert(TypeId::of::<E>(), cast::<E>);
+    }
+
+    fn of_text(mut text: String) -> Self {
         if text.len() > ERROR_BYTES {
             let kept = (ERROR_BYTES - GAP.len()) / 2;
             text.replace_range(
@@ -95,16 +120,25 @@ impl Failure {
                 let _ = write!(text, ": {source}");
             }
         }
-        Failure { is_shortage: is_shortage(error), ..Failure::new(text) }
+        Failure { is_shortage: is_shortage(error), ..Failure::of_text(text) }
     }
 
     /// Converts the error of [`work`](crate::DistributedTaskQueue::work). That method was released without a
     /// bound on the error's type, so this can only recognise common types.
+    pub(super) fn of_any<E>(error: &E) -> Self {
+        Failure::of_known(error).unwrap_or_else(|| {
+            Failure::new(format_args!(
+                "an error of the type `{}`; return a `Failure` to keep its text",
+                type_name::<E>()
+            ))
+        })
+    }
+
     #[expect(
         unsafe_code,
         reason = "`Any` needs a `'static` type, and a further bound would break released programs"
     )]
-    pub(super) fn of_any<E>(error: &E) -> Self {
+    fn of_known<E>(error: &E) -> Option<Self> {
         /// # Safety
         /// The lifetimes in `E` may be shorter than those in `K`. So `convert` must keep nothing that it
         /// borrows.
@@ -116,8 +150,8 @@ impl Failure {
         // SAFETY: each function only copies texts.
         let known = unsafe {
             if_is(error, Failure::clone)
-                .or_else(|| if_is(error, |text: &&str| Failure::new(text)))
-                .or_else(|| if_is(error, |text: &String| Failure::new(text)))
+                .or_else(|| if_is(error, |text: &&str| Failure::of_text((*text).to_owned())))
+                .or_else(|| if_is(error, |text: &String| Failure::of_text(text.clone())))
                 .or_else(|| if_is(error, |error: &io::Error| Failure::with_sources(error)))
                 .or_else(|| if_is(error, |error: &MapError| Failure::with_sources(error)))
                 .or_else(|| if_is(error, |error: &QueueError| Failure::with_sources(error)))
@@ -128,11 +162,11 @@ impl Failure {
                     if_is::<E, Box<dyn Error + Send + Sync>>(error, |error| Failure::with_sources(&**error))
                 })
         };
-        known.unwrap_or_else(|| {
-            Failure::new(format_args!(
-                "an error of the type `{}`; return a `Failure` to keep its text",
-                type_name::<E>()
-            ))
+        known.or_else(|| {
+            let cast =
+                *FURTHER_TYPES.lock().unwrap_or_else(PoisonError::into_inner).get(&typeid::of::<E>())?;
+            // SAFETY: the cast is that of `E`, so it points to `error` with the right type.
+            Some(Failure::with_sources(unsafe { &*cast(ptr::from_ref(error).cast()) }))
         })
     }
 }
@@ -158,6 +192,10 @@ mod tests {
     #[derive(Debug, thiserror::Error)]
     #[error("the mail was not sent")]
     struct NotSent(#[source] io::Error);
+
+    #[derive(Debug, thiserror::Error)]
+    #[error(transparent)]
+    struct Wrapper(QueueError);
 
     #[test]
     fn errors_of_common_types_keep_their_text() {
@@ -186,7 +224,12 @@ mod tests {
     #[test]
     fn only_a_lack_of_room_uses_no_attempt() {
         let over_quota = || ResourceError::NotDone(NotDone::OverQuota);
+        Failure::recognize::<Wrapper>();
         let shortages = [
+            Failure::new(QueueError::Full),
+            Failure::of_any(&Wrapper(QueueError::Full)),
+            Failure::from(NotSent(io::Error::other(QueueError::Full))),
+            Failure::from(ResourceError::with_effect_of(&QueueError::Full)),
             Failure::from(over_quota()),
             Failure::from(QueueError::Full),
             Failure::from(MapError::from(ResourceError::NotDone(NotDone::Full))),
@@ -195,7 +238,7 @@ mod tests {
         ];
         assert!(shortages.iter().all(|failure| failure.is_shortage));
         assert!(!Failure::from(ResourceError::NotDone(NotDone::TooLarge)).is_shortage);
-        assert!(!Failure::from("the printer says: the queue is full").is_shortage);
+        assert!(!Failure::from("the printer says: not done: the queue is full").is_shortage);
         assert!(!Failure::permanent(over_quota()).is_shortage);
     }
 }
