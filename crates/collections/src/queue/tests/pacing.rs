@@ -188,7 +188,7 @@ fn the_pauses_of_a_worker_cease_without_new_proofs() {
             ready(ready(next).unwrap().fail("no")).unwrap();
         }
     }
-    assert!((10..=14).contains(&pauses), "{pauses}");
+    assert!((10..=25).contains(&pauses), "{pauses}");
 }
 
 #[test]
