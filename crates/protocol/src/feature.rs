@@ -122,6 +122,7 @@ features! {
     /// A grant passes over a gateway's caller that has stopped waiting, and a silent holder is protected once.
     AbsentCallers: "(0.1.4 absent callers)", V0_1_4, Registry;
     /// A worker or a shard's owner counts as faulty only if the same work has succeeded elsewhere.
+    /// A rerun replaces the value of a waiting task, and an interruption uses up a task's single attempt.
     Evidence: "(0.1.4 evidence)", V0_1_4, Registry;
 }
 

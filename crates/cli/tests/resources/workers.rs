@@ -88,7 +88,7 @@ async fn a_late_command_goes_on_until_its_task_is_lost() {
 
 #[tokio::test]
 async fn a_stopped_run_uses_up_no_attempt() {
-    let (_cluster, shell) = with_tasks("a", "--attempts 1").await;
+    let (_cluster, shell) = with_tasks("a", "--attempts 2").await;
     for way in ["twice", "timeout", "group", "interrupt"] {
         let limit = if way == "timeout" { "--stop-timeout 10ms" } else { "" };
         let mut run = shell.start(&format!("tasks run /t {limit} -- sh job"));

@@ -23,6 +23,8 @@
 //! | returns an error for a full quota, disk or queue | does not count | runs again after 1 to 30 s |
 //! | is not called, because the task does not decode | does not count | goes to a worker that can decode it |
 //!
+//! With a single [attempt](QueueSettings::attempts), each run counts, unless the handler postpones its task.
+//!
 //! A task has one valid owner at a time. The worker cancels a handler when it hears that the task is lost,
 //! and that takes a moment. Until then the handler may run beside the next one, but neither its result nor
 //! its [fenced](Attempt) writes count.

@@ -80,6 +80,9 @@ impl Timing {
 
 impl QueueSettings {
     /// An item that was handed out this many times, and returned each time, is put aside as dead.
+    ///
+    /// With 1, a task runs at most once, unless the program postpones it or gives it back. So it is also dead if
+    /// its worker is stopped in the middle, or if its handler meets a full quota, disk or queue.
     #[must_use]
     #[doc(alias("retries", "max_attempts"))]
     pub fn attempts(mut self, attempts: u32) -> Self {

@@ -72,7 +72,7 @@ async fn a_full_queue_uses_an_attempt_only_if_that_is_the_single_one() -> Result
 async fn a_worker_that_is_aborted_as_its_client_closes_uses_no_attempt() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let atomix = cluster.client().await?;
-    let settings = QueueSettings::default().attempts(1);
+    let settings = QueueSettings::default().attempts(2);
     let tasks = atomix.task_queue::<u32>("/tasks", settings).await?;
     tasks.submit_all(0..8).await?;
     let worker = tokio::spawn(tasks.worker().concurrency(8).run(async |_, _| pending().await));
@@ -80,7 +80,9 @@ async fn a_worker_that_is_aborted_as_its_client_closes_uses_no_attempt() -> Resu
     assert_eq!(tasks.counts().await?.in_hand, 8);
     worker.abort();
     atomix.close().await?;
-    assert_eq!(cluster.client().await?.task_queue::<u32>("/tasks", settings).await?.counts().await?.due, 8);
+    let other = cluster.client().await?;
+    let waiting = other.task_queue::<u32>("/tasks", settings).await?.list(TaskState::Waiting, None).await?;
+    assert_eq!(Vec::from_iter(waiting.iter().map(|task| task.attempts)), [0; 8]);
     Ok(())
 }
 

@@ -270,7 +270,8 @@ impl Queue {
         let Some(mut task) = self.in_hand.remove(&grant.task) else { return true };
         task.item.returned = Some(because);
         let is_interrupted = because == Returned::GivenBack && grant.is_claim();
-        let is_free_interruption = is_interrupted && task.interrupt() <= FREE_INTERRUPTIONS;
+        let runs_once = self.settings.limits.attempts == Some(1) && cx.is_on(Feature::Evidence);
+        let is_free_interruption = is_interrupted && !runs_once && task.interrupt() <= FREE_INTERRUPTIONS;
         if because == Returned::Cancelled || is_free_interruption {
             // This does not count as an attempt.
             task.item.attempts = task.item.attempts.saturating_sub(1);

@@ -133,7 +133,7 @@ fn a_handler_extends_its_time_up_to_the_limit_and_is_then_cancelled() {
 #[test]
 fn a_worker_keeps_its_limit_and_stops_gracefully() {
     let loopback = loopback();
-    let tasks = numbers(&loopback, defaults().attempts(1));
+    let tasks = numbers(&loopback, defaults().attempts(2));
     ready(tasks.submit_all(0..10)).unwrap();
     let (begun, finish, (stop, stopped)) = (Cell::new(0), Notify::new(), oneshot::channel::<()>());
     let handler = async |task: u8, attempt: Attempt| {
@@ -161,18 +161,36 @@ fn a_worker_keeps_its_limit_and_stops_gracefully() {
 #[test]
 fn only_the_expiry_of_a_workers_session_uses_up_an_attempt() {
     let loopback = loopback();
-    let tasks = numbers(&loopback, defaults().attempts(1));
+    let tasks = numbers(&loopback, defaults().attempts(2));
     ready(tasks.submit(&1)).unwrap();
     for end in [None, Some(Loopback::close as fn(&Loopback, _)), Some(Loopback::expire)] {
         assert_eq!(only(&tasks, TaskState::Waiting).attempts, 0);
         let session = loopback.session();
-        let worker = ready(Numbers::open(&session, "/q", defaults().attempts(1))).unwrap();
+        let worker = ready(Numbers::open(&session, "/q", defaults().attempts(2))).unwrap();
         let mut work = pin!(worker.work(async |_| pending::<Result<(), ()>>().await));
         assert!(poll(&mut work).is_pending());
         assert_eq!(only(&tasks, TaskState::InHand).attempts, 1);
         end.inspect(|end| end(&loopback, session.id()));
     }
-    assert_eq!(only(&tasks, TaskState::Dead).errors[0].text, "the session of the worker has ended");
+    let task = only(&tasks, TaskState::Waiting);
+    assert_eq!((task.attempts, &task.errors[0].text[..]), (1, "the session of the worker has ended"));
+}
+
+#[test]
+fn a_single_attempt_is_not_repeated_after_an_interruption() {
+    for (loopback, dead) in [(loopback(), 2), (Loopback::new(without_evidence()), 1)] {
+        let tasks = numbers(&loopback, defaults().attempts(1));
+        ready(tasks.submit_all([1, 2])).unwrap();
+        assert!(poll(&mut pin!(tasks.work(async |_| pending::<Result<(), ()>>().await))).is_pending());
+        let (stop, stopped) = oneshot::channel::<()>();
+        let mut worker = pin!(tasks.worker().grace(SECOND).run_until(stopped, async |_, _| pending().await));
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        drop(stop);
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        loopback.advance(SECOND);
+        assert_eq!(poll(&mut worker), Poll::Ready(Ok(())));
+        assert_eq!(ready(tasks.counts()).unwrap().dead, dead);
+    }
 }
 
 #[test]
@@ -301,29 +319,29 @@ fn a_client_that_closes_gives_back_all_tasks_behind_any_number_of_resources() {
     let session = loopback.session();
     let open = |number| ready(DistributedQueue::<u8>::open(&session, &format!("/other/{number}"))).unwrap();
     let _others: Vec<_> = (0..200).map(open).collect();
-    let worker = ready(Numbers::open(&session, "/q", defaults().attempts(1))).unwrap();
+    let worker = ready(Numbers::open(&session, "/q", defaults().attempts(2))).unwrap();
     ready(worker.submit_all([7; 300])).unwrap();
     let _taken: Vec<_> = (0..300).map(|_| take(&worker)).collect();
     loopback.close(session.id());
     loopback.snapshot_and_restore(register(Registry::new()));
     loopback.settle();
-    assert_eq!(ready(numbers(&loopback, defaults().attempts(1)).counts()).unwrap().due, 300);
+    assert_eq!(ready(numbers(&loopback, defaults().attempts(2)).counts()).unwrap().due, 300);
 }
 
 #[test]
 fn a_task_that_hangs_dies_in_a_program_that_keeps_dropping_its_worker() {
     let loopback = loopback();
-    let tasks = numbers(&loopback, defaults().attempts(1));
+    let tasks = numbers(&loopback, defaults().attempts(2).backoff(Duration::ZERO, Duration::ZERO));
     ready(tasks.submit_all([1, 2])).unwrap();
     let begun = RefCell::new(Vec::new());
-    for _ in 0..5 {
+    for _ in 0..6 {
         let handler = async |task| {
             begun.borrow_mut().push(task);
             pending::<Result<(), ()>>().await
         };
         assert!(poll(&mut pin!(tasks.work(handler))).is_pending());
     }
-    assert_eq!(begun.take(), [1, 1, 1, 1, 2]);
+    assert_eq!(begun.take(), [1, 1, 1, 1, 1, 2]);
     assert!(only(&tasks, TaskState::Dead).errors[0].text.contains("dropped or closed"));
 }
 

@@ -109,10 +109,7 @@ impl<'a> Attempts<'a> {
             Ok(_) if task.valid_for().is_zero() => {
                 return Ok(lost("before the command ended by itself: check what it has done"));
             }
-            Ok((Ending::Interrupted, _)) => {
-                self.report(task.give_back()).await;
-                return Ok(End::GivenBack(None));
-            }
+            Ok((Ending::Interrupted, _)) => return Ok(self.interrupt(task, None).await),
             Ok((Ending::Exited(status), last_words)) => (status, last_words),
         };
         Ok(self.conclude(task, status, &last_words, &shutdown).await)
@@ -157,6 +154,17 @@ impl<'a> Attempts<'a> {
         Ok((ended.map_err(|error| job::unsupervised(&error))?, last_words))
     }
 
+    /// Reports a command that a signal has ended. A task with a single attempt must not run again.
+    async fn interrupt(&self, task: TakenTask<Any>, code: Option<u8>) -> End {
+        if task.attempt().is_last() && task.attempt().number() == 1 {
+            let error = "a signal has ended the only attempt, so the task is dead";
+            self.report(task.fail(error)).await;
+            return End::Exited { code: code.unwrap_or(Exit::Interrupted as u8), error: Some(error.into()) };
+        }
+        self.report(task.give_back()).await;
+        End::GivenBack(code)
+    }
+
     /// Reports the result of a command that has exited.
     async fn conclude(
         &self,
@@ -175,8 +183,7 @@ impl<'a> Attempts<'a> {
             return End::NotStarted(code);
         }
         if self.has_died_of_shutdown(status, shutdown).await {
-            self.report(task.give_back()).await;
-            return End::GivenBack(Some(code));
+            return self.interrupt(task, Some(code)).await;
         }
         let exit = describe(code);
         let error = if last_words.is_empty() { exit.clone() } else { format!("{exit}: {last_words}") };

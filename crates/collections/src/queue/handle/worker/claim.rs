@@ -169,6 +169,9 @@ impl TaskClaim {
         };
         Some(match result {
             Some(result) => self.report(result),
+            None if self.is_single_attempt() => {
+                self.report(Err(Failure::new("the worker has stopped, and has cancelled the only attempt")))
+            }
             None => self.give_back(),
         })
     }

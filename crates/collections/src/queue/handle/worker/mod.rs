@@ -82,8 +82,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// [`Worker::run_until`], all handlers run within the worker's future, as with `join!`. So they may borrow, but
 /// use one core together.
 ///
-/// A worker that fails five tasks in a row slows down until it succeeds. Its pauses grow from 100 ms to 30 s, as
-/// long as other workers don't fail. So one broken instance does not use up the attempts of a backlog.
+/// If a worker keeps failing tasks that other workers then do, it pauses between tasks for up to 5 s, until it
+/// succeeds. So one broken instance does not use up the attempts of a backlog.
 ///
 /// If a task was in progress at two crashes in a row, it may have caused them. Its worker then begins no
 /// other task until this one has ended, for 30 s at most. So a task that ends its process does not use up all
@@ -124,7 +124,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     }
 
     /// Waits at most this long for its handlers when it stops. Then it cancels them, and gives their tasks
-    /// back without using up an attempt. By default it waits for all.
+    /// back without using up an attempt, unless a task has only one. By default it waits for all.
     pub fn grace(self, grace: Duration) -> Self {
         Worker { grace, ..self }
     }
