@@ -49,6 +49,18 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
 fn unhealthy_instance(participant: &Participant) -> Option<Finding> {
     let trouble = participant.detail.strip_prefix(FAILING)?;
     let Participant { client, path, .. } = participant;
+    if participant.kind == "shards" && trouble.starts_with("shard ") {
+        let remedy = format!(
+            "repair the data of that shard, or its handler; `atomix holders {}` shows its member, whose log has more",
+            argument(path)
+        );
+        return Some(Finding::new(
+            Severity::Warning,
+            Subject::SickInstance,
+            &format!("at {path}, {trouble}"),
+            &remedy,
+        ));
+    }
     let errors = match &*participant.kind {
         "queue" => format!("`atomix tasks list {}` shows the errors", argument(path)),
         "shards" => format!("`atomix shards status {}` shows the members", argument(path)),

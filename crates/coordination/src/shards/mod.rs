@@ -10,9 +10,9 @@
 //! **A restart moves nothing.** A member has a name. When its process ends, its shards wait for a
 //! [grace period](ShardMember::grace). A process that joins with the same name gets them.
 //!
-//! **An unhealthy member loses its shards.** If most of its handlers keep failing, or it keeps restarting, it
-//! is suspended for a while, unless no other member is sound. A member that hangs during a hand-over loses
-//! its [session](ShardMember::stop_timeout).
+//! **An unhealthy member loses its shards.** A shard whose handler or process keeps failing gets a trial at a
+//! sound member, and stays for a while if it runs there. If it fails there too, it returns, and `atomix doctor`
+//! names it. A member that hangs during a hand-over loses its [session](ShardMember::stop_timeout).
 //!
 //! **A name has one active process.** A second process with the name is a standby. It takes over when the
 //! first one has gone.

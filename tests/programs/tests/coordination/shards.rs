@@ -183,7 +183,7 @@ fn scenario(world: &mut World, count: u32) {
     for change in test_sizes::cases(changes) {
         let members = model.members();
         let member = members[world.random(0..members.len() as u64) as usize];
-        // A third short life in a row would suspend the member, which moves its shards (L30).
+        // A third short life in a row would move a shard for a trial (L30).
         hits[member] += 1;
         if hits[member] >= 3 {
             world.run_for(60 * SECOND);
@@ -203,7 +203,7 @@ fn scenario(world: &mut World, count: u32) {
 
 /// Waits until these members work on all shards, and nothing has moved for a second.
 fn rest(world: &mut World, model: &Model, members: &[usize]) -> Vec<usize> {
-    // Drawn faults can suspend a member, and its probation follows.
+    // Drawn faults can lead to a trial, and a loan follows.
     let deadline = now() + 300 * SECOND;
     loop {
         let before = (model.spread_over(members), model.grants.get());

@@ -96,9 +96,10 @@ impl ShardMember {
     /// Names the release of this program, such as its version or the tag of its image. Then a rolling deployment
     /// moves each shard about once.
     ///
-    /// While members differ in their releases, a new member takes no shards from others. Those of a member that
-    /// leaves go to the release that has joined last. The spread becomes even when one release is left, or two
-    /// minutes after the last member has come or gone.
+    /// While members differ in their releases, the release that has joined last takes only one shard from the
+    /// others, so that a canary has work. It takes none from a member that has just one. It also gets the shards
+    /// of each member that leaves. The spread becomes even when one release is left, or two minutes after the last
+    /// member has come or gone.
     pub fn release(self, release: impl Into<String>) -> Self {
         ShardMember { release: Some(release.into()), ..self }
     }
@@ -114,7 +115,7 @@ impl ShardMember {
     /// | The shard must move. | [`Shard::stopping`] resolves. The shard moves when the handler has returned, or after the [stop timeout](ShardMember::stop_timeout). |
     /// | The shard is lost. | The handler is dropped at once. It starts again if the member gets the shard back. |
     /// | The handler returns, fails or panics. | The shard is released. The handler starts again after 100 ms, which double up to 10 s. Other shards go on. |
-    /// | Most handlers keep failing. | If another member is sound, this one is suspended: it has no shards for 30 s, which double up to 5 minutes. |
+    /// | A handler keeps failing. | The shard gets a trial at a sound member. If it runs there, it stays for one to five minutes. Otherwise it returns. |
     /// | The session ends. | All shards are lost. If the client recovers, the member joins again. |
     /// | This future is dropped. | All handlers are dropped, and the shards wait for a [restart](Departure::Restart). |
     ///

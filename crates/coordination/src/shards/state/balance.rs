@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_resource::{Context, Index};
+use atomix_resource::{Context, Feature, Index};
 
-use super::quotas::{Load, quotas};
+use super::health::Stage;
+use super::quotas::{Load, free_one_for_canary, quotas};
 use super::{Member, MemberId, Shards, Slot};
 use crate::shards::layout::ShardId;
 
@@ -14,7 +15,7 @@ const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
 
 impl Shards {
     /// Returns the release of a member's active process.
-    fn release_of(&self, member: &Member) -> Option<Option<&str>> {
+    pub(super) fn release_of(&self, member: &Member) -> Option<Option<&str>> {
         Some(self.terms_of(member.process?).and_then(|terms| terms.release.as_deref()))
     }
 
@@ -38,6 +39,10 @@ impl Shards {
     /// Assigns all shards, and begins the handovers that follow from that. A second call moves nothing. `joiner`
     /// is a member that has just come.
     pub(super) fn rebalance(&mut self, cx: &mut Context<'_>, joiner: Option<MemberId>) {
+        let is_current = cx.is_on(Feature::Evidence);
+        if is_current {
+            self.supervision.legacy.clear(cx);
+        }
         let mut assigned: BTreeMap<_, _> = self.members.keys().map(|member| (*member, Vec::new())).collect();
         let mut loose = Vec::new();
         for (shard, slot) in &self.slots {
@@ -51,25 +56,35 @@ impl Shards {
             is_absent: member.process.is_none(),
             is_new: joiner == Some(*id),
             rank: member.process.and_then(|process| self.terms_of(process)).map(|terms| terms.rank),
-            limit: self.supervision.health.limit_of(&member.name),
+            limit: self.supervision.legacy.limit_of(&member.name),
             is_deployed: deployed.is_some() && self.release_of(member) == deployed,
         });
+        let mut loads = Vec::from_iter(loads);
+        if is_current && deployed.is_some() && loose.is_empty() {
+            free_one_for_canary(&mut loads);
+        }
 
         let mut room = BTreeMap::new();
-        for (member, quota) in quotas(self.slots.len(), loads.collect(), deployed.is_some()) {
+        for (member, quota) in quotas(self.slots.len(), loads, deployed.is_some()) {
             let mut shards = assigned.remove(&member).unwrap_or_default();
             if shards.len() > quota {
-                // A shard on which the member does not work yet moves for free.
-                shards.sort_by_cached_key(|shard| !self.is_served_by(shard, member));
+                // A shard on which the member does not work yet moves for free. A faulty one moves last.
+                shards.sort_by_cached_key(|shard| {
+                    (self.stage_of(shard) != Stage::Faulty, !self.is_served_by(shard, member))
+                });
                 loose.extend(shards.drain(quota..));
             }
             room.insert(member, quota - shards.len());
         }
         self.place(loose, room, cx.index());
-        self.hand_over(cx);
+        // If each of many joins repeated all offers, their number would grow with the square of the members.
+        let earlier_offers_hold = is_current && joiner.is_some() && self.supervision.health.cases.is_empty();
+        let since = if earlier_offers_hold { cx.index() } else { Index::ZERO };
+        self.review_health(cx);
+        self.hand_over(cx, since);
     }
 
-    fn is_served_by(&self, shard: &ShardId, member: MemberId) -> bool {
+    pub(super) fn is_served_by(&self, shard: &ShardId, member: MemberId) -> bool {
         self.grants.get(shard).is_some_and(|grant| grant.member == member && !grant.is_recalled)
     }
 

@@ -23,13 +23,14 @@ impl Grant {
 impl Shards {
     /// Returns the member and the process that should hold a shard now.
     pub(super) fn rightful_holder(&self, shard: &ShardId) -> Option<(MemberId, Caller)> {
-        let member = self.slots.get(shard)?.member?;
+        let member = self.assignee(shard)?;
         let process = self.members.get(&member)?.process?;
         (!self.is_resizing() && !self.is_deleting).then_some((member, process))
     }
 
-    /// Recalls each shard that another process should hold, and offers the free ones.
-    pub(super) fn hand_over(&mut self, cx: &mut Context<'_>) {
+    /// Recalls each shard that another process should hold, and offers the free ones whose slots have changed
+    /// in the entry `since` or later.
+    pub(super) fn hand_over(&mut self, cx: &mut Context<'_>, since: Index) {
         if self.is_resizing() && self.grants.is_empty() {
             self.granted_count = self.count;
             self.tell(cx, Key::Count, Some(Row::Count(self.count)));
@@ -45,7 +46,8 @@ impl Shards {
             self.set_deadlines(cx, process);
             cx.publish([process], &ShardsEvent::Recalled { process: process.sequence, grants });
         }
-        self.offer(cx, self.slots.keys().filter(|shard| !self.grants.contains_key(*shard)));
+        let changed = self.slots.iter().filter(|(_, slot)| slot.since >= since).map(|(shard, _)| shard);
+        self.offer(cx, changed.filter(|shard| !self.grants.contains_key(*shard)));
     }
 
     /// Sets the deadlines that the recalled grants of a process lack, if it has promised to stop in time.
@@ -106,7 +108,7 @@ impl Shards {
         if self.grants.is_empty() && self.is_deleting {
             cx.finish_deletion();
         } else if self.grants.is_empty() && self.is_resizing() {
-            self.hand_over(cx);
+            self.hand_over(cx, Index::ZERO);
         } else {
             self.offer(cx, &freed);
         }

@@ -1,293 +1,257 @@
-//! A member that keeps failing or restarting is suspended, if another one is sound (L30).
+//! A shard that keeps failing gets a trial at another member, its *heir* (L30).
 //!
-//! A suspended member has no shards. Then it gets one, on probation. If it fails again, its next suspension is
-//! twice as long. The record belongs to the name, so it outlasts the member.
+//! If the shard runs there, it stays for a while. If it fails there too, it is faulty, and returns to its *home*:
+//! the member of its slot. No slot changes here, so a loan that ends leaves everything as it was without it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use atomix_resource::parts::Deadlines;
-use atomix_resource::{Apply, Caller, ClusterTime, CommandContext, Context, TimerId};
+use atomix_resource::{Apply, Caller, ClusterTime, CommandContext, Context, Feature};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{Member, MemberId, Shards};
-use crate::shards::MOST_MEMBERS;
+use super::{MemberId, Shards};
 use crate::shards::layout::ShardId;
-use crate::shards::op::{Fail, Terms};
+use crate::shards::op::Fail;
 
-/// Failures of one shard, or short lives in a row, that make a member unhealthy.
+/// Failures of a shard before its trial.
 const FAILURE_THRESHOLD: u32 = 3;
 /// A shard must have failed for this long, so that a brief fault moves nothing.
 const MIN_FAILING: Duration = Duration::from_secs(5);
-/// Time without a failure after which those of a shard don't count any more.
-const FAILURE_WINDOW: Duration = Duration::from_secs(120);
-/// Another member counts as sound once its handlers have not failed for this long, or for twice the time between
-/// two failures of the suspect. It exceeds the longest pause before a handler starts again.
-const MIN_QUIET: Duration = Duration::from_secs(15);
-/// A process that ends earlier has had a short life.
-const SHORT_LIFE: Duration = Duration::from_secs(60);
-const FIRST_SUSPENSION: Duration = Duration::from_secs(30);
-const MAX_SUSPENSION: Duration = Duration::from_secs(300);
-const PROBATION: Duration = Duration::from_secs(60);
-/// Time without trouble after which a record is removed.
-const RECORD_MEMORY: Duration = Duration::from_secs(600);
-/// Minimum time between two examinations of a member, each of which visits all shards.
-const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-const MAX_RECORDS: usize = 2 * MOST_MEMBERS;
-/// Maximum bytes of a handler's error in the reason for a suspension.
+const MIN_TRIAL: Duration = Duration::from_secs(10);
+/// Time for which a failure or the end of a process counts, and the shortest loan.
+const MEMORY: Duration = Duration::from_secs(60);
+/// Maximum time until the result of a trial is checked again.
+const MAX_VERDICT: Duration = Duration::from_secs(300);
+/// Number of trials over which the shards of a crashing member are divided.
+const CRASH_TRIALS: usize = 8;
+/// Time from a handler's failure until the review, which visits all shards.
+const REVIEW_DELAY: Duration = Duration::from_secs(1);
+/// Maximum bytes of a handler's error.
 pub(in crate::shards) const ERROR_BYTES: usize = 200;
 
-/// The members that have had trouble, by their names.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Health {
     #[serde(with = "atomix_resource::ordered")]
-    records: OrdMap<String, Record>,
-    /// The end of each record's present status.
-    reviews: Deadlines<String>,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-struct Record {
-    standing: HealthStatus,
-    /// Number of its suspensions so far.
-    suspensions: u32,
-    /// Processes in a row that have had a short life.
-    short_lives: u32,
+    pub(super) cases: OrdMap<ShardId, Case>,
+    /// Time and release of each member's last process, if that has ended recently.
     #[serde(with = "atomix_resource::ordered")]
-    strikes: OrdMap<ShardId, RecentFailures>,
-    last_failure: ClusterTime,
-    last_short_life: ClusterTime,
-    next_examination: ClusterTime,
-    /// The release that has had the trouble.
-    release: Option<String>,
+    ends: OrdMap<MemberId, (ClusterTime, Option<String>)>,
+    pub(super) review: Deadlines<()>,
 }
 
+/// The recent failures of one shard.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-enum HealthStatus {
-    #[default]
-    Trusted,
-    Suspended {
-        reason: String,
-        since: ClusterTime,
-    },
-    OnProbation,
-}
-
-/// The recent failures of one shard at one member.
-#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
-struct RecentFailures {
-    /// Zero after the failures have led to a suspension.
-    count: u32,
+pub(super) struct Case {
+    home: MemberId,
+    pub(super) stage: Stage,
+    /// Beginning of the stage.
+    pub(super) since: ClusterTime,
+    failures: u32,
     first: ClusterTime,
+    /// Time of the last failure, or of a later return to the home.
     last: ClusterTime,
+    /// Time that the shard took to fail again at its home.
+    interval: Duration,
+    /// Whether it has failed at its home since the last review.
+    is_fresh: bool,
+    /// The last error. `None` for a crash: the process has ended, and any of its shards may be the cause.
+    pub(super) error: Option<String>,
 }
 
-impl Health {
-    pub(super) fn len(&self) -> usize {
-        self.records.len()
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) enum Stage {
+    #[default]
+    AtHome,
+    OnTrial(MemberId),
+    /// It has passed its trial at this heir.
+    Lent(MemberId),
+    /// It has failed its trial, and is at its home.
+    Faulty,
+}
+
+impl Case {
+    fn heir(&self) -> Option<MemberId> {
+        if let Stage::OnTrial(heir) | Stage::Lent(heir) = self.stage { Some(heir) } else { None }
     }
 
-    /// Returns the most shards that a member may have.
-    pub(super) fn limit_of(&self, name: &str) -> Option<usize> {
-        match self.records.get(name)?.standing {
-            HealthStatus::Trusted => None,
-            HealthStatus::Suspended { .. } => Some(0),
-            HealthStatus::OnProbation => Some(1),
+    fn enter(&mut self, stage: Stage, now: ClusterTime) {
+        self.stage = stage;
+        self.since = now;
+        if self.heir().is_none() {
+            self.last = now;
         }
     }
 
-    /// Returns the reason and the beginning of a member's suspension.
-    pub(super) fn suspension_of(&self, name: &str) -> Option<(&str, ClusterTime)> {
-        let HealthStatus::Suspended { reason, since } = &self.records.get(name)?.standing else {
-            return None;
-        };
-        Some((reason, *since))
+    /// Returns the time without a failure after which the shard counts as running.
+    fn proof(&self) -> Duration {
+        MIN_TRIAL.max(self.interval.saturating_mul(2))
     }
 
-    /// Returns whether a shard has recently kept failing at another member. Then the shard is at fault.
-    fn has_failed_elsewhere(&self, now: ClusterTime, shard: &ShardId, name: &str) -> bool {
-        let others = self.records.iter().filter(|(other, _)| *other != name);
-        others.filter_map(|(_, record)| record.strikes.get(shard)).any(|strikes| {
-            !(1..FAILURE_THRESHOLD).contains(&strikes.count) && now.since(strikes.last) < FAILURE_WINDOW
-        })
-    }
-
-    pub(super) fn forgive(&mut self, cx: &mut Context<'_>, name: &str) {
-        if let Some((name, _)) = self.records.remove_with_key(name) {
-            self.reviews.clear(cx, &name);
+    /// Returns the end of the stage. A loan lasts as long as the trouble has, so each is about twice the last.
+    fn deadline(&self) -> ClusterTime {
+        match self.stage {
+            Stage::AtHome | Stage::Faulty => self.last.plus(MEMORY),
+            Stage::OnTrial(_) => self.since.plus(self.proof()),
+            Stage::Lent(_) => self.since.plus(self.last.since(self.first).clamp(MEMORY, MAX_VERDICT)),
         }
     }
 
-    /// Returns the record for new trouble. `None` if there is no room for it.
-    fn record(&mut self, cx: &mut Context<'_>, name: &str, release: Option<String>) -> Option<&mut Record> {
-        if self.records.len() >= MAX_RECORDS && !self.records.contains_key(name) {
-            return None;
-        }
-        let record = self.records.entry(name.into()).or_default();
-        record.release = release;
-        if record.standing == HealthStatus::Trusted {
-            self.reviews.set(cx, name.into(), RECORD_MEMORY);
-        }
-        Some(record)
-    }
-
-    fn suspend(&mut self, cx: &mut Context<'_>, name: &str, reason: String) {
-        let Some(record) = self.records.get_mut(name) else { return };
-        let time =
-            FIRST_SUSPENSION.saturating_mul(2u32.saturating_pow(record.suspensions)).min(MAX_SUSPENSION);
-        record.standing = HealthStatus::Suspended { reason, since: cx.time() };
-        record.suspensions = record.suspensions.saturating_add(1);
-        let spent =
-            |(shard, strikes): (ShardId, RecentFailures)| (shard, RecentFailures { count: 0, ..strikes });
-        record.strikes = std::mem::take(&mut record.strikes).into_iter().map(spent).collect();
-        self.reviews.set(cx, name.into(), time);
+    fn needs_trial(&self) -> bool {
+        // The heir may have failed by chance. A second trial is harmless, unless the shard ends processes.
+        let is_open = self.stage == Stage::AtHome
+            || (self.error.is_some() && self.last.since(self.since) >= MAX_VERDICT);
+        let persists = self.failures >= FAILURE_THRESHOLD && self.last.since(self.first) >= MIN_FAILING;
+        self.is_fresh && is_open && persists
     }
 }
 
 impl Shards {
-    /// Returns whether a member could take the shards of an unhealthy one. If none can, the fault is probably
-    /// shared.
-    fn has_sound_member(&self, now: ClusterTime, beside: &str, quiet: Duration) -> bool {
-        let share = self.slots.len().div_ceil(self.members.len().max(1));
-        let is_sound = |member: &Member| {
-            let Some(process) = member.process.filter(|_| member.name != beside) else { return false };
-            let Some(record) = self.supervision.health.records.get(&member.name) else { return true };
-            let is_young =
-                self.supervision.terms.get(&process).is_some_and(|(_, since)| now.since(*since) < SHORT_LIFE);
-            let fails = now.since(record.last_failure) < quiet && 2 * record.strikes.len() >= share.max(1);
-            let restarts = record.short_lives > 0 && is_young;
-            record.standing == HealthStatus::Trusted && !fails && !restarts
-        };
-        self.members.values().any(is_sound)
+    /// Returns the member that should work on a shard: its heir, or else its home.
+    pub(super) fn assignee(&self, shard: &ShardId) -> Option<MemberId> {
+        let home = self.slots.get(shard)?.member;
+        self.supervision.health.cases.get(shard).and_then(Case::heir).or(home)
     }
 
-    /// Notes that the active process of a member has ended after this time, and is to be restarted.
-    pub(super) fn note_restart(
-        &mut self,
-        cx: &mut Context<'_>,
-        name: &str,
-        life: Duration,
-        release: Option<String>,
-    ) {
-        let health = &mut self.supervision.health;
-        if life >= SHORT_LIFE {
-            if let Some(record) = health.records.get_mut(name) {
-                record.short_lives = 0;
+    pub(super) fn stage_of(&self, shard: &ShardId) -> Stage {
+        self.supervision.health.cases.get(shard).map_or(Stage::AtHome, |case| case.stage)
+    }
+
+    fn note_failure(&mut self, now: ClusterTime, shard: ShardId, error: Option<String>) {
+        let Some(home) = self.slots.get(&shard).and_then(|slot| slot.member) else { return };
+        let new = Case { home, since: now, first: now, last: now, ..Case::default() };
+        let case = self.supervision.health.cases.entry(shard).or_insert(new);
+        case.error = error;
+        match case.stage {
+            Stage::OnTrial(_) => case.enter(Stage::Faulty, now),
+            Stage::Lent(_) => case.enter(Stage::AtHome, now),
+            Stage::AtHome | Stage::Faulty => {
+                case.failures = case.failures.saturating_add(1);
+                case.interval = now.since(case.last);
+                case.last = now;
+                case.is_fresh = true;
             }
-            return;
-        }
-        let Some(record) = health.record(cx, name, release) else { return };
-        record.short_lives = record.short_lives.saturating_add(1);
-        record.last_short_life = cx.time();
-        let lives = record.short_lives;
-        if lives >= FAILURE_THRESHOLD
-            && health.suspension_of(name).is_none()
-            && self.has_sound_member(cx.time(), name, MIN_QUIET)
-        {
-            let reason = format!("its last {lives} processes or sessions have each ended within a minute");
-            self.supervision.health.suspend(cx, name, reason);
         }
     }
 
-    /// Forgives a member that returns with another release, which may have the fix.
-    pub(super) fn note_return(&mut self, cx: &mut Context<'_>, name: &str, process: Caller) {
-        let release = self.terms_of(process).and_then(|terms| terms.release.as_ref());
-        if self.supervision.health.records.get(name).is_some_and(|record| record.release.as_ref() != release)
-        {
-            self.supervision.health.forgive(cx, name);
+    /// Counts the end of a member's process against the shards that it has on trial, or else against all.
+    pub(super) fn note_end(&mut self, now: ClusterTime, member: MemberId, release: Option<String>) {
+        self.supervision.health.ends.insert(member, (now, release));
+        let shards = self.slots.keys().filter(|shard| self.assignee(shard) == Some(member)).cloned();
+        let (on_trial, others): (Vec<_>, Vec<_>) =
+            shards.partition(|shard| self.stage_of(shard) == Stage::OnTrial(member));
+        let suspects = if on_trial.is_empty() { others } else { on_trial };
+        for shard in suspects {
+            self.note_failure(now, shard, None);
         }
     }
 
-    /// Suspends a new member if those of its release keep ending early. They may be one instance that gets a new
-    /// name at each start.
-    pub(super) fn note_newcomer(&mut self, cx: &mut Context<'_>, name: &str, process: Caller) {
-        let Some(Terms { release, .. }) = self.terms_of(process).cloned() else { return };
+    /// Ends the stages whose time is over, and begins trials. The caller hands the shards over.
+    pub(super) fn review_health(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
-        let records = &self.supervision.health.records;
-        let is_recent =
-            |record: &Record| record.short_lives > 0 && now.since(record.last_short_life) < FAILURE_WINDOW;
-        let ended = records.iter().filter(|(_, record)| record.release == release && is_recent(record));
-        let mut gone = BTreeSet::from_iter(ended.map(|(name, _)| name));
-        for member in self.members.values().filter(|member| member.process.is_some()) {
-            gone.remove(&member.name);
+        let ends = std::mem::take(&mut self.supervision.health.ends).into_iter();
+        let ends = ends.filter(|(id, (end, _))| self.members.contains_key(id) && now.since(*end) < MEMORY);
+        self.supervision.health.ends = ends.collect();
+        let cases = std::mem::take(&mut self.supervision.health.cases).into_iter();
+        let cases =
+            cases.filter_map(|(shard, case)| self.advance(now, &shard, case).map(|case| (shard, case)));
+        let mut cases = Vec::from_iter(cases);
+        if cases.iter().any(|(_, case)| case.needs_trial()) {
+            self.begin_trials(now, &mut cases);
         }
-        let count = gone.len();
-        if count >= FAILURE_THRESHOLD as usize
-            && !records.contains_key(name)
-            && self.has_sound_member(now, name, MIN_QUIET)
-        {
-            let reason = format!("{count} members of its release have each ended within a minute");
-            self.supervision.health.record(cx, name, release);
-            self.supervision.health.suspend(cx, name, reason);
+        let health = &mut self.supervision.health;
+        health.cases =
+            cases.into_iter().map(|(shard, case)| (shard, Case { is_fresh: false, ..case })).collect();
+        let ends = health.ends.values().map(|(end, _)| end.plus(MEMORY));
+        match health.cases.values().map(Case::deadline).chain(ends).min() {
+            Some(next) => health.review.set(cx, (), next.since(now).max(REVIEW_DELAY)),
+            None => health.review.clear_all(cx),
         }
     }
 
-    /// Ends the suspensions, probations and records whose time is over.
-    pub(super) fn review_health(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        let Health { records, reviews } = &mut self.supervision.health;
-        while let Some(name) = reviews.next_due(cx, timer) {
-            let Some(mut record) = records.remove(&name) else { continue };
-            let (standing, time) = match record.standing {
-                HealthStatus::Suspended { .. } => (HealthStatus::OnProbation, PROBATION),
-                HealthStatus::OnProbation => (HealthStatus::Trusted, RECORD_MEMORY),
-                HealthStatus::Trusted => continue,
+    /// Returns a case in its present stage. `None` if it is over.
+    fn advance(&self, now: ClusterTime, shard: &ShardId, mut case: Case) -> Option<Case> {
+        let end = self.supervision.health.ends.get(&case.home);
+        let release = self.release_of(self.members.get(&case.home)?);
+        let may_be_fixed = end
+            .zip(release)
+            .is_some_and(|((end, former), release)| case.first <= *end && former.as_deref() != release);
+        if may_be_fixed || self.slots.get(shard)?.member != Some(case.home) {
+            return None;
+        }
+        if case.heir().is_some_and(|heir| !self.members.contains_key(&heir)) {
+            case.enter(Stage::AtHome, now);
+        } else if now >= case.deadline() {
+            let next = match case.stage {
+                Stage::AtHome | Stage::Faulty => return None,
+                Stage::OnTrial(heir) if self.is_served_by(shard, heir) => Stage::Lent(heir),
+                Stage::Lent(_) if end.is_some() => case.stage,
+                Stage::OnTrial(_) | Stage::Lent(_) => Stage::AtHome,
             };
-            record.standing = standing;
-            reviews.set(cx, name.clone(), time);
-            records.insert(name, record);
+            case.enter(next, now);
         }
+        Some(case)
     }
 
-    /// Returns whether most shards of a member keep failing. Forgets the failures that don't count any more.
-    fn examine(&mut self, now: ClusterTime, member: MemberId, name: &str) -> bool {
-        let Some(record) = self.supervision.health.records.get_mut(name) else { return false };
-        record.next_examination = now.plus(HEALTH_CHECK_INTERVAL);
-        let is_own = |shard: &ShardId| self.slots.get(shard).is_some_and(|slot| slot.member == Some(member));
-        let counts = |(shard, strikes): &(ShardId, RecentFailures)| {
-            is_own(shard) && now.since(strikes.last) < FAILURE_WINDOW
-        };
-        record.strikes = std::mem::take(&mut record.strikes).into_iter().filter(counts).collect();
-        let min_failing =
-            if record.standing == HealthStatus::OnProbation { Duration::ZERO } else { MIN_FAILING };
-        let is_failing = |(_, strikes): &(&ShardId, &RecentFailures)| {
-            strikes.count >= FAILURE_THRESHOLD && now.since(strikes.first) >= min_failing
-        };
-        let strikes = record.strikes.clone();
-        let health = &self.supervision.health;
-        let (shared, own): (Vec<_>, Vec<_>) = strikes
-            .iter()
-            .filter(is_failing)
-            .partition(|(shard, _)| health.has_failed_elsewhere(now, shard, name));
-        let assigned = self.slots.values().filter(|slot| slot.member == Some(member)).count();
-        2 * own.len() > assigned - shared.len()
+    /// Returns the members at which a trial can show something, each after its number of shards. If there is none,
+    /// the fault is probably shared.
+    fn heirs(&self, now: ClusterTime, cases: &[(ShardId, Case)]) -> BTreeSet<(usize, MemberId)> {
+        let is_failing = |case: &&Case| case.heir().is_some() || now.since(case.last) < case.proof();
+        let cases = || cases.iter().map(|(_, case)| case);
+        let own = tally(self.slots.values().filter_map(|slot| slot.member));
+        let failing = tally(cases().filter(is_failing).map(|case| case.home));
+        let borrowed = tally(cases().filter_map(Case::heir));
+        let sound = self.members.iter().filter(|(id, member)| {
+            // A process without terms reports no failures.
+            let reports = member.process.is_some_and(|process| self.terms_of(process).is_some());
+            reports && !self.supervision.health.ends.contains_key(*id) && 2 * failing(**id) <= own(**id)
+        });
+        sound.map(|(id, _)| (own(*id) + borrowed(*id), *id)).collect()
     }
+
+    /// A trial after a crash can end the heir's process. So there is one at a time, with few shards and one heir.
+    fn begin_trials(&self, now: ClusterTime, cases: &mut [(ShardId, Case)]) {
+        let mut heirs = self.heirs(now, cases);
+        let is_risky = |case: &Case| case.error.is_none() && matches!(case.stage, Stage::OnTrial(_));
+        let is_heir_at_risk = cases.iter().any(|(_, case)| is_risky(case));
+        let due = cases.iter_mut().map(|(_, case)| case).filter(|case| case.needs_trial());
+        let (crashed, failed): (Vec<_>, Vec<_>) = due.partition(|case| case.error.is_none());
+        if !is_heir_at_risk && let Some((_, heir)) = heirs.first() {
+            for case in crashed.into_iter().take(self.slots.len().div_ceil(CRASH_TRIALS * self.members.len()))
+            {
+                case.enter(Stage::OnTrial(*heir), now);
+            }
+        }
+        for case in failed {
+            let Some(&(load, heir)) = heirs.iter().find(|(_, heir)| *heir != case.home) else { continue };
+            heirs.remove(&(load, heir));
+            heirs.insert((load + 1, heir));
+            case.enter(Stage::OnTrial(heir), now);
+        }
+    }
+}
+
+/// Returns a function that tells how often a member occurs.
+fn tally(members: impl Iterator<Item = MemberId>) -> impl Fn(MemberId) -> usize {
+    let mut counts = BTreeMap::<MemberId, usize>::new();
+    members.for_each(|member| *counts.entry(member).or_default() += 1);
+    move |member| counts.get(&member).copied().unwrap_or_default()
 }
 
 impl Apply<Fail> for Shards {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Fail { claim, error }: Fail) {
-        let now = cx.time();
         let Some(shard) = self.claims.get(&Caller { sequence: claim, ..cx.caller() }).cloned() else {
             return;
         };
         let Some(grant) = self.grants.get(&shard).copied().filter(|grant| !grant.is_recalled) else { return };
-        let Some(name) = self.members.get(&grant.member).map(|member| member.name.clone()) else { return };
-        let release = self.terms_of(grant.process).and_then(|terms| terms.release.clone());
-        let Some(record) = self.supervision.health.record(cx, &name, release) else { return };
-        let earlier = record
-            .strikes
-            .get(&shard)
-            .filter(|strikes| strikes.count > 0 && now.since(strikes.last) < FAILURE_WINDOW);
-        let count = earlier.map_or(1, |strikes| strikes.count.saturating_add(1));
-        let first = earlier.map_or(now, |strikes| strikes.first);
-        let quiet = earlier.map_or(MIN_QUIET, |strikes| MIN_QUIET.max(2 * now.since(strikes.last)));
-        record.strikes.insert(shard, RecentFailures { count, first, last: now });
-        record.last_failure = now;
-        let is_due = count >= FAILURE_THRESHOLD && now >= record.next_examination;
-        if is_due && self.has_sound_member(now, &name, quiet) && self.examine(now, grant.member, &name) {
-            let error = &error[..error.floor_char_boundary(ERROR_BYTES)];
-            self.supervision.health.suspend(cx, &name, format!("most of its handlers keep failing: {error}"));
-            self.rebalance(cx, None);
+        if !cx.is_on(Feature::Evidence) {
+            return self.note_strike(cx, shard, grant, &error);
+        }
+        self.note_failure(cx.time(), shard, Some(error[..error.floor_char_boundary(ERROR_BYTES)].into()));
+        let review = &mut self.supervision.health.review;
+        if review.remaining(&(), cx.time()).is_none_or(|left| left > REVIEW_DELAY) {
+            review.set(cx, (), REVIEW_DELAY);
         }
     }
 }

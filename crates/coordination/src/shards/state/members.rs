@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_resource::{Apply, Caller, CommandContext, Context};
+use atomix_resource::{Apply, Caller, CommandContext, Context, Feature};
 
 use super::{Member, MemberId, Process, Shards};
 use crate::shards::layout::check_name;
@@ -42,8 +42,12 @@ impl Shards {
             {
                 let grace_ms = if departure == Departure::Restart { left.grace_ms } else { 0 };
                 if let Some((terms, since)) = terms.filter(|_| departure == Departure::Restart) {
-                    let life = cx.time().since(since);
-                    self.note_restart(cx, &left.name, life, terms.release);
+                    if cx.is_on(Feature::Evidence) {
+                        self.note_end(cx.time(), member, terms.release);
+                    } else {
+                        let life = cx.time().since(since);
+                        self.note_restart(cx, &left.name, life, terms.release);
+                    }
                 }
                 self.vacate(cx, member, left.name, Duration::from_millis(grace_ms));
                 has_changed = true;
@@ -171,7 +175,7 @@ impl Apply<Leave> for Shards {
 
 impl Apply<Remove> for Shards {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { name }: Remove) -> bool {
-        self.supervision.health.forgive(cx, &name);
+        self.supervision.legacy.forgive(cx, &name);
         let Some((member, _)) = self.member_named(&name) else { return false };
         let named = self.processes.iter().filter(|(_, process)| process.name == name);
         for process in Vec::from_iter(named.map(|(caller, _)| *caller)) {

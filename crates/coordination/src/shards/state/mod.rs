@@ -5,17 +5,19 @@
 //! | `members` | processes join and leave, and members outlast them for a grace period |
 //! | `quotas`, `balance` | decide how many shards each member gets, and which ones |
 //! | `grants` | moves a shard to that member in two steps |
-//! | `health` | suspends a member that keeps failing or restarting |
+//! | `health` | lends a shard that keeps failing to another member |
+//! | `legacy` | what 0.1.3 did instead of `health` |
 //! | `reports` | queries, and the table that watchers copy |
 //!
 //! A claim or a release costs the logarithm of the number of shards. Only a change of the members or of the
-//! layout visits all shards.
+//! layout, or a review of failures, visits all shards.
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
 mod balance;
 mod grants;
 mod health;
+mod legacy;
 mod members;
 mod quotas;
 mod reports;
@@ -83,11 +85,7 @@ pub struct Shards {
     /// Bytes of the names and data of the processes.
     process_bytes: u32,
     /// Empty until a process has terms. So long the snapshot has the released form.
-    #[serde(
-        default,
-        skip_serializing_if = "Supervision::is_empty",
-        deserialize_with = "Supervision::read_last"
-    )]
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
     supervision: Supervision,
 }
 
@@ -101,19 +99,22 @@ struct Supervision {
     hand_overs: Deadlines<Caller>,
     /// The end of the time for which a deployment holds the balance back.
     deployment: Deadlines<()>,
+    legacy: legacy::Health,
+    /// Empty before `Feature::Evidence`, so that 0.1.3 can read the snapshot.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
     health: Health,
 }
 
-impl Supervision {
-    fn is_empty(&self) -> bool {
-        *self == Supervision::default()
-    }
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
 
-    /// Reads the last field, which a snapshot may have left out. Corrupt bytes are still refused, because a
-    /// restored state must give the same bytes again.
-    fn read_last<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Ok(Self::deserialize(deserializer).unwrap_or_default())
-    }
+/// Reads a last field, which a snapshot may have left out. Corrupt bytes are still refused, because a restored
+/// state must give the same bytes again.
+fn read_last<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(
+    deserializer: D,
+) -> Result<T, D::Error> {
+    Ok(T::deserialize(deserializer).unwrap_or_default())
 }
 
 /// The assignment of one shard.
@@ -234,9 +235,10 @@ impl Resource for Shards {
             self.enforce_hand_over(cx, claim);
             is_of_hand_over = true;
         }
-        // The end of a deployment only needs the balance.
+        // The end of a deployment and a review only need the balance.
         while self.supervision.deployment.next_due(cx, timer).is_some() {}
-        self.review_health(cx, timer);
+        while self.supervision.health.review.next_due(cx, timer).is_some() {}
+        self.review_records(cx, timer);
         if !is_of_hand_over {
             self.rebalance(cx, None);
         }
@@ -283,7 +285,8 @@ impl Shards {
             + self.processes.len()
             + self.grants.len()
             + self.watchers.len()
-            + self.supervision.health.len();
+            + self.supervision.legacy.len()
+            + self.supervision.health.cases.len();
         let names = if self.count.is_some() { 0 } else { self.slots.len() * memory::ALLOCATION };
         let slots = memory::tree::<(ShardId, Slot)>(self.slots.len()) + names;
         let members =

@@ -1,11 +1,12 @@
 //! Queries, the list for operators, and the table of owners that watchers copy.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound::{Excluded, Unbounded};
 
-use atomix_resource::{Answer, Content, FAILING, Fact, Participants, QueryContext};
+use atomix_resource::{Answer, ClusterTime, Content, FAILING, Fact, Participants, QueryContext};
 
-use super::Shards;
+use super::health::Stage;
+use super::{Member, Shards};
 use crate::shards::layout::{Layout, ShardId, locate};
 use crate::shards::op::{
     GetLayout, Inspect, Inspection, Key, MemberStatus, OwnerOfKey, OwnerOfShard, Ownership, Page, Presence,
@@ -16,6 +17,8 @@ use crate::shards::op::{
 const PAGE_ROWS: usize = 512;
 /// Maximum number of shards without an owner that an inspection names.
 const MAX_UNOWNED: usize = 100;
+/// Stands for the error of a shard whose process has ended.
+const CRASH: &str = "the process or its session has ended";
 
 impl Shards {
     fn ownership(&self, shard: ShardId) -> Option<Ownership> {
@@ -35,7 +38,9 @@ impl Shards {
             holder.token(grant.token).since_entry(grant.token).revoked(grant.is_revoked);
         }
         for (shard, slot) in &self.slots {
-            let Some(member) = slot.member.and_then(|member| self.members.get(&member)) else { continue };
+            let Some(member) = self.assignee(shard).and_then(|member| self.members.get(&member)) else {
+                continue;
+            };
             let holder = self.grants.get(shard).map(|grant| grant.process);
             if let Some(process) = member.process.filter(|process| Some(*process) != holder) {
                 let detail = format!("shard {shard} as {}", member.name);
@@ -49,15 +54,51 @@ impl Shards {
                 list.waiter(caller.session).detail(detail).since_entry(process.joined);
             }
         }
-        for member in self.members.values() {
-            if let Some((process, (reason, since))) =
-                member.process.zip(self.supervision.health.suspension_of(&member.name))
-            {
-                let detail = format!("{FAILING}the member {} is suspended, because {reason}", member.name);
-                list.waiter(process.session).detail(detail).since_time(since);
+        self.list_failures_in(list);
+        self.watchers.list_in(list);
+    }
+
+    /// Lists the suspended members and the faulty shards, for `atomix doctor`.
+    fn list_failures_in(&self, list: &mut Participants) {
+        for (member, reason, since) in self.suspensions() {
+            let Some(process) = member.process else { continue };
+            let detail = format!("{FAILING}the member {} is suspended, because {reason}", member.name);
+            list.waiter(process.session).detail(detail).since_time(since);
+        }
+        for (shard, case) in
+            self.supervision.health.cases.iter().filter(|(_, case)| case.stage == Stage::Faulty)
+        {
+            // An entry needs a session, and the shard may just have ended that of its member.
+            let holder = self.rightful_holder(shard).map(|(_, process)| process);
+            let Some(process) = holder.or_else(|| self.processes.keys().next().copied()) else { continue };
+            let error = case.error.as_deref().unwrap_or(CRASH);
+            let detail = format!("{FAILING}shard {shard} has failed at two members: {error}");
+            list.waiter(process.session).detail(detail).since_time(case.since);
+        }
+    }
+
+    /// Returns the members whose shards all run elsewhere, each with the reason and the beginning.
+    fn suspensions(&self) -> Vec<(&Member, String, ClusterTime)> {
+        let mut lent = BTreeMap::new();
+        let mut in_use = BTreeSet::new();
+        let has_cases = !self.supervision.health.cases.is_empty();
+        for (shard, slot) in self.slots.iter().take_while(|_| has_cases) {
+            match self.supervision.health.cases.get(shard) {
+                Some(case) if matches!(case.stage, Stage::Lent(_)) => _ = lent.insert(slot.member, case),
+                // Unlike a crash, an error does not explain the failures of the other shards.
+                Some(case) if case.stage == Stage::Faulty && case.error.is_some() => {}
+                _ => _ = in_use.insert(slot.member),
             }
         }
-        self.watchers.list_in(list);
+        let suspended = self.members.iter().filter_map(|(id, member)| {
+            if let Some((reason, since)) = self.supervision.legacy.suspension_of(&member.name) {
+                return Some((member, reason.to_owned(), since));
+            }
+            let case = lent.get(&Some(*id)).filter(|_| !in_use.contains(&Some(*id)))?;
+            let error = case.error.as_deref().unwrap_or(CRASH);
+            Some((member, format!("its shards run only at other members: {error}"), case.since))
+        });
+        suspended.collect()
     }
 
     fn member_statuses(&self, cx: &QueryContext) -> Vec<MemberStatus> {
@@ -86,7 +127,7 @@ impl Shards {
             let status = statuses.entry(name).or_insert_with(|| status(name, Presence::Leaving, None));
             status.standbys += u32::from(!process.has_left && active.get(name) != Some(&Some(*caller)));
         }
-        for member in self.slots.values().filter_map(|slot| self.members.get(&slot.member?)) {
+        for member in self.slots.keys().filter_map(|shard| self.members.get(&self.assignee(shard)?)) {
             statuses.entry(&member.name).and_modify(|status| status.assigned += 1);
         }
         for grant in self.grants.values() {
@@ -116,8 +157,8 @@ impl Answer<Inspect> for Shards {
     fn answer(&self, cx: &QueryContext, _: Inspect) -> Inspection {
         let members = self.member_statuses(cx);
         let unowned = || self.slots.iter().filter(|(shard, _)| !self.grants.contains_key(*shard));
-        let named = unowned().take(MAX_UNOWNED).map(|(shard, slot)| {
-            let member = slot.member.and_then(|member| self.members.get(&member));
+        let named = unowned().take(MAX_UNOWNED).map(|(shard, _)| {
+            let member = self.assignee(shard).and_then(|member| self.members.get(&member));
             (shard.clone(), member.map(|member| member.name.clone()))
         });
         Inspection {
@@ -133,9 +174,7 @@ impl Answer<Inspect> for Shards {
 
 impl Answer<Suspensions> for Shards {
     fn answer(&self, _: &QueryContext, _: Suspensions) -> Vec<(String, String)> {
-        let suspension =
-            |name: &String| Some((name.clone(), self.supervision.health.suspension_of(name)?.0.into()));
-        self.members.values().filter_map(|member| suspension(&member.name)).collect()
+        self.suspensions().into_iter().map(|(member, reason, _)| (member.name.clone(), reason)).collect()
     }
 }
 

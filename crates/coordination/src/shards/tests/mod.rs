@@ -5,11 +5,14 @@
 //! | `model` | the state against a naive model, with processes that obey late or never |
 //! | `team` | members with real handles, which a test polls |
 //! | `handovers` | joins, departures, restarts and changes of the layout |
-//! | `supervision` | unhealthy members, deadlines, ranks and releases |
+//! | `supervision` | deadlines, ranks and releases |
+//! | `health`, `legacy` | members and shards that keep failing: today, and in 0.1.3 |
 //! | `handlers` | handlers that fail or are slow, operators, and limits |
 
 mod handlers;
 mod handovers;
+mod health;
+mod legacy;
 mod model;
 mod supervision;
 mod team;
@@ -18,7 +21,6 @@ use std::time::Duration;
 
 use atomix_resource::{Bytes, Caller, Index, InstanceId, Resource, Sequence, SessionId};
 
-use self::team::Team;
 use super::op::*;
 use super::*;
 
@@ -92,7 +94,7 @@ fn released_operations_never_change() {
 
 #[test]
 fn golden_bytes_of_a_state() {
-    let mut team = Team::new(2);
+    let mut team = legacy::old_team(2);
     team.start("a");
     let absent = team.start("b");
     team.stop(absent, Departure::Restart);

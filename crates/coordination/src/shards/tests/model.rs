@@ -26,7 +26,7 @@ const WEIGHTS: [(&str, usize); 8] = [
     ("Obey", 8),
     ("Advance", 3),
 ];
-/// The model knows no suspension, which takes three failures.
+/// The model knows no trial, which takes three failures.
 const MAX_FAILURES: u32 = 2;
 
 struct Process {
@@ -162,12 +162,16 @@ impl Model {
                 ready(handle.command(&SetTerms { process: *join, terms })).unwrap();
             }
             "Release" => self.release(process, false),
-            "Fail" => self.release(process, self.failures < MAX_FAILURES),
+            "Fail" => {
+                // The ends of processes with terms count as failures too.
+                let may_have_terms = self.terms_left.contains_key(self.processes[process].name);
+                self.release(process, self.failures < MAX_FAILURES && !may_have_terms);
+            }
             _ => step.unknown(),
         }
     }
 
-    /// Draws terms for a process. Three short lives with terms, of one name or of three, would lead to a suspension.
+    /// Draws terms for a process. The ends of three processes of one name with terms would lead to a trial.
     fn terms(&mut self, name: &'static str, step: &Step) -> Option<Terms> {
         let left = self.terms_left.get_mut(name)?;
         *left = left.checked_sub(1)?;

@@ -15,7 +15,7 @@ pub(super) struct Load {
     pub(super) is_new: bool,
     /// `None` without terms.
     pub(super) rank: Option<u64>,
-    /// Maximum number of shards of a member that has been unhealthy.
+    /// Maximum number of shards of a member that the legacy rules have suspended.
     pub(super) limit: Option<usize>,
     /// Whether it has the release that is being deployed.
     pub(super) is_deployed: bool,
@@ -87,6 +87,18 @@ fn during_deployment(shards: usize, mut loads: Vec<Load>) -> Quotas {
         turns.push(turn(at, &loads[at]));
     }
     loads.iter().map(|load| (load.member, load.shards)).collect()
+}
+
+/// Frees a shard if the new release has none, so that a canary shows at once whether it works. Among the members
+/// that have most, the oldest gives it, because a deployment tends to replace that one first.
+pub(super) fn free_one_for_canary(loads: &mut [Load]) {
+    if loads.iter().any(|load| load.is_deployed && load.shards > 0) {
+        return;
+    }
+    let donors = loads.iter_mut().filter(|load| !load.is_absent && load.shards > 1);
+    if let Some(donor) = donors.min_by_key(|load| (Reverse(load.shards), load.member)) {
+        donor.shards -= 1;
+    }
 }
 
 #[cfg(test)]

@@ -1,0 +1,295 @@
+//! The frozen rules of 0.1.3, for entries before `Feature::Evidence`: a member that keeps failing or restarting is
+//! suspended, if another one is sound.
+//!
+//! A suspended member has no shards. Then it gets one, on probation. If it fails again, its next suspension is
+//! twice as long. The record belongs to the name, so it outlasts the member.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use atomix_resource::parts::Deadlines;
+use atomix_resource::{Caller, ClusterTime, Context, TimerId};
+use imbl::OrdMap;
+use serde::{Deserialize, Serialize};
+
+use super::{Grant, Member, MemberId, Shards};
+use crate::shards::MOST_MEMBERS;
+use crate::shards::layout::ShardId;
+use crate::shards::op::Terms;
+
+/// Failures of one shard, or short lives in a row, that make a member unhealthy.
+const FAILURE_THRESHOLD: u32 = 3;
+/// A shard must have failed for this long, so that a brief fault moves nothing.
+const MIN_FAILING: Duration = Duration::from_secs(5);
+/// Time without a failure after which those of a shard don't count any more.
+const FAILURE_WINDOW: Duration = Duration::from_secs(120);
+/// Another member counts as sound once its handlers have not failed for this long, or for twice the time between
+/// two failures of the suspect. It exceeds the longest pause before a handler starts again.
+const MIN_QUIET: Duration = Duration::from_secs(15);
+/// A process that ends earlier has had a short life.
+const SHORT_LIFE: Duration = Duration::from_secs(60);
+const FIRST_SUSPENSION: Duration = Duration::from_secs(30);
+const MAX_SUSPENSION: Duration = Duration::from_secs(300);
+const PROBATION: Duration = Duration::from_secs(60);
+/// Time without trouble after which a record is removed.
+const RECORD_MEMORY: Duration = Duration::from_secs(600);
+/// Minimum time between two examinations of a member, each of which visits all shards.
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const MAX_RECORDS: usize = 2 * MOST_MEMBERS;
+/// Maximum bytes of a handler's error in the reason for a suspension.
+const ERROR_BYTES: usize = 200;
+
+/// The members that have had trouble, by their names.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Health {
+    #[serde(with = "atomix_resource::ordered")]
+    records: OrdMap<String, Record>,
+    /// The end of each record's present status.
+    reviews: Deadlines<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+struct Record {
+    standing: HealthStatus,
+    /// Number of its suspensions so far.
+    suspensions: u32,
+    /// Processes in a row that have had a short life.
+    short_lives: u32,
+    #[serde(with = "atomix_resource::ordered")]
+    strikes: OrdMap<ShardId, RecentFailures>,
+    last_failure: ClusterTime,
+    last_short_life: ClusterTime,
+    next_examination: ClusterTime,
+    /// The release that has had the trouble.
+    release: Option<String>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+enum HealthStatus {
+    #[default]
+    Trusted,
+    Suspended {
+        reason: String,
+        since: ClusterTime,
+    },
+    OnProbation,
+}
+
+/// The recent failures of one shard at one member.
+#[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
+struct RecentFailures {
+    /// Zero after the failures have led to a suspension.
+    count: u32,
+    first: ClusterTime,
+    last: ClusterTime,
+}
+
+impl Health {
+    pub(super) fn len(&self) -> usize {
+        self.records.len()
+    }
+
+    /// Returns the most shards that a member may have.
+    pub(super) fn limit_of(&self, name: &str) -> Option<usize> {
+        match self.records.get(name)?.standing {
+            HealthStatus::Trusted => None,
+            HealthStatus::Suspended { .. } => Some(0),
+            HealthStatus::OnProbation => Some(1),
+        }
+    }
+
+    /// Returns the reason and the beginning of a member's suspension.
+    pub(super) fn suspension_of(&self, name: &str) -> Option<(&str, ClusterTime)> {
+        let HealthStatus::Suspended { reason, since } = &self.records.get(name)?.standing else {
+            return None;
+        };
+        Some((reason, *since))
+    }
+
+    /// Returns whether a shard has recently kept failing at another member. Then the shard is at fault.
+    fn has_failed_elsewhere(&self, now: ClusterTime, shard: &ShardId, name: &str) -> bool {
+        let others = self.records.iter().filter(|(other, _)| *other != name);
+        others.filter_map(|(_, record)| record.strikes.get(shard)).any(|strikes| {
+            !(1..FAILURE_THRESHOLD).contains(&strikes.count) && now.since(strikes.last) < FAILURE_WINDOW
+        })
+    }
+
+    /// Ends all suspensions, because they rest on no evidence.
+    pub(super) fn clear(&mut self, cx: &mut Context<'_>) {
+        self.records.clear();
+        self.reviews.clear_all(cx);
+    }
+
+    pub(super) fn forgive(&mut self, cx: &mut Context<'_>, name: &str) {
+        if let Some((name, _)) = self.records.remove_with_key(name) {
+            self.reviews.clear(cx, &name);
+        }
+    }
+
+    /// Returns the record for new trouble. `None` if there is no room for it.
+    fn record(&mut self, cx: &mut Context<'_>, name: &str, release: Option<String>) -> Option<&mut Record> {
+        if self.records.len() >= MAX_RECORDS && !self.records.contains_key(name) {
+            return None;
+        }
+        let record = self.records.entry(name.into()).or_default();
+        record.release = release;
+        if record.standing == HealthStatus::Trusted {
+            self.reviews.set(cx, name.into(), RECORD_MEMORY);
+        }
+        Some(record)
+    }
+
+    fn suspend(&mut self, cx: &mut Context<'_>, name: &str, reason: String) {
+        let Some(record) = self.records.get_mut(name) else { return };
+        let time =
+            FIRST_SUSPENSION.saturating_mul(2u32.saturating_pow(record.suspensions)).min(MAX_SUSPENSION);
+        record.standing = HealthStatus::Suspended { reason, since: cx.time() };
+        record.suspensions = record.suspensions.saturating_add(1);
+        let spent =
+            |(shard, strikes): (ShardId, RecentFailures)| (shard, RecentFailures { count: 0, ..strikes });
+        record.strikes = std::mem::take(&mut record.strikes).into_iter().map(spent).collect();
+        self.reviews.set(cx, name.into(), time);
+    }
+}
+
+impl Shards {
+    /// Returns whether a member could take the shards of an unhealthy one. If none can, the fault is probably
+    /// shared.
+    fn has_sound_member(&self, now: ClusterTime, beside: &str, quiet: Duration) -> bool {
+        let share = self.slots.len().div_ceil(self.members.len().max(1));
+        let is_sound = |member: &Member| {
+            let Some(process) = member.process.filter(|_| member.name != beside) else { return false };
+            let Some(record) = self.supervision.legacy.records.get(&member.name) else { return true };
+            let is_young =
+                self.supervision.terms.get(&process).is_some_and(|(_, since)| now.since(*since) < SHORT_LIFE);
+            let fails = now.since(record.last_failure) < quiet && 2 * record.strikes.len() >= share.max(1);
+            let restarts = record.short_lives > 0 && is_young;
+            record.standing == HealthStatus::Trusted && !fails && !restarts
+        };
+        self.members.values().any(is_sound)
+    }
+
+    /// Notes that the active process of a member has ended after this time, and is to be restarted.
+    pub(super) fn note_restart(
+        &mut self,
+        cx: &mut Context<'_>,
+        name: &str,
+        life: Duration,
+        release: Option<String>,
+    ) {
+        let health = &mut self.supervision.legacy;
+        if life >= SHORT_LIFE {
+            if let Some(record) = health.records.get_mut(name) {
+                record.short_lives = 0;
+            }
+            return;
+        }
+        let Some(record) = health.record(cx, name, release) else { return };
+        record.short_lives = record.short_lives.saturating_add(1);
+        record.last_short_life = cx.time();
+        let lives = record.short_lives;
+        if lives >= FAILURE_THRESHOLD
+            && health.suspension_of(name).is_none()
+            && self.has_sound_member(cx.time(), name, MIN_QUIET)
+        {
+            let reason = format!("its last {lives} processes or sessions have each ended within a minute");
+            self.supervision.legacy.suspend(cx, name, reason);
+        }
+    }
+
+    /// Forgives a member that returns with another release, which may have the fix.
+    pub(super) fn note_return(&mut self, cx: &mut Context<'_>, name: &str, process: Caller) {
+        let release = self.terms_of(process).and_then(|terms| terms.release.as_ref());
+        if self.supervision.legacy.records.get(name).is_some_and(|record| record.release.as_ref() != release)
+        {
+            self.supervision.legacy.forgive(cx, name);
+        }
+    }
+
+    /// Suspends a new member if those of its release keep ending early. They may be one instance that gets a new
+    /// name at each start.
+    pub(super) fn note_newcomer(&mut self, cx: &mut Context<'_>, name: &str, process: Caller) {
+        let Some(Terms { release, .. }) = self.terms_of(process).cloned() else { return };
+        let now = cx.time();
+        let records = &self.supervision.legacy.records;
+        let is_recent =
+            |record: &Record| record.short_lives > 0 && now.since(record.last_short_life) < FAILURE_WINDOW;
+        let ended = records.iter().filter(|(_, record)| record.release == release && is_recent(record));
+        let mut gone = BTreeSet::from_iter(ended.map(|(name, _)| name));
+        for member in self.members.values().filter(|member| member.process.is_some()) {
+            gone.remove(&member.name);
+        }
+        let count = gone.len();
+        if count >= FAILURE_THRESHOLD as usize
+            && !records.contains_key(name)
+            && self.has_sound_member(now, name, MIN_QUIET)
+        {
+            let reason = format!("{count} members of its release have each ended within a minute");
+            self.supervision.legacy.record(cx, name, release);
+            self.supervision.legacy.suspend(cx, name, reason);
+        }
+    }
+
+    /// Ends the suspensions, probations and records whose time is over.
+    pub(super) fn review_records(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        let Health { records, reviews } = &mut self.supervision.legacy;
+        while let Some(name) = reviews.next_due(cx, timer) {
+            let Some(mut record) = records.remove(&name) else { continue };
+            let (standing, time) = match record.standing {
+                HealthStatus::Suspended { .. } => (HealthStatus::OnProbation, PROBATION),
+                HealthStatus::OnProbation => (HealthStatus::Trusted, RECORD_MEMORY),
+                HealthStatus::Trusted => continue,
+            };
+            record.standing = standing;
+            reviews.set(cx, name.clone(), time);
+            records.insert(name, record);
+        }
+    }
+
+    /// Returns whether most shards of a member keep failing. Forgets the failures that don't count any more.
+    fn examine(&mut self, now: ClusterTime, member: MemberId, name: &str) -> bool {
+        let Some(record) = self.supervision.legacy.records.get_mut(name) else { return false };
+        record.next_examination = now.plus(HEALTH_CHECK_INTERVAL);
+        let is_own = |shard: &ShardId| self.slots.get(shard).is_some_and(|slot| slot.member == Some(member));
+        let counts = |(shard, strikes): &(ShardId, RecentFailures)| {
+            is_own(shard) && now.since(strikes.last) < FAILURE_WINDOW
+        };
+        record.strikes = std::mem::take(&mut record.strikes).into_iter().filter(counts).collect();
+        let min_failing =
+            if record.standing == HealthStatus::OnProbation { Duration::ZERO } else { MIN_FAILING };
+        let is_failing = |(_, strikes): &(&ShardId, &RecentFailures)| {
+            strikes.count >= FAILURE_THRESHOLD && now.since(strikes.first) >= min_failing
+        };
+        let strikes = record.strikes.clone();
+        let health = &self.supervision.legacy;
+        let (shared, own): (Vec<_>, Vec<_>) = strikes
+            .iter()
+            .filter(is_failing)
+            .partition(|(shard, _)| health.has_failed_elsewhere(now, shard, name));
+        let assigned = self.slots.values().filter(|slot| slot.member == Some(member)).count();
+        2 * own.len() > assigned - shared.len()
+    }
+
+    /// Notes that the handler of a grant has failed.
+    pub(super) fn note_strike(&mut self, cx: &mut Context<'_>, shard: ShardId, grant: Grant, error: &str) {
+        let now = cx.time();
+        let Some(name) = self.members.get(&grant.member).map(|member| member.name.clone()) else { return };
+        let release = self.terms_of(grant.process).and_then(|terms| terms.release.clone());
+        let Some(record) = self.supervision.legacy.record(cx, &name, release) else { return };
+        let earlier = record
+            .strikes
+            .get(&shard)
+            .filter(|strikes| strikes.count > 0 && now.since(strikes.last) < FAILURE_WINDOW);
+        let count = earlier.map_or(1, |strikes| strikes.count.saturating_add(1));
+        let first = earlier.map_or(now, |strikes| strikes.first);
+        let quiet = earlier.map_or(MIN_QUIET, |strikes| MIN_QUIET.max(2 * now.since(strikes.last)));
+        record.strikes.insert(shard, RecentFailures { count, first, last: now });
+        record.last_failure = now;
+        let is_due = count >= FAILURE_THRESHOLD && now >= record.next_examination;
+        if is_due && self.has_sound_member(now, &name, quiet) && self.examine(now, grant.member, &name) {
+            let error = &error[..error.floor_char_boundary(ERROR_BYTES)];
+            self.supervision.legacy.suspend(cx, &name, format!("most of its handlers keep failing: {error}"));
+            self.rebalance(cx, None);
+        }
+    }
+}
