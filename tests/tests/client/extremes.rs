@@ -322,8 +322,8 @@ fn data_that_do_not_fit_into_a_group_are_refused_with_that_reason() {
     let one = open();
     let other = open();
     let half = "x".repeat(600_000);
-    ready(one.join_with(&half)).unwrap();
+    _ = ready(one.join_with(&half)).unwrap();
     assert_eq!(ready(other.set_data(&half)), Err(GroupError::NoMember));
-    ready(other.join()).unwrap();
+    _ = ready(other.join()).unwrap();
     assert_eq!(ready(other.set_data(&half)), Err(GroupError::NotJoined(JoinRefusal::Full)));
 }

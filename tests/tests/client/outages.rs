@@ -46,7 +46,7 @@ async fn serve(servers: &str) {
     let lock = client.lock("/work").await.expect("opens");
     let election = client.election("/service").await.expect("opens");
     let group = client.group(GROUP).await.expect("opens");
-    group.join_as(SERVICE, &()).await.expect("joined");
+    _ = group.join_as(SERVICE, &()).await.expect("joined");
     let mut states = client.states();
     tokio::spawn(async move {
         while states.changed().await.is_ok() {

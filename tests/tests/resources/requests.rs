@@ -39,7 +39,7 @@ async fn serve(name: &str, servers: &str) {
         }
     });
     let group: DistributedMembershipGroup = client.group("/peers").await.expect("opens");
-    group.join_as(name, &()).await.expect("joined");
+    _ = group.join_as(name, &()).await.expect("joined");
     let peers = group.view().await.expect("followed");
 
     let stops = Arc::new(AtomicBool::new(false));

@@ -115,7 +115,7 @@ async fn only_an_owner_holds_something() -> Test {
     forbidden(writer.semaphore("/a/permits", 2).await?.acquire(1).await);
     forbidden(writer.semaphore_as_is("/a/permits", 9).await?.set_permits(9).await);
     assert_eq!(owner.semaphore_as_is("/a/permits", 3).await?.set_permits(3).await?, 2);
-    owner.group::<()>("/a/group").await?.join().await?;
+    _ = owner.group::<()>("/a/group").await?.join().await?;
     let group = writer.group::<()>("/a/group").await?;
     forbidden(group.join().await);
     assert!(matches!(group.serve(Tasks::new()).await, Err(GroupError::Resource(error)) if error.is_denied()));

@@ -159,7 +159,7 @@ pub enum Subject {
     HungResource,
     /// The leader is about to change the role of a member.
     NextChange,
-    /// A worker, or a member of shards, keeps failing while others do not.
+    /// A worker, or a member of shards, keeps failing while others do not. Or a shard fails at two members.
     SickInstance,
     /// The last backup is old.
     OldBackup,

@@ -58,7 +58,7 @@ async fn take_part(atomix: &Atomix, id: &String) -> Result {
         number
     });
     let work = async {
-        group.join_with(id).await?;
+        _ = group.join_with(id).await?;
         let mut left = group.on_leave().await?;
         let leavers = async {
             while let Ok(member) = left.next().await {

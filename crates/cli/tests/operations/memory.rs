@@ -44,7 +44,7 @@ async fn only_the_memory_quota_refuses_small_things_that_outlast_their_session()
         let (cluster, atomix) = server(&[quota, "100KiB", "--http", &http]).await;
         let own = QueueSettings::default().attempts(3);
         atomix.task_queue::<u32>("/known/tasks", own).await?;
-        atomix.group::<String>("/known/group").await?.join_as("a", &"short".into()).await?;
+        _ = atomix.group::<String>("/known/group").await?.join_as("a", &"short".into()).await?;
         let map = atomix.map::<u32, String>("/map").await?;
         let keyed = |key: u8| map.keyed(&KeyedRequest::new(&[&[key]], &[]));
         keyed(0).put(&0, "x").await?;
@@ -63,8 +63,8 @@ async fn only_the_memory_quota_refuses_small_things_that_outlast_their_session()
 
         let known = atomix.task_queue::<u32>("/known/tasks", own).await?;
         known.pause().await?;
-        atomix.group::<String>("/known/group").await?.join_as("a", &"a longer address".into()).await?;
-        atomix.group::<()>("/temporary").await?.join().await?;
+        _ = atomix.group::<String>("/known/group").await?.join_as("a", &"a longer address".into()).await?;
+        _ = atomix.group::<()>("/temporary").await?.join().await?;
         drop(atomix.lock("/lock").await?.lock().await?);
         keyed(0).put(&0, "x").await?;
         map.put(&0, "z").await?;

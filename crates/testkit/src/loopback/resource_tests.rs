@@ -139,7 +139,7 @@ fn a_task_whose_caller_recovers() {
     let caller = group(client.clone());
     let member = group(loopback.session());
     let mut serving = pin!(member.serve(counted(&RUNS)));
-    ready(member.join()).unwrap();
+    _ = ready(member.join()).unwrap();
     let members = ready(caller.members()).unwrap();
     let mut call = pin!(members[0].execute(&Endless));
     assert!(call.as_mut().poll(cx).is_pending() && serving.as_mut().poll(cx).is_pending());
@@ -160,12 +160,12 @@ fn a_task_of_a_member_that_was_replaced() {
     let cx = &mut task::Context::from_waker(Waker::noop());
     let [caller, first, second] = [0; 3].map(|_| group(loopback.session()));
     let mut serving = [pin!(first.serve(counted(&RUNS))), pin!(second.serve(counted(&RUNS)))];
-    ready(first.join_as("worker", &())).unwrap();
+    _ = ready(first.join_as("worker", &())).unwrap();
     let members = ready(caller.members()).unwrap();
     let mut call = pin!(members[0].execute(&Endless));
     assert!(call.as_mut().poll(cx).is_pending());
     assert!(serving.iter_mut().all(|member| member.as_mut().poll(cx).is_pending()));
-    ready(second.join_as("worker", &())).unwrap();
+    _ = ready(second.join_as("worker", &())).unwrap();
     serving.iter_mut().for_each(|member| drop(member.as_mut().poll(cx)));
     let is_lost = matches!(call.poll(cx), Poll::Ready(Err(error)) if error.is_unknown());
     assert_eq!((is_lost, RUNS.load(Ordering::Relaxed)), (true, 1), "the task runs once");

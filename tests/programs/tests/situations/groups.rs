@@ -46,7 +46,7 @@ async fn work(atomix: &Atomix) -> Result<Arc<Mutex<Vec<u32>>>> {
             String::new()
         }
     })));
-    group.join().await?;
+    _ = group.join().await?;
     Ok(notes)
 }
 
@@ -68,10 +68,10 @@ fn a_recovery_undoes_nothing_that_a_second_handle_has_done() {
             let mut handles = Vec::new();
             for path in ["/dropped", "/left", "/changed"] {
                 let group = atomix.group::<String>(path).await?;
-                group.join_with(&"ready".into()).await?;
+                _ = group.join_with(&"ready".into()).await?;
                 handles.push(group);
             }
-            atomix.group::<String>("/dropped").await?.join_with(&"ready".into()).await?;
+            _ = atomix.group::<String>("/dropped").await?.join_with(&"ready".into()).await?;
             atomix.group::<String>("/left").await?.leave().await?;
             atomix.group::<String>("/changed").await?.set_data(&"draining".into()).await?;
             pending().await
@@ -159,7 +159,7 @@ async fn the_largest_tasks_outputs_and_data_end_no_session() -> Result {
     assert!(matches!(too_large, Err(atomix::GroupError::NoOutput(_))));
     let mut joined = caller.group::<String>("/large").await?.on_join().await?;
     let _member =
-        cluster.client().await?.group::<String>("/large").await?.join_with(&"x".repeat(LARGE)).await?;
+        _ = cluster.client().await?.group::<String>("/large").await?.join_with(&"x".repeat(LARGE)).await?;
     assert_eq!(joined.next().await?.data()?.len(), LARGE);
     Ok(())
 }
@@ -168,7 +168,7 @@ async fn the_largest_tasks_outputs_and_data_end_no_session() -> Result {
 async fn a_stream_that_lags_tells_of_the_gap_and_goes_on() -> Result {
     let atomix = atomix_sim::atomix().await;
     let group = atomix.group::<String>("/web").await?;
-    group.join().await?;
+    _ = group.join().await?;
     let mut changes = group.on_change().await?.resubscribing();
     for round in 0..80 {
         group.set_data(&(round % 10).to_string().repeat(LARGE)).await?;

@@ -60,7 +60,7 @@ fn clients_that_follow_a_changing_group_keep_their_locks() {
         let group = atomix.group::<()>("/workers").await?;
         let _view = group.view().await?;
         loop {
-            group.join().await?;
+            _ = group.join().await?;
             sleep(pause).await;
             group.leave().await?;
         }

@@ -54,7 +54,7 @@ fn a_program_without_async_code() -> Result<(), Error> {
     election.watch().join()?.next().join()?;
     atomix.topic::<u32>("/news").join()?.on_message().join()?.next().join()?;
     atomix.set::<u32>("/set").join()?.watch().join()?.next().join()?;
-    atomix.group::<()>("/web").join()?.on_leave().join()?.next().join()?;
+    _ = atomix.group::<()>("/web").join()?.on_leave().join()?.next().join()?;
     atomix.bus("/bus").join()?.consumer::<u32, u32>("name").join()?.next().join()?;
     Ok(())
 }

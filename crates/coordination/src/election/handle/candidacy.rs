@@ -22,6 +22,7 @@ use crate::guard::inner::Usage;
 /// The candidacy of a client. Dropping it withdraws the candidacy, but does not end a leadership.
 ///
 /// This is also a [`Stream`] of leaderships, whose last item is the error that ended it.
+#[must_use = "dropping it ends the candidacy"]
 pub struct Elections {
     election: Arc<Contender<Election>>,
     /// The command of each registration, if the candidate has data.

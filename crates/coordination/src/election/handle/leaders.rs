@@ -78,6 +78,7 @@ type Reading = Pin<Box<dyn Future<Output = Result<Option<LeaderWithData>, Stream
 ///
 /// Each item is the leader at some moment after the item before it. So a slow reader skips the leaders that
 /// have gone already. This is also a [`Stream`], whose last item is the error that ended it.
+#[must_use = "dropping it ends the watch"]
 pub struct LeaderWatch {
     handle: Handle<Election>,
     changes: Resubscribing<Option<Leader>, StreamEnd>,

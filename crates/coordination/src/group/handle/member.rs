@@ -17,6 +17,7 @@ use crate::group::op::{Cancel, Execute, Listed, Status, TaskEnd};
 use crate::group::state::Group;
 
 /// A member of a group, as it was when this client last heard of it.
+#[must_use = "a client leaves the group when it has dropped the handle that has joined, and all members from it"]
 pub struct GroupMember<M = ()> {
     group: Arc<GroupInner>,
     id: String,

@@ -84,6 +84,7 @@ impl SharedView {
 ///
 /// After a recovery, or if the client was too slow, the copy catches up by itself. While the program holds
 /// it, a join of another client waits until this client has heard of it.
+#[must_use = "dropping it ends the updates"]
 pub struct Members<M> {
     group: Arc<GroupInner>,
     shared: Arc<View<Group>>,
@@ -135,7 +136,7 @@ impl<M> Members<M> {
     #[doc = example!(r#"
 let group: DistributedMembershipGroup = DistributedMembershipGroup::open(&session, "/workers").await?;
 let members = group.view().await?;
-group.join().await?;
+let _member = group.join().await?;
 members.changed().await?;
 assert_eq!((members.all().len(), members.has_changed()), (1, false));
 "#)]
@@ -197,6 +198,7 @@ pub enum MemberChange<M = ()> {
 /// A stream of members, or of their changes. It outlasts a recovery, and then returns the differences.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it.
+#[must_use = "dropping it ends the stream"]
 pub struct MemberStream<M, T = GroupMember<M>> {
     changes: ViewChanges<Group>,
     selection: Selection<M, T>,
@@ -240,7 +242,7 @@ use atomix_resource::StreamItem;
 
 let group: DistributedMembershipGroup = DistributedMembershipGroup::open(&session, "/workers").await?;
 let mut joined = group.on_join().await?.resubscribing();
-group.join().await?;
+let _member = group.join().await?;
 match joined.next().await? {
     StreamItem::Value(member) => println!("{} has joined", member.id()),
     StreamItem::Gap => println!("the members are {:?}", group.members().await?),

@@ -75,7 +75,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     }
 
     /// Joins the group until this client leaves, or its session ends. The group chooses the id. If the client
-    /// recovers, it joins again.
+    /// recovers, it joins again. Keep this handle or the returned member: dropping both leaves the group.
     ///
     /// When the future completes, each live client that follows the members has the new one. Dropping it ends
     /// the membership.

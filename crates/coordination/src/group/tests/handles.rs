@@ -11,8 +11,8 @@ fn a_membership_lasts_as_long_as_a_handle_that_has_joined() {
     let loopback = loopback();
     let session = loopback.session();
     let (looking, first, second) = (open(&session), open(&session), open(&session));
-    ready(first.join()).unwrap();
-    ready(second.join()).unwrap();
+    _ = ready(first.join()).unwrap();
+    _ = ready(second.join()).unwrap();
     let mut left = pin!(looking.left());
     drop(first);
     assert!(poll(&mut left).is_pending() && data_of(&looking).len() == 1);
@@ -25,9 +25,9 @@ fn a_handle_of_an_earlier_membership_does_not_keep_the_next_one() {
     let loopback = loopback();
     let session = loopback.session();
     let first = open(&session);
-    ready(first.join()).unwrap();
+    _ = ready(first.join()).unwrap();
     assert_eq!(ready(open(&session).leave()), Ok(true));
-    ready(open(&session).join()).unwrap();
+    _ = ready(open(&session).join()).unwrap();
     assert_eq!(data_of(&first), [""; 0]);
 }
 
@@ -37,7 +37,7 @@ fn serving_through_another_handle_keeps_the_membership() {
     let session = loopback.session();
     let watching = open(&loopback.session());
     let serving = open(&session).serve(doubling(&Arc::default()));
-    ready(open(&session).join()).unwrap();
+    _ = ready(open(&session).join()).unwrap();
     assert_eq!(data_of(&watching).len(), 1);
     drop(serving);
     assert_eq!(data_of(&watching).len(), 0);
@@ -77,7 +77,7 @@ fn a_recovery_brings_back_the_last_data() {
         let client = loopback.recovering();
         let session: Arc<dyn Session> = client.clone();
         let group = open(&session);
-        ready(group.join_with(&"first".into())).unwrap();
+        _ = ready(group.join_with(&"first".into())).unwrap();
         change(&open(&session));
         loopback.expire(client.id());
         let mut recovery = pin!(client.follow(loopback.session()));
@@ -93,7 +93,7 @@ fn a_persistent_member_that_left_between_two_sessions_is_removed_by_the_next_lea
     let loopback = loopback();
     let client = loopback.recovering();
     let group = open(&(client.clone() as Arc<dyn Session>));
-    ready(group.join_as("x", &String::new())).unwrap();
+    _ = ready(group.join_as("x", &String::new())).unwrap();
     loopback.expire(client.id());
     assert!(ready(group.leave()).unwrap_err().is_not_done());
     loopback.recover(&client);
@@ -122,7 +122,7 @@ fn a_silent_client_that_does_not_follow_the_members_delays_nothing() {
         assert_eq!(data_of(&bystander).len(), 2);
         let _list = look(&bystander);
         loopback.mute(session.id());
-        ready(service.join()).unwrap();
+        _ = ready(service.join()).unwrap();
         ready(service.set_data(&"new".into())).unwrap();
         assert_eq!(ready(service.leave()), Ok(true));
     }
@@ -142,7 +142,7 @@ async fn a_view_for_each_request_shares_one_copy_until_the_second_ends() {
     loopback.advance(Duration::from_secs(1));
     tokio::task::yield_now().await;
     loopback.mute(session.id());
-    ready(service.join()).unwrap();
+    _ = ready(service.join()).unwrap();
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn each_copy_of_the_members_remembers_a_change() {
     let loopback = loopback();
     let (group, other) = (open(&loopback.session()), open(&loopback.session()));
     let first = ready(group.view()).unwrap();
-    ready(other.join()).unwrap();
+    _ = ready(other.join()).unwrap();
     let clone = first.clone();
     let later = ready(group.view()).unwrap();
     assert_eq!((ready(first.changed()), ready(clone.changed())), (Ok(()), Ok(())));
@@ -165,7 +165,7 @@ fn every_duration_may_be_the_largest() {
     let session = loopback.session();
     let watching = open(&loopback.session());
     let group = open(&session).forget_after(Duration::MAX);
-    ready(group.join_as("x", &String::new())).unwrap();
+    _ = ready(group.join_as("x", &String::new())).unwrap();
     let member = ready(watching.members()).unwrap().remove(0);
     let scheduled = ready(member.schedule(Duration::MAX, &Double(1))).unwrap();
     loopback.expire(session.id());

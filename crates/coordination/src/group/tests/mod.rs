@@ -75,7 +75,7 @@ fn when_a_members_session_is_disconnected_remaining_members_will_be_notified_tha
     let session = loopback.session();
     let remaining = open(&loopback.session());
     let member = open(&session);
-    ready(remaining.join()).unwrap();
+    _ = ready(remaining.join()).unwrap();
     let mut joined = ready(remaining.on_join()).unwrap();
     let mut left = ready(remaining.on_leave()).unwrap();
     for ends in [false, true] {
@@ -127,10 +127,10 @@ fn a_dropped_join_leaves_no_member() {
 fn an_id_belongs_to_the_last_client_that_joined_with_it() {
     let loopback = loopback();
     let (ada, bob) = (open(&loopback.session()), open(&loopback.session()));
-    ready(ada.join_as("x", &"a".into())).unwrap();
+    _ = ready(ada.join_as("x", &"a".into())).unwrap();
     let mut left = pin!(ada.left());
     assert!(poll(&mut left).is_pending());
-    ready(bob.join_as("x", &"b".into())).unwrap();
+    _ = ready(bob.join_as("x", &"b".into())).unwrap();
     assert!(poll(&mut left).is_ready());
     let members = ready(ada.members()).unwrap();
     assert_eq!(members[0].data().unwrap(), "b");
@@ -147,12 +147,12 @@ fn a_persistent_member_is_dead_until_it_returns_or_is_forgotten() {
     let mut statuses = ready(watcher.on_status()).unwrap();
     let mut left = ready(watcher.on_leave()).unwrap();
     let group = open(&session).forget_after(Duration::from_secs(60));
-    ready(group.join_as("x", &"a".into())).unwrap();
+    _ = ready(group.join_as("x", &"a".into())).unwrap();
     loopback.expire(session.id());
     assert_eq!(ready(statuses.next()).unwrap().status(), Status::Dead);
     loopback.advance(Duration::from_secs(50));
     let group = open(&loopback.session()).forget_after(Duration::from_secs(60));
-    ready(group.join_as("x", &"a".into())).unwrap();
+    _ = ready(group.join_as("x", &"a".into())).unwrap();
     assert_eq!(ready(statuses.next()).unwrap().status(), Status::Alive);
     loopback.advance(Duration::from_secs(50));
     assert_eq!(ready(watcher.members()).unwrap().len(), 1);
@@ -214,7 +214,7 @@ fn a_scheduled_task_runs_after_10_seconds_and_waits_for_a_dead_member() {
     loopback.advance(Duration::from_secs(30));
     assert!(poll(&mut result).is_pending(), "the member is dead");
     let worker = open(&loopback.session());
-    ready(worker.join_as("w", &String::new())).unwrap();
+    _ = ready(worker.join_as("w", &String::new())).unwrap();
     let mut serving = pin!(worker.serve(doubling(&runs)));
     assert!(poll(&mut serving).is_pending());
     assert_eq!(poll(&mut result), Poll::Ready(Ok(4)));
@@ -226,7 +226,7 @@ fn the_tasks_of_a_member_that_goes_are_lost() {
     let session = loopback.session();
     let caller = open(&loopback.session());
     let worker = open(&session);
-    ready(worker.join_with(&String::new())).unwrap();
+    _ = ready(worker.join_with(&String::new())).unwrap();
     let target = ready(caller.members()).unwrap().remove(0);
     let mut serving = pin!(worker.serve(Tasks::new().on(|Double(_)| std::future::pending())));
     let mut in_hand = pin!(target.execute(&Double(1)));
@@ -244,7 +244,7 @@ fn l19_a_member_whose_session_an_operator_has_ended_gets_no_task() {
     let loopback = loopback();
     let (session, operator) = (loopback.session(), loopback.session());
     let (worker, caller) = (open(&session), open(&operator));
-    ready(worker.join_with(&String::new())).unwrap();
+    _ = ready(worker.join_with(&String::new())).unwrap();
     let target = ready(caller.members()).unwrap().remove(0);
     let mut serving = pin!(worker.serve(Tasks::new().on(|Double(_)| std::future::pending())));
     assert!(poll(&mut serving).is_pending());
@@ -262,7 +262,7 @@ fn data_that_does_not_decode_is_an_error_of_that_member() {
     )
     .unwrap();
     let group = open(&loopback.session());
-    ready(group.join_as("2", &"text".into())).unwrap();
+    _ = ready(group.join_as("2", &"text".into())).unwrap();
     let members = ready(group.members()).unwrap();
     let data: Vec<_> = members.iter().map(|member| member.data().ok()).collect();
     // The first client has dropped its handle.
@@ -275,15 +275,15 @@ fn s14_a_member_joins_again_unless_its_id_has_moved() {
     let watcher = open(&loopback.session());
     let clients = [0; 2].map(|_| loopback.recovering());
     let groups = clients.clone().map(|client| open(&(client as Arc<dyn Session>)));
-    ready(groups[0].join_as("kept", &"a".into())).unwrap();
-    ready(groups[1].join_as("moved", &"b".into())).unwrap();
+    _ = ready(groups[0].join_as("kept", &"a".into())).unwrap();
+    _ = ready(groups[1].join_as("moved", &"b".into())).unwrap();
     let runs = Arc::default();
     let mut serving = pin!(groups[0].serve(doubling(&runs)));
     for client in &clients {
         loopback.expire(client.id());
     }
     let successor = open(&loopback.session());
-    ready(successor.join_as("moved", &"c".into())).unwrap();
+    _ = ready(successor.join_as("moved", &"c".into())).unwrap();
     for client in &clients {
         loopback.recover(client);
     }
@@ -304,14 +304,14 @@ fn s14_a_view_is_read_again_and_streams_get_the_differences() {
     let client = loopback.recovering();
     let group = open(&(client.clone() as Arc<dyn Session>));
     let other = open(&loopback.session());
-    ready(other.join_as("a", &"1".into())).unwrap();
+    _ = ready(other.join_as("a", &"1".into())).unwrap();
     let members = ready(group.view()).unwrap();
     let mut joined = ready(group.on_join()).unwrap();
     let mut left = ready(group.on_leave()).unwrap();
     loopback.expire(client.id());
     assert!(!members.is_confirmed());
     ready(other.leave()).unwrap();
-    ready(other.join_as("b", &"2".into())).unwrap();
+    _ = ready(other.join_as("b", &"2".into())).unwrap();
     assert_eq!(ids(&members), ["a"]);
     loopback.recover(&client);
     assert_eq!((ids(&members), members.is_confirmed()), (vec!["b".to_owned()], true));
@@ -358,7 +358,7 @@ fn a_stream_that_is_not_polled_does_not_hold_up_the_view() {
     loopback.expire(client.id());
     let mut next = pin!(joined.next());
     assert!(poll(&mut next).is_pending());
-    ready(other.join_as("b", &String::new())).unwrap();
+    _ = ready(other.join_as("b", &String::new())).unwrap();
     loopback.recover(&client);
     assert_eq!(ready(group.members()).unwrap().len(), 1);
     assert!(matches!(poll(&mut next), Poll::Ready(Ok(member)) if member.id() == "b"));
@@ -370,7 +370,7 @@ fn a_dropped_join_leaves_a_persistent_member_as_it_was() {
     let (ada, bob) = (loopback.session(), loopback.session());
     let watching = open(&ada);
     let joining = open(&bob);
-    ready(open(&loopback.session()).join_as("b", &"1".into())).unwrap();
+    _ = ready(open(&loopback.session()).join_as("b", &"1".into())).unwrap();
     let members = ready(watching.view()).unwrap();
     assert_eq!(members.get("b").unwrap().status(), Status::Dead, "its client has dropped its handle");
     loopback.mute(ada.id());
@@ -405,7 +405,7 @@ fn a_client_that_was_replaced_while_it_joined_is_no_member() {
 fn a_client_that_runs_tasks_stays_a_member_without_its_handle() {
     let loopback = loopback();
     let (watching, group) = (open(&loopback.session()), open(&loopback.session()));
-    ready(group.join()).unwrap();
+    _ = ready(group.join()).unwrap();
     let runs = Arc::default();
     let mut serving = pin!(group.serve(doubling(&runs)));
     drop(group);
@@ -420,7 +420,7 @@ fn a_caller_that_has_missed_changes_still_hears_of_its_task() {
     let group = open(&loopback.session());
     let calling = open(&ada);
     let runs = Arc::default();
-    ready(group.join()).unwrap();
+    _ = ready(group.join()).unwrap();
     let mut serving = pin!(group.serve(doubling(&runs)));
     assert!(poll(&mut serving).is_pending());
     let members = ready(calling.view()).unwrap();

@@ -62,7 +62,7 @@ impl Worker {
         let session = loopback.session();
         let noted = counts.clone();
         let group = open(&session);
-        ready(group.join()).unwrap();
+        _ = ready(group.join()).unwrap();
         let tasks = doubling(&Arc::default()).on(move |job: Job| {
             assert!(!matches!(job, Job::PanicAtOnce), "planned");
             noted.most.fetch_max(noted.running.fetch_add(1, Relaxed) + 1, Relaxed);
@@ -164,7 +164,7 @@ fn tasks_of_an_earlier_membership_give_way() {
     let _calls = calls(&worker.caller().0, 64, &HANG);
     worker.run(1);
     ready(worker.group.leave()).unwrap();
-    ready(worker.group.join()).unwrap();
+    _ = ready(worker.group.join()).unwrap();
     assert!(worker.runs_a_quick_job());
 }
 

@@ -52,9 +52,9 @@ pub(super) fn group() -> Table {
             calls join_with: group.join_with(&x.value()).await?;
             writes join_as: group.join_as(ID, &x.value()).await?;
             writes forget_after: group.forget_after(x.time()).join_as(ID, &x.value()).await?;
-            calls leave: { group.join().await?; group.leave().await?; group.left().await };
-            calls remove: { group.join_as(ID, &x.value()).await?; group.remove(ID).await? };
-            waits left: { group.join().await?; group.left().await };
+            calls leave: { _ = group.join().await?; group.leave().await?; group.left().await };
+            calls remove: { _ = group.join_as(ID, &x.value()).await?; group.remove(ID).await? };
+            waits left: { _ = group.join().await?; group.left().await };
             calls on_join: { let mut joined = group.on_join().await?; group.leave().await?; group.join_with(&x.value()).await?; joined.next().await? };
             calls on_leave: { let mut left = group.on_leave().await?; group.join().await?; group.leave().await?; left.next().await? };
             calls on_status: group.on_status().await?;
@@ -70,7 +70,7 @@ pub(super) fn group() -> Table {
 /// A group in which the client is a member that serves jobs.
 fn serving() -> TableOf<Group> {
     table().beside(async |group, x| {
-        group.join_as(ID, &x.old()).await?;
+        _ = group.join_as(ID, &x.old()).await?;
         Ok(Background::spawn(group.serve(jobs())))
     })
 }
@@ -130,7 +130,7 @@ async fn ada(group: &Group) -> Step<GroupMember<Item>> {
 /// Serves a group of this call's own, because a client serves each group only once.
 async fn serve(x: &Input) -> Step {
     let group: Group = x.atomix.group(&format!("{}-{}", x.path, x.number)).await?;
-    group.join().await?;
+    _ = group.join().await?;
     Ok(group.serve(jobs()).await?)
 }
 
