@@ -7,6 +7,9 @@
 //! - A task that wakes the driver keeps it in a slot of its own thread, from which no other thread steals. So
 //!   if the driver was woken but does not run, the watchdog spawns a new task that takes it over.
 //!
+//! If tasks block all threads and yield now and then, a timer wakes its task only after two of their steps. A
+//! wake from another thread needs one. So the watchdog wakes the drivers during each such stall.
+//!
 //! The driver stays on the program's runtime. If all threads stand still, the session expires, and other
 //! clients get its locks.
 
@@ -18,12 +21,14 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
-use atomix_session::Task;
+use atomix_session::{SharedCore, Task};
 use parking_lot::Mutex;
 use tokio::runtime::{Handle, RuntimeFlavor};
 
 /// Time between two rounds. Two of them are well below the time for which a client waits for a response.
 const ROUND: Duration = Duration::from_millis(50);
+/// Number of rounds after which a runtime that runs no new task has stalled.
+const STALL_ROUNDS: u64 = 4;
 
 /// The drivers on each runtime of this process. `None` while the watchdog has no thread.
 static WATCHED: Mutex<Option<HashMap<tokio::runtime::Id, Runtime>>> = Mutex::new(None);
@@ -34,11 +39,14 @@ struct Runtime {
     /// Shared with the tasks of the last round, until they have run. A runtime that stands still gets no
     /// further ones.
     unfinished: Arc<()>,
+    /// Number of rounds for which those tasks have waited.
+    missed_rounds: u64,
 }
 
 struct WatchedDriver {
     /// Only tasks upgrade it, because a driver must be dropped within its runtime to close its session.
     driver: Weak<Driver>,
+    core: Weak<SharedCore>,
     relay: Arc<Relay>,
     /// The count of polls in the last round, if the driver was waiting for its turn then.
     ready_at: Option<u64>,
@@ -74,7 +82,11 @@ impl Wake for Relay {
 
 /// Spawns the driver of a session. A runtime with one thread needs no watchdog, because it has no idle
 /// thread.
-pub(crate) fn spawn(runtime: &Handle, driver: impl Future<Output = ()> + Send + 'static) {
+pub(crate) fn spawn(
+    runtime: &Handle,
+    core: &Arc<SharedCore>,
+    driver: impl Future<Output = ()> + Send + 'static,
+) {
     if runtime.runtime_flavor() != RuntimeFlavor::MultiThread {
         runtime.spawn(driver);
         return;
@@ -88,7 +100,7 @@ pub(crate) fn spawn(runtime: &Handle, driver: impl Future<Output = ()> + Send + 
             owner: Mutex::new(Waker::noop().clone()),
         }),
     });
-    watch(runtime, &driver);
+    watch(runtime, core, &driver);
     runtime.spawn(take_over(driver));
 }
 
@@ -120,16 +132,22 @@ async fn take_over(driver: Arc<Driver>) {
     .await;
 }
 
-fn watch(handle: &Handle, driver: &Arc<Driver>) {
+fn watch(handle: &Handle, core: &Arc<SharedCore>, driver: &Arc<Driver>) {
     let mut watched = WATCHED.lock();
     // If the thread can't start, the driver runs without a watchdog.
     if watched.is_none() && thread::Builder::new().name("atomix-watchdog".into()).spawn(run).is_err() {
         return;
     }
-    let new = || Runtime { handle: handle.clone(), drivers: Vec::new(), unfinished: Arc::new(()) };
+    let new = || Runtime {
+        handle: handle.clone(),
+        drivers: Vec::new(),
+        unfinished: Arc::new(()),
+        missed_rounds: 0,
+    };
     let runtime = watched.get_or_insert_default().entry(handle.id()).or_insert_with(new);
     runtime.drivers.push(WatchedDriver {
         driver: Arc::downgrade(driver),
+        core: Arc::downgrade(core),
         relay: driver.relay.clone(),
         ready_at: None,
     });
@@ -154,6 +172,12 @@ impl Runtime {
     fn round(&mut self) -> bool {
         self.drivers.retain(|watched| watched.driver.strong_count() > 0);
         let has_last_round_run = Arc::strong_count(&self.unfinished) == 1;
+        self.missed_rounds = if has_last_round_run { 0 } else { self.missed_rounds + 1 };
+        if self.missed_rounds == STALL_ROUNDS {
+            for core in self.drivers.iter().filter_map(|watched| watched.core.upgrade()) {
+                core.wake();
+            }
+        }
         if has_last_round_run {
             let starved: Vec<_> = self.drivers.iter_mut().filter_map(WatchedDriver::starved).collect();
             let unfinished = self.unfinished.clone();

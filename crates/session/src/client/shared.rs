@@ -221,6 +221,12 @@ impl SharedCore {
         self.wake.notified().await;
     }
 
+    /// Makes the driver take a turn.
+    #[doc(hidden)]
+    pub fn wake(&self) {
+        self.wake.notify_one();
+    }
+
     /// Returns a receiver of the session's id, which is `None` until the session is open.
     pub fn opened(&self) -> watch::Receiver<Option<SessionId>> {
         self.opened.subscribe()

@@ -22,6 +22,8 @@ pub(super) struct Contacts {
     confirmed: u64,
     /// When the next one is due.
     next_at: Option<LocalTime>,
+    /// Until when the client counts as busy, because it has sent one late.
+    busy_until: LocalTime,
     /// Until when the session is certain to be valid. It moves back only by time that the clock has missed,
     /// when the leader has lowered the timeout, or when `counts` becomes `false`.
     valid_until: LocalTime,
@@ -38,14 +40,20 @@ impl Contacts {
     }
 
     /// Notes that a keep-alive is sent now, and returns its number. The next one is due after a third of the
-    /// timeout.
+    /// timeout. A busy client waits half as long, because it will also be late to send that one, and to read
+    /// its confirmation.
     pub(super) fn begin(&mut self, now: LocalTime, timeout: Duration) -> u64 {
         self.last += 1;
         if self.sent.len() == CONTACTS_REMEMBERED {
             self.sent.pop_front();
         }
         self.sent.push_back((self.last, now));
-        self.next_at = Some(now + timeout / 3);
+        let is_late = self.next_at.is_some_and(|due| now.since(due) > timeout / 20);
+        if is_late {
+            self.busy_until = now + timeout;
+        }
+        let interval = if now < self.busy_until { timeout / 6 } else { timeout / 3 };
+        self.next_at = Some(now + interval);
         self.last
     }
 
@@ -138,6 +146,17 @@ mod tests {
         assert!(!contacts.confirm(second + 1, TIMEOUT));
         assert!(contacts.confirm(second, TIMEOUT) && !contacts.awaits_confirmation());
         assert_eq!(contacts.valid_until(), at(800 + 1_900));
+    }
+
+    #[test]
+    fn a_late_keep_alive_halves_the_interval_for_one_timeout() {
+        let at = LocalTime::from_millis;
+        let mut contacts = Contacts::new(0.0);
+        contacts.begin(at(0), TIMEOUT);
+        for now in (1_000..=3_100).step_by(350) {
+            contacts.begin(at(now), TIMEOUT);
+            assert_eq!(contacts.next_at(), Some(at(now + if now < 3_100 { 350 } else { 700 })));
+        }
     }
 
     #[test]

@@ -4,6 +4,14 @@ use std::time::Duration;
 
 use atomix_protocol::{Address, ClusterId, LinkId, LocalTime, ServerId};
 
+/// Number of turns in which the client must find a link silent, before the turn that gives it up.
+///
+/// Time alone proves nothing: on a busy runtime, an answer that has arrived needs several turns to reach the
+/// core. The checks fill the end of the response timeout, so they delay only a client that is late for them.
+const SILENCE_CHECKS: u32 = 4;
+/// Minimum time between two of those turns.
+const CHECK_PAUSE: Duration = Duration::from_millis(25);
+
 /// Progress of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum LinkStage {
@@ -53,6 +61,10 @@ pub(super) struct Link {
     /// Whether a keep-alive was sent since then. A working server answers it even while it must hold back
     /// another reply.
     probed: bool,
+    /// Number of checks that have found this silence.
+    checks: u32,
+    /// Earliest time of the next check.
+    next_check: LocalTime,
     /// Whether a keep-alive was confirmed on the link: its server is the leader, and a quorum follows it.
     /// A direct link that replaces a relayed one to the same server inherits this.
     pub(super) confirmed: bool,
@@ -81,6 +93,7 @@ impl Link {
     pub(super) fn heard(&mut self, now: LocalTime, awaits: bool) {
         self.silent_since = awaits.then_some(now);
         self.probed = false;
+        self.checks = 0;
     }
 
     /// Returns when to send a keep-alive, so that its answer arrives before the link is given up.
@@ -91,11 +104,25 @@ impl Link {
         self.silent_since.map(|since| since + response_timeout / 2)
     }
 
-    /// Returns when the link is given up if no further frame arrives.
+    /// Returns when [`Link::check_timeout`] is due if no further frame arrives.
     pub(super) fn deadline(&self, response_timeout: Duration) -> Option<LocalTime> {
-        match self.stage {
-            LinkStage::Bound => self.silent_since.map(|since| since + response_timeout),
-            _ => Some(self.give_up),
+        if !self.is_bound() {
+            return Some(self.give_up);
         }
+        let wait = response_timeout.saturating_sub(CHECK_PAUSE * (SILENCE_CHECKS - self.checks));
+        self.silent_since.map(|since| self.next_check.max(since + wait))
+    }
+
+    /// Counts a check of the silence if one is due. Returns whether the link has timed out.
+    pub(super) fn check_timeout(&mut self, now: LocalTime, response_timeout: Duration) -> bool {
+        if self.deadline(response_timeout).is_none_or(|at| now < at) {
+            return false;
+        }
+        if !self.is_bound() || self.checks == SILENCE_CHECKS {
+            return true;
+        }
+        self.checks += 1;
+        self.next_check = now + CHECK_PAUSE;
+        false
     }
 }

@@ -6,7 +6,7 @@ use atomix_protocol::LocalTime;
 
 use super::Core;
 use super::connection::LinkRole;
-use super::link::{Link, LinkStage};
+use super::link::LinkStage;
 
 /// Lower bound of the time that a server may leave a request without response.
 const MIN_RESPONSE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -67,14 +67,17 @@ impl Core {
 
     /// Closes links that have exceeded their timeout.
     pub(super) fn give_up_links(&mut self, now: LocalTime) {
-        let late =
-            |link: &Link, response_timeout| link.deadline(response_timeout).is_some_and(|at| at <= now);
-        if self.link.as_ref().is_some_and(|link| late(link, self.response_timeout(LinkRole::Main))) {
+        if self.check_timeout(now, LinkRole::Main) {
             self.give_up_main_link(now);
         }
-        if self.reader.as_ref().is_some_and(|link| late(link, self.response_timeout(LinkRole::Reader))) {
+        if self.reader.is_some() && self.check_timeout(now, LinkRole::Reader) {
             self.leave(now, LinkRole::Reader);
         }
+    }
+
+    fn check_timeout(&mut self, now: LocalTime, role: LinkRole) -> bool {
+        let timeout = self.response_timeout(role);
+        self.link_mut(role).is_some_and(|link| link.check_timeout(now, timeout))
     }
 
     fn give_up_main_link(&mut self, now: LocalTime) {

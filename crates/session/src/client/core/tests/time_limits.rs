@@ -118,3 +118,35 @@ fn after_the_leaders_link_has_closed_the_other_servers_get_a_quarter_of_the_sess
     let (mut rig, link) = Rig::searching(true);
     assert_eq!(rig.wait_for_close(link), u128::from(TIMEOUT_MS / 4));
 }
+
+/// Tokio polls sockets between two long steps of a task, but runs their readers only after the next step. The
+/// driver may have a turn just before them.
+#[test]
+fn a_client_on_a_busy_runtime_keeps_its_link_and_its_validity() {
+    for step in (10..TIMEOUT_MS / 5).step_by(10) {
+        let mut rig = Rig::connected();
+        let mut unread = std::collections::VecDeque::from([Vec::new(), Vec::new()]);
+        for _ in 0..4 * TIMEOUT_MS / step {
+            rig.now = rig.now + millis(step);
+            unread.push_back(rig.requests());
+            assert_eq!(rig.core.state(), SessionState::Connected, "steps of {step} ms");
+            for request in unread.pop_front().unwrap() {
+                let ClientRequest::KeepAlive(keep_alive) = request else { panic!("{request:?}") };
+                rig.respond(MAIN, ClientResponse::Confirmed { contact: keep_alive.contact });
+            }
+        }
+    }
+}
+
+#[test]
+fn a_client_on_a_busy_runtime_leaves_a_silent_leader_after_five_turns() {
+    let mut rig = Rig::connected();
+    rig.submit(1);
+    rig.drain();
+    let closes = [400; 5].map(|step| {
+        rig.now = rig.now + millis(step);
+        rig.core.step(rig.now, Input::Tick);
+        rig.drain().contains(&Output::Close(MAIN))
+    });
+    assert_eq!(closes, [false, false, false, false, true]);
+}
