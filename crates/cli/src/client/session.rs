@@ -18,7 +18,7 @@ use crate::signals;
 pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Time between two checks of an awaited condition.
 pub(crate) const POLL: Duration = Duration::from_millis(5);
-/// Time to close a session that has probably ended already.
+/// Time to close a session that has probably ended already, or whose process was told to stop.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Filter for the log lines that say why a TLS handshake has failed.
 pub(crate) const TLS_WARNINGS: &str = "atomix_transport_tls=warn";

@@ -105,8 +105,9 @@ pub(crate) async fn run_with<G: Grant>(
 /// Closes the session of a command that has ended with this result.
 pub(crate) async fn close(atomix: &Atomix, at: &At, result: Result<u8>) -> Result<u8> {
     let result = session::explained(atomix, result);
-    let is_lost = matches!(&result, Err(failure) if failure.exit == Exit::LockLost);
-    session::close(atomix, if is_lost { session::CLOSE_TIMEOUT } else { at.cluster.timeout }).await;
+    let is_urgent =
+        matches!(&result, Err(failure) if matches!(failure.exit, Exit::LockLost | Exit::Interrupted));
+    session::close(atomix, if is_urgent { session::CLOSE_TIMEOUT } else { at.cluster.timeout }).await;
     result
 }
 

@@ -204,6 +204,24 @@ async fn a_worker_stops_within_its_grace_period_while_the_cluster_is_away() -> R
 }
 
 #[tokio::test]
+async fn a_worker_without_a_grace_period_stops_when_an_outage_ends_its_validity() -> Result {
+    let mut cluster = atomix_sim::cluster(1).await?;
+    let builder = cluster.client_builder().session_timeout(5 * SECOND).wait_for_recovery();
+    let atomix = builder.connect(cluster.addresses()).await?;
+    let tasks = atomix.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
+    tasks.submit(&1).await?;
+    let worker = tasks.worker().run_until(sleep(SECOND), async |_, _| {
+        sleep(2 * SECOND).await;
+        Ok(())
+    });
+    let worker = tokio::spawn(timeout(6 * SECOND, worker));
+    sleep(500 * MS).await;
+    cluster.kill(0).await?;
+    assert!(worker.await??.is_err_and(|error| error.is_unknown()));
+    Ok(())
+}
+
+#[tokio::test]
 async fn a_spawned_handler_fails_by_a_panic_and_ends_with_its_time_limit() -> Result {
     let atomix = atomix_sim::atomix().await;
     let tasks =

@@ -94,11 +94,7 @@ pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: 
             Some(Ok(atomix)) => {
                 let result = session::explained(&atomix, worker.serve(&atomix).await);
                 let has_lost_session = atomix.session_end().is_some_and(|end| end != SessionEnd::Closed);
-                session::close(
-                    &atomix,
-                    if result.is_ok() { at.cluster.timeout } else { session::CLOSE_TIMEOUT },
-                )
-                .await;
+                session::close(&atomix, session::CLOSE_TIMEOUT).await;
                 (result, has_lost_session)
             }
         };

@@ -14,6 +14,8 @@ use crate::signals::Signals;
 /// Signals within this time count as one. `timeout` and `sudo` deliver a signal twice: to the process, and to
 /// its group.
 const DEBOUNCE: Duration = Duration::from_millis(50);
+/// Time that the cluster gets for a result after the time for commands is over.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug)]
 enum Phase {
@@ -66,6 +68,12 @@ impl Shutdown {
     /// Resolves when the first signal has arrived.
     pub(super) async fn begun(&self) {
         let _ = self.0.clone().wait_for(|phase| !matches!(phase, Phase::Working)).await;
+    }
+
+    /// Resolves when a report may no longer delay the stop, after the stop timeout or a second signal.
+    pub(super) async fn overdue(&self) {
+        let _ = self.0.clone().wait_for(|phase| matches!(phase, Phase::Interrupting(Interrupt::End))).await;
+        sleep(REPORT_TIMEOUT).await;
     }
 
     /// Runs a future until the first signal.

@@ -110,12 +110,12 @@ pub struct Worker<T> {
     tasks: DistributedTaskQueue<T>,
     location: &'static Location<'static>,
     concurrency: usize,
-    grace: Duration,
+    grace: Option<Duration>,
 }
 
 impl<T: Serialize + DeserializeOwned> Worker<T> {
     pub(super) fn new(tasks: DistributedTaskQueue<T>, location: &'static Location<'static>) -> Self {
-        Worker { tasks, location, concurrency: 1, grace: Duration::MAX }
+        Worker { tasks, location, concurrency: 1, grace: None }
     }
 
     /// Runs at most this many handlers at a time. The default is 1, which is also the least.
@@ -126,7 +126,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     /// Waits at most this long for its handlers when it stops. Then it cancels them, and gives their tasks
     /// back without using up an attempt, unless a task has only one. By default it waits for all.
     pub fn grace(self, grace: Duration) -> Self {
-        Worker { grace, ..self }
+        Worker { grace: Some(grace), ..self }
     }
 
     /// Does tasks until this future is dropped. The tasks that are in progress then return: see [the
@@ -144,7 +144,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 
     /// Does tasks until `stop` resolves, and then stops gracefully. The worker takes no new task, and
     /// finishes those that it has begun. When this returns `Ok`, the cluster has their results. It waits for
-    /// that until a second after the grace period.
+    /// that until a second after the grace period. Without a grace period, it waits while its session is surely
+    /// valid, so an outage delays the stop by about a session timeout at most.
     ///
     /// # Errors
     /// *unknown* if a last result may not have reached the cluster; [`ResourceError::Deleted`];
@@ -204,20 +205,36 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         // This command changes nothing. Its reply follows the commands that have withdrawn the requests.
         let withdrawn = self.tasks.handle().pinned().reserved().command(&Leave::from(Sequence::ZERO));
         let withdrawn = select(withdrawn, self.sleep(STOP_TIMEOUT));
-        let mut give_up = self.sleep(self.grace.saturating_add(STOP_TIMEOUT));
+        let give_up = self.report_timeout();
         running.failed_report = None;
         phase.send_replace(Phase::Stopping);
-        select(poll_fn(|cx| running.poll_end(cx)), self.sleep(self.grace)).await;
+        select(poll_fn(|cx| running.poll_handlers(cx)), self.sleep(self.grace.unwrap_or(Duration::MAX)))
+            .await;
         phase.send_replace(Phase::Cancelling);
-        select(poll_fn(|cx| running.poll_end(cx)), &mut give_up).await;
+        select(poll_fn(|cx| running.poll_end(cx)), give_up).await;
         withdrawn.await;
         let cause = match running.failed_report {
             Some(error) => error.to_string(),
             None if running.reports.is_empty() => return Ok(()),
-            None => "the cluster has not answered within the grace period".into(),
+            None => "the cluster has not answered in time".into(),
         };
         Err(ResourceError::Unknown(format!("the worker has stopped, but a last result may be lost: {cause}"))
             .into())
+    }
+
+    /// Returns a future that ends when a stop, which begins with the call, waits for no more reports.
+    fn report_timeout(&self) -> BoxFuture<'_, ()> {
+        if let Some(grace) = self.grace {
+            return self.sleep(grace.saturating_add(STOP_TIMEOUT));
+        }
+        let session = self.tasks.handle().session();
+        let minimum = self.sleep(STOP_TIMEOUT);
+        Box::pin(async move {
+            minimum.await;
+            while session.valid_until() > session.now() {
+                session.sleep_until(session.valid_until()).await;
+            }
+        })
     }
 
     /// Returns a future that ends this long after the call.
@@ -263,6 +280,12 @@ impl<H: Future<Output = Option<Report>>> Handlers<H> {
         while let Poll::Ready(Some(reported)) = self.reports.poll_next_unpin(cx) {
             self.failed_report = reported.err().or(self.failed_report.take());
         }
+    }
+
+    /// Is ready when no handler is left.
+    fn poll_handlers(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll(cx);
+        if self.handlers.is_empty() { Poll::Ready(()) } else { Poll::Pending }
     }
 
     /// Is ready when nothing is left.
