@@ -7,7 +7,7 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 
 use atomix_resource::ResourceError;
-use tokio::runtime::{Builder, Handle};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::coop;
 
 /// Waits for a call, in a program without async code.
@@ -30,8 +30,9 @@ use tokio::task::coop;
 /// }
 /// ```
 pub trait Join<T, E>: Future<Output = Result<T, E>> + Sized {
-    /// Blocks this thread until the future is ready. The first call starts a thread with a runtime. This
-    /// thread drives all clients that were connected with `join`.
+    /// Blocks this thread until the future is ready. The first call starts a thread that drives all clients
+    /// that were connected with `join`. It also starts a thread for each core. Those run the tasks that the future
+    /// spawns, such as the handlers of `run_spawned`, so a task that computes delays no keep-alive.
     ///
     /// # Errors
     /// The errors of the call. [`ResourceError::Unknown`] in async code, because blocking would stop other
@@ -54,8 +55,8 @@ where
             let remedy = "`join` was called in async code; use `.await` there, or `spawn_blocking`";
             return Err(ResourceError::Unknown(remedy.into()).into());
         }
-        match runtime() {
-            Ok(runtime) => runtime.block_on(self),
+        match RUNTIMES.get_or_init(|| start().map_err(|error| error.to_string())) {
+            Ok(runtimes) => runtimes.program.handle().block_on(self),
             Err(reason) => {
                 Err(ResourceError::Unknown(format!("no runtime could be started: {reason}")).into())
             }
@@ -63,8 +64,15 @@ where
     }
 }
 
-/// The runtime of this process for `join`.
-static RUNTIME: OnceLock<Result<Handle, String>> = OnceLock::new();
+static RUNTIMES: OnceLock<Result<Runtimes, String>> = OnceLock::new();
+
+/// The runtimes of this process for `join`.
+struct Runtimes {
+    /// Runs the tasks that joined futures spawn.
+    program: Runtime,
+    /// Drives sessions. It has one thread, because the flush after a drop counts on the order of its tasks.
+    clients: Handle,
+}
 
 /// More operations than tokio lets a task do without yielding. Its budget is a byte.
 const BEYOND_ANY_BUDGET: usize = 256;
@@ -81,23 +89,20 @@ fn is_async_code() -> bool {
     (0..BEYOND_ANY_BUDGET).any(|_| coop::poll_proceed(&mut cx).map(|step| step.made_progress()).is_pending())
 }
 
-/// Returns whether the calling code runs in `join`.
-pub(crate) fn is_current_runtime() -> bool {
-    let ours = RUNTIME.get().and_then(|runtime| runtime.as_ref().ok());
-    ours.is_some_and(|ours| Handle::try_current().is_ok_and(|current| current.id() == ours.id()))
+/// Returns the runtime for a new client, if the calling code runs in `join`.
+pub(crate) fn client_runtime() -> Option<&'static Handle> {
+    let Runtimes { program, clients } = RUNTIMES.get()?.as_ref().ok()?;
+    let current = Handle::try_current().ok()?.id();
+    (current == program.handle().id() || current == clients.id()).then_some(clients)
 }
 
-fn runtime() -> &'static Result<Handle, String> {
-    RUNTIME.get_or_init(|| start().map_err(|error| error.to_string()))
-}
-
-/// Starts a thread that drives the runtime. It also runs while no call waits, because sessions must send
-/// keep-alives.
-fn start() -> io::Result<Handle> {
+/// Starts the threads. They also run while no call waits, because sessions must send keep-alives.
+fn start() -> io::Result<Runtimes> {
     let runtime = Builder::new_current_thread().enable_all().build()?;
-    let handle = runtime.handle().clone();
+    let clients = runtime.handle().clone();
     thread::Builder::new().name("atomix-join".into()).spawn(move || runtime.block_on(pending::<()>()))?;
-    Ok(handle)
+    let program = Builder::new_multi_thread().thread_name("atomix-tasks").enable_all().build()?;
+    Ok(Runtimes { program, clients })
 }
 
 #[cfg(test)]

@@ -61,6 +61,25 @@ fn a_task_that_computes_does_not_stop_the_keep_alives() -> Test {
 }
 
 #[test]
+fn tasks_that_a_joined_future_spawns_do_not_stop_the_keep_alives() -> Test {
+    let servers = runtime(1);
+    let cluster = servers.block_on(Cluster::dev(1).into_future())?;
+    let atomix =
+        Atomix::builder().session_timeout(Duration::from_secs(2)).connect(cluster.addresses()).join()?;
+    let session = atomix.session().join()?;
+    let work = async {
+        let mut tasks = tokio::task::JoinSet::new();
+        for _ in 0..tokio::runtime::Handle::current().metrics().num_workers() {
+            let session = session.clone();
+            tasks.spawn(async move { computes_through_keep_alives(&*session) });
+        }
+        Ok::<_, Error>(tasks.join_all().await)
+    };
+    assert!(!work.join()?.contains(&false), "the tasks block the client's thread");
+    Ok(())
+}
+
+#[test]
 fn a_synchronous_client_has_closed_its_session_when_it_is_dropped() -> Test {
     let cluster = Cluster::dev(1).join()?;
     // The drop waits only for a moment, which a busy machine may miss.

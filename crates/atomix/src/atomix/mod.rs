@@ -112,8 +112,15 @@ impl Atomix {
         let Inner { options, transport, client, states, .. } = &*self.inner;
         let connect = || {
             let mut options = options.clone();
-            options.flush_on_drop = join::is_current_runtime();
-            Client::connect_reporting(options, transport.clone(), states.clone())
+            let runtime = join::client_runtime();
+            options.flush_on_drop = runtime.is_some();
+            let mut connecting =
+                Box::pin(Client::connect_reporting(options, transport.clone(), states.clone()));
+            std::future::poll_fn(move |cx| {
+                // A client spawns its tasks on the runtime in which it connects.
+                let _entered = runtime.map(tokio::runtime::Handle::enter);
+                connecting.as_mut().poll(cx)
+            })
         };
         Ok(client.get_or_try_init(connect).await?)
     }
