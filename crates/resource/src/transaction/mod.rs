@@ -130,6 +130,11 @@ impl Transaction {
     /// The closure never runs again for a conflict that its own write has caused. A transaction within the
     /// closure is refused if it would change what the closure has read.
     ///
+    /// A task that the closure spawns counts as another writer, unless the closure has cloned the task's handle
+    /// itself. Cloning an `Arc` around the handle is not enough. If such a task changes what the closure has read,
+    /// each run repeats that write for 30 s, and the final conflict undoes none. So write with `within`, or spawn
+    /// the task after `run` has returned.
+    ///
     /// A closure that only reads Atomix's own kinds ends beside any writers, because it goes on with a snapshot.
     /// After three conflicts, a closure gets a turn: other closures that would change what it has read wait for
     /// it, for at most 4 s. Plain writes never wait.
