@@ -388,7 +388,6 @@ impl Writer<'_> {
             #resubscribing
 
             /// Returns the events that the resource publishes to this client from now on.
-            #[must_use]
             pub fn events(&self) -> #atomix::stream::Events<#event> {
                 self.handle.event_stream()
             }

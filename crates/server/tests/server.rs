@@ -94,7 +94,7 @@ async fn the_address_is_free_after_the_shutdown_and_not_before() {
     let second = start(&network, &MemoryStorage::new(), alone()).await.expect_err("taken");
     assert!(matches!(&second, ServerError::CannotListen { address, .. } if address == "here"), "{second}");
     within(server.shutdown()).await.expect("it had not failed");
-    start(&network, &MemoryStorage::new(), alone()).await.expect("free");
+    drop(start(&network, &MemoryStorage::new(), alone()).await.expect("free"));
 }
 
 #[tokio::test]

@@ -26,6 +26,7 @@ const SHUTDOWN: Duration = Duration::from_secs(5);
 
 /// A [`Replica`] with probes, metrics and a graceful stop. The [crate's page](crate) has an example.
 #[derive(Debug)]
+#[must_use = "dropping it stops its server"]
 pub struct Service {
     pub(crate) replica: Replica,
     pub(crate) health: Arc<Health>,
@@ -41,7 +42,7 @@ impl Service {
     }
 
     /// Returns the replica. [`Replica::atomix`] is the program's client.
-    #[must_use]
+    #[must_use = "it only returns the replica"]
     pub fn replica(&self) -> &Replica {
         &self.replica
     }

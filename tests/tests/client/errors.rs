@@ -49,7 +49,7 @@ async fn an_address_that_is_taken() {
     // The data directory is free again.
     drop(taken);
     let builder = Replica::builder(address.as_str()).data_dir(folder.path()).segment_bytes(1 << 20);
-    builder.bootstrap([address.as_str()]).await.expect("free");
+    drop(builder.bootstrap([address.as_str()]).await.expect("free"));
 }
 
 #[tokio::test]

@@ -51,6 +51,7 @@ const SINGLE_HEARTBEAT: Duration = Duration::from_millis(500);
 /// # } Ok(()) }
 /// ```
 #[derive(Debug)]
+#[must_use = "dropping it stops its servers"]
 pub struct Cluster {
     settings: ClusterBuilder,
     servers: Vec<Server>,

@@ -34,6 +34,7 @@ pub enum WatchEvent<T> {
 /// The values of a resource, one after the other. Dropping this ends the watch.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it.
+#[must_use = "dropping it ends the watch"]
 pub struct ValueWatch<T> {
     values: Values<T>,
     /// Whether the [`Stream`] has returned its last item.

@@ -92,6 +92,7 @@ pub fn open_error(reply: OpenReply, wanted: &'static str, path: &str) -> Resourc
 }
 
 /// The gateway's side of one poll. Dropping it [abandons](Action::Abandon) the poll, unless it has ended.
+#[must_use = "dropping it abandons the poll"]
 pub struct Wakes {
     session: Arc<dyn Session>,
     woken: Arc<Notify>,
@@ -101,7 +102,6 @@ pub struct Wakes {
 
 impl Wakes {
     /// Listens for the events of the poll with this number. Call it before the poll's first command.
-    #[must_use]
     pub fn new(session: Arc<dyn Session>, key: Key, name: Name, number: u64) -> Self {
         let woken = Arc::new(Notify::new());
         let wake = woken.clone();

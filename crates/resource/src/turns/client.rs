@@ -157,6 +157,7 @@ impl Updates {
 }
 
 /// An update that is in progress. Dropping it lets the next one run.
+#[must_use = "dropping it lets the next update run"]
 pub struct Update<'a> {
     updates: &'a Updates,
     session: &'a Arc<dyn Session>,

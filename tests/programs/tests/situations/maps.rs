@@ -244,10 +244,10 @@ async fn only_resources_that_were_written_stay() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let (atomix, other) = (cluster.client().await?, cluster.client().await?);
     atomix.map::<u8, u8>("/read/map").await?.remove(&0).await?;
-    atomix.set::<u8>("/read/set").await?.view().await?;
+    drop(atomix.set::<u8>("/read/set").await?.view().await?);
     atomix.multimap::<u8, u8>("/read/multimap").await?.get(&0).await?;
     atomix.value::<u8>("/read/value").await?.ttl().await?;
-    atomix.long("/read/long").await?.watch().await?;
+    drop(atomix.long("/read/long").await?.watch().await?);
     let _open_until_the_close = atomix.value::<u8>("/read/open").await?;
     let shared = (atomix.map::<u8, u8>("/shared").await?, other.map::<u8, u8>("/shared").await?);
     let emptied = atomix.set::<u8>("/emptied").await?;

@@ -58,6 +58,7 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
 ///
 /// Clones share the copy. Each clone remembers for itself which changes [`MapView::changed`] has reported, so
 /// give each task its own.
+#[must_use = "dropping it ends the view"]
 pub struct MapView<K, V> {
     /// Whether reads succeed after the view has ended.
     allows_old: bool,
@@ -170,7 +171,6 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
     }
 
     /// Returns a clone whose reads return the last known entries after the [end](MapView::end) of the view.
-    #[must_use]
     pub fn allowing_old(&self) -> Self {
         MapView { allows_old: true, ..self.clone() }
     }

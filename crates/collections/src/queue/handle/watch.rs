@@ -34,6 +34,7 @@ fn decode<T: DeserializeOwned>(change: QueueChange<Bytes>) -> Result<QueueChange
 /// The changes of a queue, in their order. Dropping it ends the watch.
 ///
 /// As a [`Stream`], it returns [`QueueError::Ended`] once, and then ends.
+#[must_use = "dropping it ends the watch"]
 pub struct QueueStream<T> {
     changes: ValueWatch<QueueChange<Bytes>>,
     types: PhantomData<fn() -> T>,

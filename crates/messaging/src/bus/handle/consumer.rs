@@ -95,6 +95,7 @@ impl Drop for Responder {
 /// withdraws the consumer.
 ///
 /// As a [`Stream`], it returns the error of [`Consumer::next`] once, and then ends.
+#[must_use = "dropping it stops serving the name"]
 pub struct Consumer<Q, A> {
     bus: Arc<BusInner>,
     name: Arc<str>,
@@ -180,6 +181,7 @@ impl<Q, A> fmt::Debug for Consumer<Q, A> {
 }
 
 /// A request of another client. If it is dropped without an answer, the caller gets [`BusError::Unanswered`].
+#[must_use = "dropping it leaves the request unanswered"]
 pub struct Request<Q, A> {
     message: Q,
     answering: Responder,

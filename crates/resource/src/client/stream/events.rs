@@ -21,6 +21,7 @@ use crate::state::resource::{CodecOf, Resource};
 /// This is also a [`Stream`], whose last item is the error that ended it. [`Handle::resubscribing_events`]
 /// returns a stream that outlasts a recovery.
 #[derive(Debug)]
+#[must_use = "dropping it ends the stream"]
 pub struct Events<E> {
     events: EventStream<E>,
     _subscription: Subscription,
@@ -46,7 +47,6 @@ impl<E> Stream for Events<E> {
 
 impl<R: Resource> Handle<R> {
     /// Returns the events of this instance from now on, as a stream for users.
-    #[must_use]
     pub fn event_stream(&self) -> Events<R::Event> {
         let (mut feed, events) = stream(limits::STREAM_EVENTS);
         let sink = move |_, event, bytes| match event {

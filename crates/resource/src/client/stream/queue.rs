@@ -16,9 +16,11 @@ use super::StreamEnd;
 const IDLE_CAPACITY: usize = 64;
 
 /// The sending side of a stream. If it is dropped, the stream ends after the events that are already queued.
+#[must_use = "dropping it ends the stream"]
 pub struct Feed<T>(Arc<Mutex<Queue<T>>>);
 
 /// The receiving side of a stream.
+#[must_use = "dropping it ends the stream"]
 pub struct EventStream<T> {
     queue: Arc<Mutex<Queue<T>>>,
     /// Whether the [`Stream`] has returned its last item.
@@ -52,7 +54,6 @@ enum Overflow<T> {
 ///
 /// # Panics
 /// If `capacity` is zero.
-#[must_use]
 pub fn stream<T>(capacity: usize) -> (Feed<T>, EventStream<T>) {
     assert!(capacity > 0, "a stream needs room for one event");
     let queue = Queue {
@@ -212,7 +213,6 @@ impl<T> EventStream<(Index, T)> {
     /// Creates the stream of a watch that is not registered yet. Until [`EventStream::start_after`], a full
     /// queue drops its oldest events.
     #[doc(hidden)]
-    #[must_use]
     pub fn unstarted(capacity: usize) -> (Feed<(Index, T)>, Self) {
         let (feed, events) = stream(capacity);
         locked(&events.queue).overflow = Overflow::DropsOldest(None);

@@ -22,6 +22,7 @@ type Change<R> = ViewChange<<R as Content>::Key, <R as Content>::Value>;
 /// The stream outlasts a recovery, and then returns the differences. A clearing, or the differences after a
 /// recovery, count as one event in its queue. This is also a [`Stream`], whose last item is the error that
 /// ended it.
+#[must_use = "dropping it ends the stream"]
 pub struct ViewChanges<R: Content> {
     view: View<R>,
     /// Number of this stream in the view.

@@ -88,6 +88,7 @@ pub struct ViewChange<K, V> {
 /// up any more, [`View::end`] returns why.
 ///
 /// Clones share the copy. Each clone remembers for itself which changes [`View::changed`] has reported.
+#[must_use = "dropping it ends the view"]
 pub struct View<R: Content> {
     updater: Arc<Updater<R>>,
     /// The background task, which stops with the last clone.
@@ -182,7 +183,6 @@ impl<R: Content> View<R> {
     }
 
     /// Returns all later changes.
-    #[must_use]
     pub fn changes(&self) -> ViewChanges<R> {
         ViewChanges::new(self.clone())
     }

@@ -38,6 +38,7 @@ impl<G> fmt::Debug for Pending<G> {
 pub(super) type Reply<G> = Option<Decision<G>>;
 
 /// A request in the queue. Dropping it ends the request, or gives the grant back.
+#[must_use = "dropping it ends the request"]
 pub struct Queued<G> {
     pub(super) request: Request<G>,
     pub(super) reply: Reply<G>,

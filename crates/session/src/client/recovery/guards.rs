@@ -94,6 +94,7 @@ impl Guards {
 /// A guard, for example of a held lock. As long as it exists, the client opens no later session, unless it
 /// [ignores guards](super::RecoveryPolicy::ignores_guards).
 #[derive(Debug)]
+#[must_use = "dropping it lets the client recover"]
 pub struct Guard(pub(super) Option<(Arc<Guards>, u64)>);
 
 impl Drop for Guard {

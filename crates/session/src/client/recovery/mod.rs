@@ -290,14 +290,12 @@ impl RecoveringSession {
     }
 
     /// Returns a guard for something that the program holds in the current session.
-    #[must_use]
     #[track_caller]
     pub fn guard(&self) -> Guard {
         self.guard_from(GuardOrigin::at(Location::caller()))
     }
 
     /// As [`RecoveringSession::guard`], with the name that logs and errors give the guard.
-    #[must_use]
     pub fn guard_from(&self, origin: GuardOrigin) -> Guard {
         if self.policy.ignores_guards { Guard(None) } else { self.guards.add(origin) }
     }

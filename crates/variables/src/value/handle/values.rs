@@ -16,6 +16,7 @@ use crate::value::error::ValueError;
 /// [`DistributedValue::watch`](crate::value::DistributedValue::watch) returns it. Dropping it ends the watch.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it.
+#[must_use = "dropping it ends the watch"]
 pub struct Values<T> {
     values: ValueWatch<Option<Bytes>>,
     types: PhantomData<fn() -> T>,
