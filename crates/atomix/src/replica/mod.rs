@@ -68,6 +68,7 @@ const SILENCE: Duration = Duration::from_secs(3);
 ///
 /// A server can also stop by itself, for example after a failure of its disk. [`Replica::failed`] reports
 /// that.
+#[must_use = "dropping it stops its server"]
 pub struct Replica {
     server: Server,
     data_dir: Option<PathBuf>,

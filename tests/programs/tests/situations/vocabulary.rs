@@ -17,7 +17,7 @@ async fn servers_in_any_form(texts: Vec<String>, literals: &[&str], socket: Sock
     Atomix::connect(&texts).await?;
     Atomix::connect(literals).await?;
     Atomix::builder().connect(format!("host:{}", 8701)).await?;
-    Replica::builder(&texts[0]).join("host:8701").await?;
+    _ = Replica::builder(&texts[0]).join("host:8701").await?;
     // The released forms.
     Atomix::connect(["host:8701"]).await?;
     Atomix::connect::<&str>([]).await?;
@@ -55,7 +55,7 @@ fn a_program_without_async_code() -> Result<(), Error> {
     atomix.topic::<u32>("/news").join()?.on_message().join()?.next().join()?;
     atomix.set::<u32>("/set").join()?.watch().join()?.next().join()?;
     _ = atomix.group::<()>("/web").join()?.on_leave().join()?.next().join()?;
-    atomix.bus("/bus").join()?.consumer::<u32, u32>("name").join()?.next().join()?;
+    _ = atomix.bus("/bus").join()?.consumer::<u32, u32>("name").join()?.next().join()?;
     Ok(())
 }
 

@@ -8,7 +8,7 @@ use std::pin::{Pin, pin};
 use std::task::Poll;
 use std::time::Duration;
 
-use atomix_resource::{Backoff, Bytes, Handle, ResourceError};
+use atomix_resource::{Backoff, Bytes, Handle, LocalTime, ResourceError};
 use futures_lite::future::or;
 
 use super::in_order::InOrder;
@@ -25,6 +25,8 @@ use crate::waiting::unless;
 const GRACE: Duration = Duration::from_secs(10);
 /// Default of [`ShardMember::stop_timeout`].
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time that a stopping member gives the cluster beyond its stop timeout.
+const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What the handler of a shard returns. `?` converts any error.
 pub type HandlerResult = Result<(), Box<dyn Error + Send + Sync>>;
@@ -135,8 +137,8 @@ impl ShardMember {
     /// As [`ShardMember::run`], until `stop` resolves. Then all handlers stop as for a move, and the member
     /// leaves in the way that `stop` has returned.
     ///
-    /// If the cluster is out of reach, the call returns all the same. The shards then move after the session
-    /// timeout and the grace period.
+    /// If the cluster is out of reach, the call returns a second after the stop timeout, or when the session's
+    /// validity ends, if that is earlier. The shards then move after the session timeout and the grace period.
     ///
     /// # Errors
     /// As [`ShardMember::run`].
@@ -196,7 +198,9 @@ impl ShardMember {
         H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
     {
         let mut membership = Membership::new(self.handle.present());
-        match or(async { Ok(membership.join(join).await) }, async { Err(stop.as_mut().await) }).await {
+        let session = self.handle.session();
+        let joined = or(async { Ok(membership.join(join).await) }, async { Err(stop.as_mut().await) }).await;
+        let stopped_at = match joined {
             Ok(reply) => {
                 if !reply? {
                     tracing::warn!(
@@ -205,21 +209,27 @@ impl ShardMember {
                         "another process has this name; this one waits until that one leaves or its session ends"
                     );
                 }
-                self.work(&mut membership, stop, handler).await?;
+                self.work(&mut membership, stop, handler).await?
             }
-            Err(departure) => membership.leave(departure),
-        }
-        membership.finish().await;
+            Err(departure) => {
+                membership.leave(departure);
+                session.now()
+            }
+        };
+        // A handler that blocks its thread may have outlasted the stop timeout.
+        let due = session.now().max(stopped_at + self.stop_timeout.unwrap_or(Duration::MAX));
+        unless(session.sleep_until(due + LEAVE_TIMEOUT), membership.finish()).await;
         Ok(())
     }
 
-    /// Runs tenures until `stop` or an error. In both cases, it then waits for their end.
+    /// Runs tenures until `stop` or an error. In both cases, it then waits for their end. Returns the time of
+    /// the stop.
     async fn work<H>(
         &self,
         membership: &mut Membership,
         mut stop: Pin<&mut impl Future<Output = Departure>>,
         handler: H,
-    ) -> Result<(), ShardsError>
+    ) -> Result<LocalTime, ShardsError>
     where
         H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
     {
@@ -253,9 +263,10 @@ impl ShardMember {
         if end == Ok(Departure::HandOver) {
             membership.leave(Departure::HandOver);
         }
+        let stopped_at = self.handle.session().now();
         membership.stop_tenures();
         while poll_fn(|cx| tenures.poll_next(cx)).await.is_some() {}
-        end.map(drop)
+        end.map(|_| stopped_at)
     }
 }
 

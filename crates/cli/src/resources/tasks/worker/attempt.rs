@@ -83,12 +83,12 @@ impl<'a> Attempts<'a> {
         let lost = |when: &str| End::Lost(failure!(LockLost, "task {id} of {path} was lost {when}"));
         let text = shown(&task, false);
         if let Some(misfit) = misfit(&text, Some(task.attempt())) {
-            self.report(task.fail(format!("the task {misfit}"))).await;
+            self.report(task.fail(format!("the task {misfit}")), &shutdown).await;
             let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix tasks cancel`";
             return Ok(End::Unfit(failure!("task {id} of {path} {misfit}; {advice}")));
         }
         if shutdown.has_begun() {
-            self.report(task.give_back()).await;
+            self.report(task.give_back(), &shutdown).await;
             return Ok(End::GivenBack(None));
         }
         // The session may have expired unnoticed while this process was paused.
@@ -98,7 +98,7 @@ impl<'a> Attempts<'a> {
         }
         let (status, last_words) = match self.run(&task, text, &mut shutdown).await {
             Err(failure) => {
-                self.report(task.give_back()).await;
+                self.report(task.give_back(), &shutdown).await;
                 return Err(failure);
             }
             Ok((Ending::Lost, _)) => {
@@ -109,7 +109,7 @@ impl<'a> Attempts<'a> {
             Ok(_) if task.valid_for().is_zero() => {
                 return Ok(lost("before the command ended by itself: check what it has done"));
             }
-            Ok((Ending::Interrupted, _)) => return Ok(self.interrupt(task, None).await),
+            Ok((Ending::Interrupted, _)) => return Ok(self.interrupt(task, None, &shutdown).await),
             Ok((Ending::Exited(status), last_words)) => (status, last_words),
         };
         Ok(self.conclude(task, status, &last_words, &shutdown).await)
@@ -155,13 +155,13 @@ impl<'a> Attempts<'a> {
     }
 
     /// Reports a command that a signal has ended. A task with a single attempt must not run again.
-    async fn interrupt(&self, task: TakenTask<Any>, code: Option<u8>) -> End {
+    async fn interrupt(&self, task: TakenTask<Any>, code: Option<u8>, shutdown: &Shutdown) -> End {
         if task.attempt().is_last() && task.attempt().number() == 1 {
             let error = "a signal has ended the only attempt, so the task is dead";
-            self.report(task.fail(error)).await;
+            self.report(task.fail(error), shutdown).await;
             return End::Exited { code: code.unwrap_or(Exit::Interrupted as u8), error: Some(error.into()) };
         }
-        self.report(task.give_back()).await;
+        self.report(task.give_back(), shutdown).await;
         End::GivenBack(code)
     }
 
@@ -175,20 +175,20 @@ impl<'a> Attempts<'a> {
     ) -> End {
         let code = status.code;
         if code == 0 {
-            self.report(task.done()).await;
+            self.report(task.done(), shutdown).await;
             return End::Exited { code, error: None };
         }
         if !status.is_started && code == Exit::Usage as u8 {
-            self.report(task.give_back()).await;
+            self.report(task.give_back(), shutdown).await;
             return End::NotStarted(code);
         }
         if self.has_died_of_shutdown(status, shutdown).await {
-            return self.interrupt(task, Some(code)).await;
+            return self.interrupt(task, Some(code), shutdown).await;
         }
         let exit = describe(code);
         let error = if last_words.is_empty() { exit.clone() } else { format!("{exit}: {last_words}") };
         let (failure, sequel) = self.failure(code, error, task.attempt().is_last());
-        self.report(task.fail(failure)).await;
+        self.report(task.fail(failure), shutdown).await;
         End::Exited { code, error: Some(format!("{exit}; {sequel}")) }
     }
 
@@ -231,9 +231,14 @@ impl<'a> Attempts<'a> {
     }
 
     /// Waits for a report. If it fails, the exit code of the command stays.
-    async fn report(&self, report: impl Future<Output = Result<bool, QueueError>>) {
+    async fn report(&self, report: impl Future<Output = Result<bool, QueueError>>, shutdown: &Shutdown) {
         let path = &self.at.path;
-        match report.await {
+        let reported = tokio::select! {
+            biased;
+            reported = report => reported.map_err(|error| error.to_string()),
+            () = shutdown.overdue() => Err("the cluster has not answered before the stop".to_owned()),
+        };
+        match reported {
             Ok(true) => {}
             Ok(false) => {
                 stderr::tell(format_args!("a result does not count, because {path} had taken its task back"))
