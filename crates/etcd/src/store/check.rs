@@ -5,8 +5,6 @@ use bytes::Bytes;
 use super::op::Refusal;
 use super::txn::{Span, Step, Txn};
 
-/// Maximum number of conditions, and of steps of a branch. A nested block gets what its parent leaves.
-const BLOCK_STEPS: usize = 128;
 /// Maximum number of conditions and steps of all blocks together.
 const ALL_STEPS: usize = 8_192;
 /// Maximum number of blocks inside each other.
@@ -22,11 +20,7 @@ struct Writes<'a> {
 impl Txn {
     /// Checks the form, the limits, and that no run can change a key twice.
     pub(crate) fn check(&self) -> Result<(), Refusal> {
-        let mut next = 0;
-        self.check_block(&mut next, BLOCK_STEPS, MAX_DEPTH)?;
-        if next < self.blocks.len() {
-            return Err(Refusal::Malformed);
-        }
+        self.check_tree(ALL_STEPS)?;
         let conditions: usize = self.blocks.iter().map(|block| block.conditions.len()).sum();
         if conditions + self.steps().count() > ALL_STEPS {
             return Err(Refusal::TooManySteps);
@@ -36,6 +30,14 @@ impl Txn {
             self.writes_of(&self.blocks[0].failure)?;
         }
         Ok(())
+    }
+
+    /// Checks that the blocks form a tree, with at most `width` conditions or steps in a branch. A nested
+    /// block gets the width that its parent leaves.
+    pub(super) fn check_tree(&self, width: usize) -> Result<(), Refusal> {
+        let mut next = 0;
+        self.check_block(&mut next, width, MAX_DEPTH)?;
+        if next < self.blocks.len() { Err(Refusal::Malformed) } else { Ok(()) }
     }
 
     /// Checks the block with the number `next`, and the blocks inside it.

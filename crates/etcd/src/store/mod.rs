@@ -14,6 +14,7 @@ mod execution;
 mod import;
 mod keys;
 mod leases;
+mod legacy;
 pub(crate) mod op;
 mod snapshot;
 mod state;

@@ -15,7 +15,7 @@ use super::leases::Lease;
 use super::op::{
     Announce, Barrier, Compact, Done, Refusal, Remove, RemoveMany, StoreOperations, Write, WriteMany,
 };
-use super::{MANY_KEYS, MAX_KEYS};
+use super::{MANY_KEYS, MAX_KEYS, legacy};
 
 /// Time for which compacted changes stay. Deferred reads and the watches of a lagging server still need them.
 const GRACE: Duration = Duration::from_secs(5);
@@ -185,7 +185,8 @@ impl Store {
 }
 
 impl Apply<Write> for Store {
-    fn apply(&mut self, _: &mut CommandContext<'_>, Write { txn, quota }: Write) -> Result<Done, Refusal> {
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Write { txn, quota }: Write) -> Result<Done, Refusal> {
+        legacy::check_width(cx, &txn)?;
         self.write(&txn, quota, MAX_KEYS)
     }
 }
@@ -193,22 +194,35 @@ impl Apply<Write> for Store {
 impl Apply<WriteMany> for Store {
     fn apply(
         &mut self,
-        _: &mut CommandContext<'_>,
+        cx: &mut CommandContext<'_>,
         WriteMany { txn, quota }: WriteMany,
     ) -> Result<Done, Refusal> {
+        legacy::check_width(cx, &txn)?;
         self.write(&txn, quota, MANY_KEYS)
     }
 }
 
 impl Apply<Remove> for Store {
-    fn apply(&mut self, _: &mut CommandContext<'_>, Remove { txn }: Remove) -> Result<Done, Refusal> {
-        if txn.has_puts() { Err(Refusal::Malformed) } else { self.write(&txn, u64::MAX, MAX_KEYS) }
+    fn apply(&mut self, cx: &mut CommandContext<'_>, Remove { txn }: Remove) -> Result<Done, Refusal> {
+        if txn.has_puts() {
+            return Err(Refusal::Malformed);
+        }
+        legacy::check_width(cx, &txn)?;
+        self.write(&txn, u64::MAX, MAX_KEYS)
     }
 }
 
 impl Apply<RemoveMany> for Store {
-    fn apply(&mut self, _: &mut CommandContext<'_>, RemoveMany { txn }: RemoveMany) -> Result<Done, Refusal> {
-        if txn.has_puts() { Err(Refusal::Malformed) } else { self.write(&txn, u64::MAX, MANY_KEYS) }
+    fn apply(
+        &mut self,
+        cx: &mut CommandContext<'_>,
+        RemoveMany { txn }: RemoveMany,
+    ) -> Result<Done, Refusal> {
+        if txn.has_puts() {
+            return Err(Refusal::Malformed);
+        }
+        legacy::check_width(cx, &txn)?;
+        self.write(&txn, u64::MAX, MANY_KEYS)
     }
 }
 

@@ -340,6 +340,23 @@ fn changing_leaders_spare_a_lease_once_after_each_renewal() {
 }
 
 #[test]
+fn a_branch_may_have_more_than_128_steps_once_all_servers_accept_that() {
+    for (level, max) in [(0, 128), (1, 8_192)] {
+        let it = Clocked::of(register(Registry::new()).as_of(Feature::EtcdSteps.name(), level));
+        for count in [128, 129, 8_193] {
+            let txn = || steps(vec![delete(Span::Key("a".into())); count]);
+            let replies = [
+                it.run(Write { txn: txn(), quota: NO_QUOTA }),
+                it.run(WriteMany { txn: txn(), quota: NO_QUOTA }),
+                it.run(Remove { txn: txn() }),
+                it.run(RemoveMany { txn: txn() }),
+            ];
+            assert_eq!(replies.map(Result::err), [(count > max).then_some(Refusal::TooManySteps); 4]);
+        }
+    }
+}
+
+#[test]
 fn restored_revisions_have_14_digits_and_ascend_with_the_clock() {
     const YEAR: u64 = 365 * 24 * 3_600 * 1_000_000;
     let restored = |revision, last: u64, first: u64| {
