@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 
+use super::budget::Budget;
 use super::keys::Position;
 use super::op::{Done, Output, Refusal};
 use super::state::Store;
@@ -15,17 +16,6 @@ use super::txn::{
 /// are deferred.
 const REPLY_KEYS: usize = 1_000;
 const REPLY_BYTES: usize = 256 << 10;
-
-/// Number of keys that a call may still visit.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct Budget(pub(crate) usize);
-
-impl Budget {
-    fn spend(&mut self, bytes: usize) -> Result<(), Refusal> {
-        self.0 = self.0.checked_sub(weight(bytes)).ok_or(Refusal::TooManyKeys)?;
-        Ok(())
-    }
-}
 
 /// A transaction with all its results. The fields are those of [`Done`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,9 +37,9 @@ impl Store {
     /// Runs a transaction that may write, and may touch `max` keys.
     pub(super) fn write(&mut self, txn: &Txn, quota: u64, max: usize) -> Result<Done, Refusal> {
         txn.check()?;
-        let Plan { decisions, steps } = self.plan(txn, quota, &mut Budget(max))?;
+        let Plan { decisions, steps } = self.plan(txn, quota, &mut Budget::new(max))?;
         let mut next = Position::after(self.revision);
-        let mut budget = (REPLY_KEYS, REPLY_BYTES);
+        let mut budget = (Budget::new(REPLY_KEYS), REPLY_BYTES);
         let mut outputs = Vec::with_capacity(steps.len());
         for step in steps {
             let mut previous = |span| self.output(&Read::of(span, Detail::Values), next, &mut budget);
@@ -82,7 +72,7 @@ impl Store {
         let pages = steps.into_iter().map(|step| {
             let Step::Read(read) = step else { return Err(Refusal::Malformed) };
             let moment = Position::after(read.revision.unwrap_or(self.revision));
-            Ok((self.revision, self.keys.read(read, moment, &mut budget.0).ok_or(Refusal::TooManyKeys)?))
+            Ok((self.revision, self.keys.read(read, moment, &mut budget)?))
         });
         Ok(Finished { revision: self.revision, decisions, pages: pages.collect::<Result<_, _>>()? })
     }
@@ -93,9 +83,7 @@ impl Store {
         let pages = done.outputs.into_iter().map(|(revision, output)| match output {
             Output::Ready(page) => Ok((revision, page)),
             Output::Deferred(_, moment) if moment.revision < self.kept_from => Err(Refusal::Compacted),
-            Output::Deferred(read, moment) => {
-                Ok((revision, self.keys.read(&read, moment, &mut max.0).ok_or(Refusal::TooManyKeys)?))
-            }
+            Output::Deferred(read, moment) => Ok((revision, self.keys.read(&read, moment, &mut max)?)),
         });
         Ok(Finished {
             revision: done.revision,
@@ -106,7 +94,7 @@ impl Store {
 
     fn plan<'a>(&self, txn: &'a Txn, quota: u64, budget: &mut Budget) -> Result<Plan<'a>, Refusal> {
         self.check_open()?;
-        let max = budget.0;
+        let max = budget.left();
         let mut plan = Plan::default();
         self.choose(txn, 0, &mut plan, budget)?;
         let mut attached = BTreeMap::new();
@@ -189,8 +177,8 @@ impl Store {
     }
 
     /// Reads within the budget of a reply, in keys and bytes, or defers the read.
-    fn output(&self, read: &Read, moment: Position, (keys, bytes): &mut (usize, usize)) -> Output {
-        if let Some(page) = self.keys.read(read, moment, keys)
+    fn output(&self, read: &Read, moment: Position, (keys, bytes): &mut (Budget, usize)) -> Output {
+        if let Ok(page) = self.keys.read(read, moment, keys)
             && let Some(left) = bytes.checked_sub(page.entries.iter().map(|entry| entry.bytes()).sum())
         {
             *bytes = left;

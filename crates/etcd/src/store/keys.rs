@@ -8,6 +8,8 @@ use atomix::resource::{OrdMap, OrdSet};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use super::budget::Budget;
+use super::op::Refusal;
 use super::txn::{Detail, Entry, Field, Page, Read, Record, Span, weight};
 
 /// The place of a change in the history. As a moment, it lies just before that change.
@@ -164,8 +166,8 @@ impl Keys {
         })
     }
 
-    /// Reads at a moment. Returns `None` if that visits more keys than `visits`, which it lowers.
-    pub(crate) fn read(&self, read: &Read, moment: Position, visits: &mut usize) -> Option<Page> {
+    /// Reads at a moment. Fails if the budget ends first.
+    pub(crate) fn read(&self, read: &Read, moment: Position, budget: &mut Budget) -> Result<Page, Refusal> {
         let limit = read.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
         let is_in_order = read.sort_by == Field::Key && !read.is_descending;
         let kept = match read.detail {
@@ -179,7 +181,7 @@ impl Keys {
         for entry in self.at(&read.span, moment) {
             let compared =
                 |entry: &Entry| if read.sort_by == Field::Value { entry.bytes() } else { entry.key.len() };
-            *visits = visits.checked_sub(weight(entry.map_or_else(|key| key.len(), compared)))?;
+            budget.spend(entry.map_or_else(|key| key.len(), compared))?;
             let Ok(entry) = entry else { continue };
             count += 1;
             if found.len() < kept
@@ -197,7 +199,7 @@ impl Keys {
             });
         }
         let has_more = found.len() > limit;
-        Some(Page { entries: found.into_iter().take(limit).cloned().collect(), count, has_more })
+        Ok(Page { entries: found.into_iter().take(limit).cloned().collect(), count, has_more })
     }
 }
 

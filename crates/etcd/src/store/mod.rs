@@ -9,6 +9,7 @@
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 
+mod budget;
 mod check;
 mod execution;
 mod import;
@@ -22,7 +23,8 @@ mod state;
 mod tests;
 pub(crate) mod txn;
 
-pub(crate) use self::execution::{Budget, Finished};
+pub(crate) use self::budget::Budget;
+pub(crate) use self::execution::Finished;
 pub(crate) use self::keys::{Change, Position};
 pub(crate) use self::state::Store;
 

@@ -3,6 +3,8 @@
 mod replies;
 mod steps;
 
+use std::sync::Arc;
+
 use tonic::Code;
 
 pub(super) use self::replies::key_value;
@@ -19,9 +21,9 @@ use crate::wire::messages::{
 };
 
 /// Maximum number of keys that a read visits on the thread of its connection.
-const SHORT: Budget = Budget(2_000);
+const SHORT: usize = 2_000;
 /// Maximum number of keys that the reads of one request visit.
-const LONG: Budget = Budget(32_000_000);
+const LONG: usize = 32_000_000;
 
 pub(super) async fn range(call: Call, request: RangeRequest) -> Result<RangeResponse> {
     let is_serializable = request.serializable;
@@ -60,7 +62,7 @@ pub(super) async fn compact(call: Call, request: CompactionRequest) -> Result<He
 
 /// Builds a reply with this many keys. The keep-alives of other callers must not wait for a large one.
 async fn build<R: Send + 'static>(keys: usize, reply: impl FnOnce() -> R + Send + 'static) -> Result<R> {
-    if keys <= SHORT.0 { Ok(reply()) } else { in_background(reply).await }
+    if keys <= SHORT { Ok(reply()) } else { in_background(reply).await }
 }
 
 fn only(mut finished: Finished) -> (i64, crate::store::txn::Page) {
@@ -72,10 +74,10 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
     txn.check()?;
     if txn.only_reads() {
         let view = if is_serializable { call.caller.present().await? } else { call.caller.latest().await? };
-        return match view.read(txn, SHORT) {
+        return match view.read(txn, Budget::new(SHORT)) {
             Err(Refusal::TooManyKeys) => {
                 let copy = txn.clone();
-                scan(call, txn, view, move |view| view.read(&copy, LONG)).await
+                scan(call, txn, view, move |view, budget| view.read(&copy, budget)).await
             }
             finished => {
                 drop(view);
@@ -90,8 +92,8 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
         Ok(finished) => reserve_reply(call, txn, finished).await,
         Err(done) => {
             async {
-                scan(call, txn, call.shared.local.at_least(index).await?, |view| view.finish(done, LONG))
-                    .await
+                let view = call.shared.local.at_least(index).await?;
+                scan(call, txn, view, |view, budget| view.finish(done, budget)).await
             }
             .await
         }
@@ -141,16 +143,19 @@ async fn scan(
     call: &Call,
     txn: &Txn,
     view: View,
-    read: impl FnOnce(&View) -> std::result::Result<Finished, Refusal> + Send + 'static,
+    read: impl FnOnce(&View, Budget) -> std::result::Result<Finished, Refusal> + Send + 'static,
 ) -> Result<Finished> {
     let turn = call.shared.scans.clone().acquire_owned().await;
     let only_keys = has_only_keys(txn);
-    let read = move || read(&view).map(|finished| (reply_size(&finished, only_keys), finished));
-    // The thread goes on if the caller leaves, so it holds the turn.
+    // If the caller leaves, this future drops the waiter, and the thread stops at its next key.
+    let waiter = Arc::new(());
+    let budget = Budget::for_waiter(LONG, Arc::downgrade(&waiter));
+    let read = move || read(&view, budget).map(|finished| (reply_size(&finished, only_keys), finished));
+    // The thread holds the turn, because it finishes a sort even without a caller.
     let (finished, _turn) = in_background(move || (read(), turn)).await?;
     match finished {
         Err(Refusal::TooManyKeys) => {
-            let text = format!("a request may read {} keys: use smaller ranges", LONG.0);
+            let text = format!("a request may read {LONG} keys: use smaller ranges");
             Err(refusals::own(Code::ResourceExhausted, text))
         }
         finished => {

@@ -134,8 +134,8 @@ fn each_combination_of_options_reads_as_in_a_model() {
         let limit = read.limit.map_or(usize::MAX, |limit| limit as usize);
         let has_more = entries.len() > limit;
         entries.truncate(limit);
-        let found = store.keys.read(&read, Position::after(now), &mut { usize::MAX });
-        assert_eq!(found, Some(Page { entries, count, has_more }), "{read:?}");
+        let found = store.keys.read(&read, Position::after(now), &mut Budget::new(usize::MAX));
+        assert_eq!(found, Ok(Page { entries, count, has_more }), "{read:?}");
     }
 }
 
@@ -201,7 +201,7 @@ fn a_large_write_is_refused_whole_and_a_large_result_is_deferred() {
         .unwrap();
     assert!(done.outputs.iter().all(|(_, output)| matches!(output, Output::Deferred(..))));
     store.write(&steps(vec![put(key(0), "later", 0)]), NO_QUOTA, MAX_KEYS).unwrap();
-    let pages = store.finish(done, Budget(usize::MAX)).unwrap().pages;
+    let pages = store.finish(done, Budget::new(usize::MAX)).unwrap().pages;
     let seen =
         Vec::from_iter(pages.iter().map(|(revision, page)| (*revision, page.count, page.entries.len())));
     assert_eq!(seen, [(1, 25_001, 0), (2, 2_000, 2_000), (2, 23_001, 0)]);
@@ -230,6 +230,21 @@ fn long_keys_and_compared_values_count_as_many_keys() {
         store.write(&steps(vec![sorted]), NO_QUOTA, MAX_KEYS).unwrap().outputs[..],
         [(_, Output::Deferred(..))]
     ));
+}
+
+#[test]
+fn reads_and_comparisons_stop_without_their_waiter() {
+    let mut store = Store::default();
+    store.write(&Txn::of(put("a", "", NO_LEASE)), NO_QUOTA, MAX_KEYS).unwrap();
+    let conditions = vec![Condition { span: all(), relation: Relation::Equal, operand: Operand::Version(1) }];
+    let comparison = Txn { blocks: vec![Block { conditions, ..Block::default() }] };
+    for txn in [comparison, Txn::of(Step::Read(Read::of(all(), Detail::Count)))] {
+        let waiter = Arc::new(());
+        let [first, second] = [(); 2].map(|()| Budget::for_waiter(1, Arc::downgrade(&waiter)));
+        assert!(store.read(&txn, first).is_ok());
+        drop(waiter);
+        assert!(store.read(&txn, second).is_err());
+    }
 }
 
 /// A store behind a loop-back, which has a clock.
