@@ -1,4 +1,4 @@
-//! The limit of stream errors in HTTP/2. The client writes frames itself, because a library makes no errors.
+//! Errors of callers in HTTP/2. The client writes frames itself, because a library makes no errors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -162,6 +162,19 @@ async fn a_caller_that_passes_the_limit_of_errors_is_disconnected() {
         assert_eq!(client.make(mistake).await, Answer::Disconnected, "{mistake:?}");
         assert_eq!(other.call().await, Answer::Response, "{mistake:?}");
         assert_eq!(refusals.0.load(Ordering::Relaxed), 1, "{mistake:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_list_of_addresses_passes_as_authority() {
+    let server = server(10);
+    let mut client = Client::connect(&server).await;
+    // A field of 12,415 bytes, so that the frame needs several reads.
+    let long = [&b"\x00\x01a\x7f\x80\x60"[..], &[b'a'; 12_415][..]].concat();
+    // The first request puts the list into the table of headers, and the second takes it from there.
+    for authority in [&b"\x41\x07a:1,b:2"[..], &b"\xbe"[..], &b"\x01\x10#initially=[a:1]"[..]] {
+        client.open(END_STREAM, &[REQUEST, authority, &long[..]].concat()).await;
+        assert_eq!(client.answer().await, Answer::Response);
     }
 }
 

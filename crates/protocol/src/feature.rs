@@ -124,6 +124,8 @@ features! {
     /// A worker or a shard's owner counts as faulty only if the same work has succeeded elsewhere.
     /// A rerun replaces the value of a waiting task, and an interruption uses up a task's single attempt.
     Evidence: "(0.1.4 evidence)", V0_1_4, Registry;
+    /// A transaction of etcd's API may have more than 128 steps in a branch.
+    EtcdSteps: "(0.1.4 etcd steps)", V0_1_4, Registry;
 }
 
 /// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.

@@ -5,12 +5,12 @@ use std::error::Error as _;
 use std::io::{self, IoSlice};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::{Duration, SystemTime};
 
 use axum::extract::ConnectInfo;
 use axum::http::Request;
-use bytes::{Buf as _, Bytes};
+use bytes::{Buf as _, BytesMut};
 use futures_util::future::{Either, OptionFuture};
 use hyper::body::Incoming;
 use hyper::server::conn::http2::Builder;
@@ -21,6 +21,7 @@ use tokio::time::{Instant, timeout};
 use tower_service::Service as _;
 
 use super::activity::Activity;
+use super::authority;
 use super::connection::reach;
 use super::meters::Limit;
 use super::service::{is_probe, overloaded};
@@ -59,9 +60,9 @@ pub(super) async fn detect(
         read = timeout(context.limits.head_time, reading) => read.ok()??,
         _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return None,
     };
-    let first = Bytes::copy_from_slice(&first[..filled]);
-    let is_http2 = first == PREFACE;
-    Some((Box::new(Rewound { first, stream, is_http2 }), is_http2))
+    let held = BytesMut::from(&first[..filled]);
+    let is_http2 = held == PREFACE;
+    Some((Box::new(Inspected { held, cleared: filled, stream, is_http2 }), is_http2))
 }
 
 /// Serves a connection until it ends. After `last_request`, it takes no further request.
@@ -115,6 +116,7 @@ pub(super) async fn serve_requests(
         .initial_stream_window_size(STREAM_WINDOW)
         .initial_connection_window_size(CONNECTION_WINDOW)
         .max_header_list_size(context.limits.head_bytes.try_into().unwrap_or(u32::MAX))
+        .max_frame_size(authority::FRAME_BYTES)
         .max_send_buf_size(BUFFERED_BYTES)
         .keep_alive_interval(PING)
         .keep_alive_timeout(context.limits.write_time)
@@ -145,30 +147,47 @@ fn is_excessive_load(error: &hyper::Error) -> bool {
     })
 }
 
-/// A stream whose first bytes were read already.
-struct Rewound {
-    first: Bytes,
+/// A stream that the server reads before hyper does: its first bytes, and in HTTP/2 each [`authority`].
+struct Inspected {
+    /// Bytes that were read, and that hyper does not have yet.
+    held: BytesMut,
+    /// Number of next bytes that hyper may have. They need not have arrived.
+    cleared: usize,
     stream: Box<dyn Stream>,
     is_http2: bool,
 }
 
-impl AsyncRead for Rewound {
+impl AsyncRead for Inspected {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        if self.first.is_empty() {
-            return Pin::new(&mut self.stream).poll_read(context, buffer);
+        let this = &mut *self;
+        while this.held.is_empty() || this.cleared == 0 {
+            let start = buffer.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            let arrived = &buffer.filled()[start..];
+            if !this.is_http2 || arrived.is_empty() {
+                return Poll::Ready(Ok(()));
+            }
+            this.held.extend_from_slice(arrived);
+            buffer.set_filled(start);
+            this.cleared = authority::repair(&mut this.held, this.cleared);
         }
-        let length = self.first.len().min(buffer.remaining());
-        buffer.put_slice(&self.first[..length]);
-        self.first.advance(length);
+        let length = this.held.len().min(this.cleared).min(buffer.remaining());
+        buffer.put_slice(&this.held[..length]);
+        this.held.advance(length);
+        this.cleared -= length;
+        if this.held.is_empty() {
+            // An idle connection keeps no buffer.
+            this.held = BytesMut::new();
+        }
         Poll::Ready(Ok(()))
     }
 }
 
-impl AsyncWrite for Rewound {
+impl AsyncWrite for Inspected {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,

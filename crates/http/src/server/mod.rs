@@ -20,6 +20,8 @@
 //! upgrade connections to other protocols. `docs/reference/http.md` lists its limits and refusals.
 
 mod activity;
+#[cfg(feature = "http2")]
+mod authority;
 mod connection;
 mod connection_table;
 mod handshake;
@@ -157,6 +159,9 @@ impl ServerBuilder {
     /// Such a connection counts as one request for as long as it lasts. It carries 16,384 at a time, so the
     /// router must limit their memory. With TLS, one without a certificate gives way to new connections. So does one
     /// that was refused at the limit of requests, and carries only probes.
+    ///
+    /// Some gRPC clients send an invalid `:authority`, such as a list of addresses. The router gets a row of `x`
+    /// in its place.
     #[cfg(feature = "http2")]
     pub fn http2(mut self) -> Self {
         self.has_http2 = true;
