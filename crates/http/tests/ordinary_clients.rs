@@ -45,6 +45,23 @@ async fn a_caller_does_not_break_a_rust_reader_by_accident() {
     orders.put(&7, &1).await.unwrap();
     let refusal = http.put("/v1/maps/entry/orders?key=7", 2).await;
     assert!(refusal.status == 409 && refusal.json["detail"].as_str().unwrap().contains("json_key=true"));
+    http.put("/v1/maps/entry/texts?key=7", 1).await.ok();
+    let conditional = http.with("if-match", "*");
+    for (client, method, uri, body, status) in [
+        (&http, "GET", "entry/orders?key=7", "", 404),
+        (&http, "DELETE", "entry/orders?key=7", "", 404),
+        (&conditional, "DELETE", "entry/orders?key=7", "", 412),
+        (&http, "GET", "ttl/orders?key=7", "", 404),
+        (&http, "PUT", "ttl/orders?key=7", r#"{"ttl_ms": 1}"#, 404),
+        (&http, "GET", "entries/orders?from=7", "", 409),
+        (&http, "GET", "events/orders?key=7", "", 409),
+        (&http, "GET", "entry/texts?key=7&json_key=true", "", 404),
+        (&http, "GET", "entry/texts?key=%227%22", "", 404),
+    ] {
+        let reply = client.send(method, &format!("/v1/maps/{uri}"), body).await;
+        assert!(reply.status == status && reply.json.to_string().contains("json_key"), "{uri}: {reply:?}");
+    }
+    assert_eq!(http.get("/v1/maps/entry/orders?key=8").await.json["detail"], r#"/orders has no key "8""#);
     assert_eq!(orders.entries().await.unwrap(), [(7, 1)]);
     for query in ["key=7&json_key=false", "key=7", "key=8"] {
         http.put(&format!("/v1/maps/entry/orders?{query}"), 2).await.ok();

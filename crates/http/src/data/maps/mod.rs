@@ -1,10 +1,10 @@
 //! Maps: single entries.
 
 mod ranges;
+mod spelling;
 
 use atomix::collections::map::{When, write_versioned};
 use atomix::resource::encoding::Any;
-use atomix::resource::text::brief;
 use atomix::{DistributedMap, MapError, Version};
 use axum::http::StatusCode;
 use axum::response::Response;
@@ -12,10 +12,11 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
 
+use self::spelling::{absent, refuse_twin, with_hint};
 use super::{Freshness, Lifetime, Written, consistency, time_to_live, written};
 use crate::callers::Caller;
 use crate::gateway::Routes;
-use crate::problem::{Code, Problem, Result};
+use crate::problem::{Problem, Result};
 use crate::request::json::{Data, Json, parse};
 use crate::request::{At, Condition, ConditionHeaders, Fence, FenceHeader, Params, ReadCondition};
 
@@ -69,10 +70,6 @@ fn key_of(text: &str, is_json: Option<bool>) -> Result<Any> {
     }
 }
 
-fn absent(path: &str, key: &Any) -> Problem {
-    Problem::new(Code::NotFound, format!("{path} has no key {}", brief(key)))
-}
-
 fn fenced(map: Map, fence: Option<Fence>) -> Map {
     fence.map(|Fence(token)| map.fenced(&token)).unwrap_or(map)
 }
@@ -82,16 +79,6 @@ fn problem(error: MapError) -> Problem {
         MapError::Fenced(refusal) => refusal.into(),
         error => error.into(),
     }
-}
-
-async fn refuse_twin(map: &Map, path: &str, key: &Any) -> Result<()> {
-    let Some(twin) = crate::json::twin_in(key, |key| map.contains_key(key)).await? else { return Ok(()) };
-    let (key, twin) = (brief(key), brief(twin));
-    let detail = format!(
-        "not done: {path} has the key {twin}, and this would add the text {key} beside it: \
-        add `json_key=true`, or `json_key=false` if you mean the text"
-    );
-    Err(Problem::new(Code::Refused, detail))
 }
 
 async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -> Result<(Version, bool)> {
@@ -109,7 +96,7 @@ async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -
     (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "Its version"))),
     (status = 304, description = "The `ETag` is one of `If-None-Match`"),
     (status = 412, description = "The `ETag` is none of `If-Match`"),
-    (status = 404, description = "The key has no value"),
+    (status = 404, description = "The key has no value. `detail` tells if it has one with another `json_key`"),
 ))]
 async fn get_entry(
     caller: Caller,
@@ -120,7 +107,8 @@ async fn get_entry(
     let key = &key_of(&params.key, params.json_key)?;
     let consistency = consistency(params.consistency);
     let get = |map: Map| async move { Ok(map.with_consistency(consistency).get_versioned(key).await?) };
-    let entry = caller.find(&path, get).await?.flatten().ok_or_else(|| absent(&path, key))?;
+    let entry = caller.find(&path, get).await?.flatten();
+    let Some(entry) = entry else { return Err(absent(&caller, &path, key).await) };
     condition.answer(entry.version, Json(Data(entry.value)))
 }
 
@@ -150,14 +138,17 @@ async fn put_entry(
         let map = ttl.map(|ttl| map.with_ttl(ttl)).unwrap_or(map);
         write(fenced(map, fence), key, Some(value), condition).await
     };
-    caller.create(path, put).await.map(written)
+    match caller.create(path, put).await {
+        Ok(outcome) => Ok(written(outcome)),
+        Err(problem) => Err(with_hint(&caller, path, key, problem).await),
+    }
 }
 
 /// Removes a key.
 #[utoipa::path(delete, path = "/v1/maps/entry/{*path}", tag = "maps",
     params(At, Key, ConditionHeaders, FenceHeader), responses(
     (status = 204, description = "The key is removed"),
-    (status = 404, description = "The key had no value"),
+    (status = 404, description = "The key had no value. `detail` tells if it has one with another `json_key`"),
     (status = 412, description = "The condition does not hold"),
 ))]
 async fn remove_entry(
@@ -169,29 +160,33 @@ async fn remove_entry(
 ) -> Result<StatusCode> {
     let key = key_of(&params.key, params.json_key)?;
     let remove = |map: Map| write(fenced(map, fence), &key, None, condition);
-    let had_value = match caller.find(&path, remove).await? {
-        Some((_, had_value)) => had_value,
-        None => condition.of_missing()?,
+    let had_value = match caller.find(&path, remove).await {
+        Ok(Some((_, had_value))) => had_value,
+        Ok(None) => condition.of_missing()?,
+        Err(problem) => return Err(with_hint(&caller, &path, &key, problem).await),
     };
-    if had_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path, &key)) }
+    if had_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&caller, &path, &key).await) }
 }
 
 /// Returns how long an entry will still live.
 #[utoipa::path(get, path = "/v1/maps/ttl/{*path}", tag = "maps", params(At, Key), responses(
     (status = 200, description = "The time that is left", body = Lifetime),
-    (status = 404, description = "The key has no value"),
+    (status = 404, description = "The key has no value. `detail` tells if it has one with another `json_key`"),
 ))]
 async fn get_entry_ttl(caller: Caller, At(path): At, Params(params): Params<Key>) -> Result<Json<Lifetime>> {
     let key = &key_of(&params.key, params.json_key)?;
     let ttl = caller.find(&path, |map: Map| async move { Ok(map.ttl(key).await?) }).await?;
-    ttl.and_then(Lifetime::of).map(Json).ok_or_else(|| absent(&path, key))
+    match ttl.and_then(Lifetime::of) {
+        Some(lifetime) => Ok(Json(lifetime)),
+        None => Err(absent(&caller, &path, key).await),
+    }
 }
 
 /// Lets an entry live for a time from now, or for ever. Value and version stay.
 #[utoipa::path(put, path = "/v1/maps/ttl/{*path}", tag = "maps", request_body = Lifetime,
     params(At, Key, FenceHeader), responses(
     (status = 204, description = "The entry has the new time"),
-    (status = 404, description = "The key has no value"),
+    (status = 404, description = "The key has no value. `detail` tells if it has one with another `json_key`"),
 ))]
 async fn set_entry_ttl(
     caller: Caller,
@@ -210,5 +205,5 @@ async fn set_entry_ttl(
         }
     };
     let has_value = caller.find(&path, renew).await? == Some(true);
-    if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path, key)) }
+    if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&caller, &path, key).await) }
 }

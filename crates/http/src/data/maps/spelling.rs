@@ -1,0 +1,60 @@
+//! Keys that a map has only in another spelling. In a query, the number `7` and the text `"7"` look alike.
+
+use atomix::Consistency;
+use atomix::resource::encoding::Any;
+use atomix::resource::text::brief;
+
+use super::Map;
+use crate::callers::Caller;
+use crate::json::{Data, twin_in};
+use crate::problem::{Code, Problem, Result};
+
+/// Refuses a text that the map lacks, if the map has what the text spells in JSON. It is for a request without
+/// `json_key`, which would otherwise succeed with the wrong key.
+pub(super) async fn refuse_twin(map: &Map, path: &str, key: &Any) -> Result<()> {
+    let Some(twin) = twin_in(key, |key| map.contains_key(key)).await? else { return Ok(()) };
+    let (key, twin) = (brief(key), brief(twin));
+    let detail = format!(
+        "not done: {path} has the key {twin}, and this request names the text {key}: \
+        add `json_key=true`, or `json_key=false` if you mean the text"
+    );
+    Err(Problem::new(Code::Refused, detail))
+}
+
+/// Returns the problem of a key without a value.
+pub(super) async fn absent(caller: &Caller, path: &str, key: &Any) -> Problem {
+    let problem = Problem::new(Code::NotFound, format!("{path} has no key {}", brief(key)));
+    with_hint(caller, path, key, problem).await
+}
+
+/// Names the other spelling of a key, if its absence may have caused the problem.
+pub(super) async fn with_hint(caller: &Caller, path: &str, key: &Any, problem: Problem) -> Problem {
+    if !matches!(problem.code, Code::NotFound | Code::ConditionFailed) {
+        return problem;
+    }
+    // The box keeps the future of a request that succeeds small.
+    match Box::pin(hint(caller, path, key)).await {
+        Some(hint) => Problem::new(problem.code, format!("{}; {hint}", problem.detail)),
+        None => problem,
+    }
+}
+
+/// Returns `None` also after an error, because the request has its answer already.
+async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<String> {
+    let (other, remedy) = match key {
+        Any::Text(text) => (serde_json::from_str::<Data>(text).ok()?.0, "send `json_key=true`"),
+        json => (Any::Text(json.to_string()), "send it without quotes, and with `json_key=false`"),
+    };
+    let other = &other;
+    let has_only_other = |map: Map| async move {
+        // Such a read sees at least the state that has answered the request.
+        let map = map.with_consistency(Consistency::Sequential);
+        if !map.contains_key(other).await? {
+            return Ok(false);
+        }
+        Ok(!map.contains_key(key).await?)
+    };
+    let client = caller.client().await.ok()?;
+    let is_misspelled = client.find(path, has_only_other).await.ok()??;
+    is_misspelled.then(|| format!("the map has the key {}: for that one, {remedy}", brief(other)))
+}
