@@ -11,6 +11,8 @@ use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use utoipa::ToSchema;
 
+use crate::request::sizes;
+
 pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 pub(crate) type Result<T, E = Problem> = std::result::Result<T, E>;
@@ -203,6 +205,11 @@ impl<E: Into<Error>> From<E> for Problem {
             (_, Error::Refused(_) | Error::Transaction(_)) => Code::Refused,
             _ => Code::Unavailable,
         };
+        if code == Code::TooLarge
+            && let Some(advice) = sizes::advice()
+        {
+            return Problem::new(code, format!("{error}; {advice}"));
+        }
         Problem::new(code, error)
     }
 }

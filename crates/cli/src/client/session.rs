@@ -136,6 +136,7 @@ pub(crate) fn builder(cluster: &Cluster, session_timeout: Duration) -> Result<At
 }
 
 pub(crate) async fn connect_with(builder: AtomixBuilder, cluster: &Cluster) -> Result<Atomix> {
+    let builder = super::sizes::allow_input(builder, cluster).await?;
     let atomix =
         builder.connect(cluster.cluster.iter().map(String::as_str)).await.map_err(denial::of_any_client)?;
     if cluster.identity.tls()?.is_some() {

@@ -200,6 +200,9 @@ impl From<Error> for Failure {
             Error::Stopped(_) | Error::Storage(_) => {
                 (DataDirectory, "remove the cause, then start the server again")
             }
+            Error::Resource(ResourceError::NotDone(NotDone::TooLarge)) => {
+                return Failure::new(Exit::Refused, format!("{error}; {}", crate::client::sizes::advice()));
+            }
             Error::Resource(error) => resource(error),
             Error::Lost(_) => (LockLost, "another client may hold it now"),
             other => by_effect(other.effect()),
@@ -284,9 +287,6 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         }
         ResourceError::Unencodable => {
             "this map is of the first release and takes only text here; use a new map"
-        }
-        ResourceError::NotDone(NotDone::TooLarge) => {
-            "a command may have 1 MiB, including its key, value or message: send less at once"
         }
         ResourceError::NotDone(NotDone::Full) => {
             "nothing was changed; delete data (`atomix list --sort bytes` finds the largest) or free space on the disks of the servers, and they accept commands again"

@@ -7,8 +7,9 @@ use std::path::Path;
 use atomix::host::files::{self, Need};
 use atomix::json::{repeated_key, restore_integers, too_long_integer};
 use atomix::resource::encoding::Any;
-use atomix::resource::limits;
+use atomix::resource::limits::{self, COMMAND_BYTES_MAX};
 
+use crate::client::sizes;
 use crate::exit::{Result, bail, failure, print};
 use crate::output::text::{excerpt, shown};
 
@@ -59,6 +60,12 @@ where
 
 /// Reads a value from the argument, a file or standard input.
 pub(crate) fn read(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Result<Any> {
+    let value = read_source(argument, file, is_json)?;
+    sizes::note_input(&value);
+    Ok(value)
+}
+
+fn read_source(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Result<Any> {
     let (bytes, source) = match (argument, file) {
         (Some(text), None) if text != STANDARD_INPUT => return typed(text, is_json),
         (None, Some(file)) if file != Path::new(STANDARD_INPUT) => {
@@ -68,9 +75,11 @@ pub(crate) fn read(argument: Option<&str>, file: Option<&Path>, is_json: bool) -
         _ => (read_start(io::stdin()), "standard input".into()),
     };
     let bytes = bytes.map_err(|error| failure!("can't read {source}: {error}"))?;
-    if bytes.len() > if is_json { JSON_BYTES } else { limits::COMMAND_BYTES } {
+    if bytes.len() > if is_json { JSON_BYTES } else { COMMAND_BYTES_MAX } {
+        let size = bytes.len();
         bail!(
-            "not done: {source} is too large; a command may have 1 MiB, including its key, value or message: send less at once"
+            "not done: {source} is too large; it has {size} bytes or more, and max-command-bytes is 1 MiB by default, \
+            and at most {COMMAND_BYTES_MAX} bytes: send less at once"
         );
     }
     match String::from_utf8(bytes) {
@@ -144,10 +153,10 @@ mod tests {
     #[test]
     fn a_file_is_read_whole_or_refused() {
         let file = tempfile::NamedTempFile::new().unwrap();
-        for (is_json, maximum) in [(false, limits::COMMAND_BYTES), (true, JSON_BYTES)] {
+        for (is_json, maximum) in [(false, COMMAND_BYTES_MAX), (true, JSON_BYTES)] {
             let read = |length: usize| {
                 std::fs::write(&file, format!("{}7", " ".repeat(length - 1))).unwrap();
-                read(None, Some(file.path()), is_json)
+                read_source(None, Some(file.path()), is_json)
             };
             assert!(shown(&read(maximum).unwrap(), is_json).ends_with('7'));
             assert!(read(maximum + 1).is_err_and(|failure| failure.message.contains("too large")));

@@ -9,6 +9,7 @@ mod hangup;
 mod host_names;
 mod http;
 mod https;
+mod large_values;
 mod owners;
 mod routine_events;
 mod systemd;

@@ -17,7 +17,7 @@ use tokio::sync::SemaphorePermit;
 use tokio::time::timeout;
 
 use super::body_budget::BodyBudget;
-use super::whole_number;
+use super::{sizes, whole_number};
 use crate::gateway::Shared;
 pub(crate) use crate::json::Data;
 use crate::problem::{Code, Problem, Result};
@@ -100,10 +100,17 @@ fn with_whole_numbers<T: DeserializeOwned>(text: &str) -> serde_json::Result<T> 
 /// Reads a body within the gateway's limits.
 pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
     let limits = &shared.limits;
-    let too_large =
-        || Problem::new(Code::TooLarge, format!("a body may have {} bytes: send less", limits.body_bytes));
+    let too_large = |bytes: u64| {
+        let max = limits.body_bytes;
+        let max_command = shared.reception.command_bytes();
+        let detail = format!(
+            "the body has {bytes} bytes or more; a body may have {max} bytes, and {max_command} after encoding \
+            (`max-command-bytes`): send less"
+        );
+        Problem::new(Code::TooLarge, detail)
+    };
     if body.size_hint().lower() > limits.body_bytes as u64 {
-        return Err(too_large());
+        return Err(too_large(body.size_hint().lower()));
     }
     let reading = async {
         let mut chunks = body.into_data_stream();
@@ -112,7 +119,7 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
         while let Some(chunk) = chunks.next().await {
             let chunk = chunk.map_err(|error| Problem::malformed(format!("the body is cut off: {error}")))?;
             if bytes.len() + chunk.len() > limits.body_bytes {
-                return Err(too_large());
+                return Err(too_large((bytes.len() + chunk.len()) as u64));
             }
             let permit = shared.arriving.try_acquire_many(u32::try_from(chunk.len()).unwrap_or(u32::MAX));
             let permit =
@@ -123,6 +130,7 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
             }
             bytes.extend_from_slice(&chunk);
         }
+        sizes::note_body(bytes.len());
         Ok(bytes)
     };
     let slow =

@@ -7,6 +7,7 @@ pub(crate) mod json;
 mod origin;
 mod params;
 mod refusal;
+pub(crate) mod sizes;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -48,11 +49,12 @@ pub struct Peer {
 pub(crate) async fn admit(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
     let is_read = request.method().is_safe();
     let budget = Arc::new(BodyBudget::new(shared.clone()));
+    let max_command = shared.reception.command_bytes();
     let form = RefusalForm::of(&request);
     let mut response = match with_caller(shared, request).await {
         Ok(mut request) => {
             request.extensions_mut().insert(budget.clone());
-            next.run(request).await
+            sizes::scope(max_command, next.run(request)).await
         }
         Err(problem) => form.refuse(problem),
     };

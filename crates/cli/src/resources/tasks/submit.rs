@@ -9,7 +9,7 @@ use atomix::resource::limits::COMMAND_BYTES;
 
 use super::{AnyTasks, input, settings};
 use crate::args::{Submission, Submit, ValueAt};
-use crate::client::session;
+use crate::client::{session, sizes};
 use crate::exit::{Exit, Failure, Result, bail, ensure, failure, note, say, try_write};
 use crate::resources::holders::announced;
 use crate::resources::values::{read, typed};
@@ -94,8 +94,12 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
     if lines.is_empty() {
         note("the input has no task");
     }
-    lines.iter().try_for_each(|line| task(args, *line).map(drop))?;
+    let (bytes, number) = check_lines(args, &lines)?;
     session::with(&at.cluster, async |atomix| {
+        if bytes > atomix.session().await?.command_bytes() {
+            let advice = sizes::advice();
+            bail!("not done: line {number} is too long; {advice}");
+        }
         let tasks = settings::open(atomix, &at.path, &args.settings).await?;
         let mut rest = &lines[..];
         let mut existing = 0;
@@ -131,6 +135,22 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
     .await
 }
 
+/// Checks all lines. Returns the size of the longest command, and the number of its line.
+fn check_lines(args: &Submit, lines: &[(usize, &str)]) -> Result<(usize, usize)> {
+    let mut longest = (0, 0);
+    for &(number, line) in lines {
+        let (value, _) = task(args, (number, line))?;
+        let encoded = encode_value(&value).map_err(|error| failure!("not done: line {number}: {error}"))?;
+        let key = if args.unique { line } else { args.options.key.as_deref().unwrap_or_default() };
+        let bytes = encoded.len() + key.len() + args.options.bytes() + COMMAND_OVERHEAD;
+        if bytes > longest.0 {
+            sizes::note_input(&value);
+            longest = (bytes, number);
+        }
+    }
+    Ok(longest)
+}
+
 /// Returns the task of a line.
 fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOptions)> {
     if args.unique && line.len() > NAME_BYTES {
@@ -138,12 +158,6 @@ fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOption
     }
     let in_line = |failure: Failure| Failure::new(Exit::Usage, format!("line {number}: {failure}"));
     let value = typed(line, args.value.json).map_err(in_line)?;
-    let key = if args.unique { line } else { args.options.key.as_deref().unwrap_or_default() };
-    if !encode_value(&value).is_ok_and(|encoded| {
-        encoded.len() + key.len() + args.options.bytes() + COMMAND_OVERHEAD <= COMMAND_BYTES
-    }) {
-        return Err(failure!("not done: line {number} is too long: a task may have 1 MiB"));
-    }
     let options = args.options.for_task();
     Ok((value, if args.unique { options.key(line) } else { options }))
 }

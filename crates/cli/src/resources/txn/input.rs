@@ -27,7 +27,10 @@ pub(super) fn parse(text: &str) -> Result<Any> {
     // DOS ends a file with Ctrl-Z.
     let text = text.trim_start_matches('\u{feff}').trim_end_matches('\x1a');
     if text.len() > JSON_BYTES {
-        bail!("not done: the transaction is too large; its keys and values may have 1 MiB: split it");
+        let size = text.len();
+        bail!(
+            "not done: the transaction is too large; its JSON has {size} bytes, and may have {JSON_BYTES}: split it"
+        );
     }
     if text.trim().is_empty() {
         bail!(

@@ -9,7 +9,7 @@ use atomix::{Atomix, Error, NotDone, ResourceError, Right, TransactionError};
 use atomix_http::transactions::{Handles, Place, Plan, Report, attempt};
 
 use crate::args::Txn;
-use crate::client::session;
+use crate::client::{session, sizes};
 use crate::exit::{Exit, Failure, Result, changes, failure, note, try_write};
 use crate::output::durations::exact;
 
@@ -27,6 +27,7 @@ pub(crate) async fn run(args: Txn) -> Result<u8> {
     let json = input::read(args.transaction.as_deref(), args.file.as_deref())?;
     let plan = Plan::parse(&json).map_err(|message| Failure::new(Exit::Usage, message))?;
     plan.check_length().map_err(|message| failure!("{message}"))?;
+    sizes::note_input(&json);
     changes::expect(plan.first_effect().is_some());
     let execute = async |atomix: &Atomix| execute(atomix, &plan, args.cluster.timeout).await;
     match session::with(&args.cluster, execute).await? {

@@ -1,0 +1,28 @@
+//! The command line and the HTTP API follow `max-command-bytes`.
+
+use atomix_cli::cluster::free_addresses;
+
+use crate::support::http::ask;
+use crate::support::shell::Shell;
+
+#[tokio::test]
+async fn a_raised_limit_counts_and_a_refusal_names_it() {
+    let mut shell = Shell::new();
+    let addresses = free_addresses(2).expect("ports");
+    let (address, http) = (&addresses[0], &addresses[1]);
+    shell.export("ATOMIX_CLUSTER", address);
+    let mut server = shell.start(&format!(
+        "serve --listen {address} --bootstrap {address} --http {http} --data-dir d --max-command-bytes 1100KiB"
+    ));
+    server.says("serving").await;
+    // The leader alone would accept the second size, because it leaves room for imports.
+    let [fitting, large] = [1_100_000, 1_126_400].map(|bytes| "v".repeat(bytes));
+    shell.write("fitting", &fitting);
+    shell.write("large", &large);
+    shell.out("map put /m k --file fitting").await;
+    shell.run("map put /m k --file large").await.check(1, &["the input has 11264", "may have 1126400 bytes"]);
+    for (value, words) in [(fitting, "\"version\""), (large, "1126400 bytes")] {
+        let answer = ask(http, "PUT /v1/values/value/v", "", &format!("\"{value}\"")).await;
+        assert!(answer.contains(words), "{answer}");
+    }
+}
