@@ -11,7 +11,8 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Maximum bytes of a request's body: 4 MiB. The cluster takes 1 MiB of it, after encoding.
+    /// Maximum bytes of a request's body: 4 MiB. After encoding, it must fit into a command of the gateway's
+    /// client: see [`AtomixBuilder::command_bytes`](atomix::AtomixBuilder::command_bytes).
     pub body_bytes: usize,
     /// Maximum bytes of all bodies that arrive, or that wait for the cluster: 256 MiB.
     pub arriving_bytes: usize,
@@ -21,9 +22,10 @@ pub struct Limits {
     /// may first need answers for its session and its resource.
     pub operation_time: Duration,
     /// Maximum number of callers with different tokens or certificates: 1,024. Each has a session in the cluster.
+    /// As many sessions, but at least 128, may be opening at one time, because each needs a connection meanwhile.
     pub callers: usize,
-    /// Maximum number of sessions of callers that this gateway has opened: 1,024, and half of that for one token or
-    /// certificate. Each is a session in the cluster.
+    /// Maximum number of sessions of callers that this gateway has opened: 8,192. One token or certificate gets half
+    /// of them, and one program without either seven eighths. Each is a session in the cluster.
     pub sessions: usize,
     /// Maximum number of grants that one session holds or waits for: 1,024.
     pub session_grants: usize,
@@ -50,7 +52,7 @@ impl Default for Limits {
             body_time: Duration::from_secs(30),
             operation_time: Duration::from_secs(10),
             callers: 1_024,
-            sessions: 1_024,
+            sessions: 8_192,
             session_grants: 1_024,
             shortest_ttl: Duration::from_millis(500),
             longest_ttl: Duration::from_secs(3_600),

@@ -16,7 +16,8 @@ pub(super) fn gone() -> Problem {
 pub(super) fn foreign() -> Problem {
     Problem::new(
         Code::Forbidden,
-        "this session was opened with another token or certificate: send the same one",
+        "this session belongs to another client: send a token or certificate of the client that has opened it; \
+        until an upgrade to 0.1.4 is final, send the same one",
     )
 }
 
@@ -31,7 +32,8 @@ pub(super) fn too_many_sessions(max: usize) -> Problem {
 
 pub(super) fn too_many_own_sessions(share: usize, max: usize) -> Problem {
     let detail = format!(
-        "one token or certificate may have {share} of this server's {max} sessions: close one, or use another server"
+        "one token, certificate or anonymous program may have {share} of this server's {max} sessions: \
+        retry, or use another server; `atomix session list` finds those that a crashed program has left"
     );
     Problem::new(Code::Limit, detail)
 }

@@ -18,7 +18,7 @@ use utoipa::IntoParams;
 
 use super::grant::{Ending, Grant, Kind, Renewal, Wanted};
 use super::rejection::Rejection;
-use super::session_permits::{SessionPermit, SessionPermits};
+use super::session_permits::{Account, SessionPermit, SessionPermits};
 use super::{bound, delegated, refusals};
 use crate::Limits;
 use crate::callers::Caller;
@@ -39,7 +39,7 @@ const NO_DEADLINE: Duration = Duration::from_secs(365 * 24 * 3_600);
 pub(crate) struct Sessions {
     /// A random number of this gateway.
     pub(super) gateway: u64,
-    pub(super) permits: SessionPermits,
+    permits: SessionPermits,
     /// The number of the next poll in a delegated session.
     pub(super) next_poll: AtomicU64,
     bound: bound::Table,
@@ -67,7 +67,7 @@ pub(super) fn random() -> Result<u64> {
 impl Sessions {
     pub(crate) fn new(limits: &Limits) -> Self {
         let gateway = RandomState::new().hash_one(());
-        let permits = SessionPermits::new(limits.sessions);
+        let permits = SessionPermits::new(limits);
         Sessions { gateway, permits, next_poll: AtomicU64::new(0), bound: bound::Table::new(gateway) }
     }
 
@@ -96,7 +96,7 @@ impl Sessions {
 
 impl Connection {
     async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Self> {
-        let permit = caller.shared.sessions.permits.take(caller.identity())?;
+        let permit = caller.shared.sessions.permits.take(Account::of(caller, &reported.program))?;
         let from = caller.address.map(|address| format!(" from {address}")).unwrap_or_default();
         let label = &reported.label;
         let separator = if label.is_empty() { "" } else { ": " };

@@ -172,3 +172,16 @@ async fn one_token_gets_half_of_the_sessions() {
     first.delete(CURRENT).await.ok();
     until(async || (greedy.post("/v1/sessions", "").await.status == 201).then_some(())).await;
 }
+
+#[tokio::test]
+async fn a_program_in_a_crash_loop_leaves_sessions_for_others() {
+    let mut limits = Limits::default();
+    limits.sessions = 8;
+    let World { http, cluster: _cluster, .. } = MODE.world_with(1, |gateway| gateway.limits(limits)).await;
+    let crashing = json!({"ttl_ms": LONG, "program": "crashing"});
+    for _ in 0..7 {
+        http.post("/v1/sessions", &crashing).await.ok();
+    }
+    assert_eq!(http.post("/v1/sessions", &crashing).await.problem(), (429, "limit"));
+    http.post("/v1/sessions", json!({"program": "healthy"})).await.ok();
+}

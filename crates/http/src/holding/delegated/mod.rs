@@ -14,7 +14,7 @@ use atomix::queue::Queue;
 use atomix::queue::op::{Done, Extend};
 use atomix::resource::LocalTime;
 use atomix::resource::delegation::{
-    self, Action, Answer, Call, Command, Loss, Origin, Promise, REQUEST, Shortage, Terms, digest, reply_of,
+    self, Action, Answer, Call, Command, Loss, Origin, Promise, REQUEST, Shortage, Terms, reply_of,
 };
 use atomix::{Index, ResourceError, Session, SessionState};
 use tokio::time::timeout;
@@ -33,23 +33,19 @@ const RECONNECTION: Duration = Duration::from_secs(2);
 
 /// Delegates the session of a connection, and drops the connection.
 pub(super) async fn open(caller: &Caller, connection: Connection) -> Result<Opened> {
-    let Connection { cluster, ttl, .. } = &connection;
+    let Connection { cluster, ttl, permit, .. } = &connection;
     let (sessions, identity) = (&caller.shared.sessions, caller.identity());
     // At the limit of the caller's sessions, it could open this one but not use it.
     caller.holding_client().await?;
     let id = Id::make(cluster.id(), *ttl)?;
     let Id { key, .. } = Id::read(&id, &identity).expect("a new id can be read");
-    let (max, share) = sessions.permits.limits(&identity);
-    let share = share.unwrap_or(usize::MAX);
-    let of_caller = digest(&[&sessions.gateway.to_le_bytes(), identity.as_bytes()]);
+    let max = caller.shared.limits.sessions;
+    let share = permit.account.share_of(max);
     let terms = Terms {
         secret: key.secret,
         caller: key.caller,
         ttl_ms: milliseconds(*ttl),
-        origin: Origin {
-            gateway: sessions.gateway,
-            caller: u64::from_le_bytes(std::array::from_fn(|at| of_caller[at])),
-        },
+        origin: Origin { gateway: sessions.gateway, caller: permit.account.number },
         gateway_sessions: max as u64,
         caller_sessions: share as u64,
     };
