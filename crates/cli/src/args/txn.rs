@@ -30,6 +30,7 @@ Each part has "op" and "path", and the fields that follow its operation here. Th
         value set value [ttl] · value clear · long set value · long add value
         queue push value · queue pop · topic publish value
         tasks submit value [delay] [priority] [key] [rerun] [group] [headers] · tasks cancel id or key
+        tasks done token (only for a task that was taken over HTTP)
 
 Keys and values are JSON: 5 is a number, and "5" is text. Other commands write text, unless they have --json.
 Exits with 10 if a condition does not hold, and with 1 if a part is refused. In both cases nothing was changed."#)]

@@ -73,7 +73,7 @@ impl Ending {
     pub(super) fn code(&self) -> u8 {
         match self {
             Ending::Release => 0,
-            Ending::Done => 1,
+            Ending::Done => atomix::resource::delegation::DONE,
             Ending::Fail(..) => 2,
         }
     }

@@ -46,8 +46,8 @@ struct SessionSettings {
 /// A new session.
 #[derive(Serialize, ToSchema)]
 struct OpenedSession {
-    /// The secret for the header `Atomix-Session`. It works at any server, but only with the same
-    /// credentials. Until an upgrade from 0.1.2 is final, it works only at this server.
+    /// The secret for the header `Atomix-Session`. It works at any server, with any token or certificate of the
+    /// same client. Until an upgrade from 0.1.2 is final, it works only at this server.
     session: String,
     /// The number under which operators and other clients see the session.
     number: u64,

@@ -37,6 +37,7 @@ pub(super) enum Effect {
     Submit(Any, TaskOptions),
     CancelById(Index),
     CancelByKey(String),
+    TaskDone(Index),
 }
 
 use Effect::*;
@@ -71,6 +72,7 @@ pub(super) const EFFECTS: &[Operation<Effect>] = &[
         submit,
     ),
     op("tasks cancel", Kind::Tasks, &["id", "key"], cancel),
+    op("tasks done", Kind::TakenTasks, &["token"], |part| part.index("token").map(TaskDone)),
 ];
 
 fn submit(part: &Fields<'_>) -> Parsed<Effect> {
@@ -148,6 +150,7 @@ impl Effect {
             ValueClear => _ = variable().clear(),
             LongSet(number) => _ = long().set(*number),
             QueuePush(item) => _ = queue().push(item),
+            TaskDone(token) => tasks().done_for_caller(*token),
             LongAdd(delta) => return later(long().add(*delta), |sum| Answer::value(integer(sum))),
             QueuePop => return later(queue().pop(), Answer::item),
             Publish(message) => return later(handles.topics[path].within(txn).publish(message), published),

@@ -11,7 +11,7 @@ use atomix::coordination::legacy::lock::LockState;
 use atomix::coordination::lock::Lock;
 use atomix::coordination::shards::Shards;
 use atomix::resource::encoding::Any;
-use atomix::resource::{Handle, Resource, ResourceId};
+use atomix::resource::{Handle, Resource, ResourceId, delegation};
 use atomix::{
     Atomix, DistributedLong, DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet,
     DistributedTaskQueue, DistributedTopic, DistributedValue, Error, FencingToken, Index, ResourceError,
@@ -35,6 +35,8 @@ pub(super) enum Kind {
     Long,
     Queue,
     Tasks,
+    /// A task queue, in a cluster whose transactions can complete the tasks of callers.
+    TakenTasks,
     Topic,
     LockGrants,
     ElectionGrants,
@@ -93,7 +95,7 @@ impl Handles {
             Kind::ComparedValue => client.forget::<DistributedValue<Compared>>(path),
             Kind::Long => client.forget::<DistributedLong>(path),
             Kind::Queue => client.forget::<DistributedQueue<Any>>(path),
-            Kind::Tasks => client.forget::<DistributedTaskQueue<Any>>(path),
+            Kind::Tasks | Kind::TakenTasks => client.forget::<DistributedTaskQueue<Any>>(path),
             Kind::Topic => client.forget::<DistributedTopic<Any>>(path),
             // The token of a deleted lock only fails as not held, so these are not kept.
             Kind::LockGrants | Kind::ElectionGrants | Kind::ShardGrants | Kind::TaskGrants => {}
@@ -114,6 +116,10 @@ impl Handles {
             Kind::Long => source.open(path, &mut self.longs).await?,
             Kind::Queue => source.open(path, &mut self.queues).await?,
             Kind::Tasks => source.open(path, &mut self.tasks).await?,
+            Kind::TakenTasks => {
+                source.open(path, &mut self.tasks).await?;
+                source.check_completions().await?;
+            }
             Kind::Topic => source.open(path, &mut self.topics).await?,
             _ if atomix.exists(path).await?.is_none() => {
                 // An idle lock is removed. The receipt of the first request answers all the same.
@@ -141,7 +147,22 @@ struct Source<'a> {
     client: Option<&'a Client>,
 }
 
+/// A client keeps this once it knows that transactions can complete tasks.
+struct HasCompletions;
+
 impl Source<'_> {
+    async fn check_completions(self) -> Result<(), Error> {
+        if self.client.is_some_and(|client| client.kept::<HasCompletions>("").is_some()) {
+            return Ok(());
+        }
+        let session = self.atomix.session().await?;
+        delegation::check_completions(&*session).await?;
+        if let Some(client) = self.client {
+            client.keep("", HasCompletions);
+        }
+        Ok(())
+    }
+
     async fn open<H: Plain>(self, path: &str, handles: &mut ByPath<H>) -> Result<(), Error> {
         if handles.contains_key(path) {
             return Ok(());

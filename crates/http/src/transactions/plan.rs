@@ -1,6 +1,7 @@
 //! The parts of a transaction, as the user has written them. Nothing in the JSON is ignored: a condition that
 //! is dropped would let the effects happen without it.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use atomix::json::repeated_key;
@@ -48,6 +49,12 @@ pub struct Place {
     pub path: String,
 }
 
+impl Place {
+    pub(crate) fn completes_task(&self) -> bool {
+        matches!(self.kind, Kind::TakenTasks)
+    }
+}
+
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ({} {})", self.name, self.operation, excerpt(&self.path))
@@ -84,11 +91,13 @@ impl Plan {
                 return Err(format!("the transaction has \"{name}\" twice: join both lists"));
             }
         }
-        Ok(Plan {
+        let plan = Plan {
             conditions: parse_list(&lists, IF, CONDITIONS)?,
             reads: parse_list(&lists, READ, READS)?,
             effects: parse_list(&lists, THEN, EFFECTS)?,
-        })
+        };
+        refuse_repeated_tasks(&plan.effects)?;
+        Ok(plan)
     }
 
     /// Checks the number of parts.
@@ -125,6 +134,19 @@ impl Plan {
         let of_page = || self.reads.iter().find(has_page).map(|(place, _)| place);
         self.places().nth(part.number() - 1).or_else(of_page)
     }
+}
+
+/// The queue would report the second completion of a task as its loss.
+fn refuse_repeated_tasks(effects: &[(Place, Effect)]) -> Parsed<()> {
+    let mut completed = BTreeSet::new();
+    for (place, effect) in effects {
+        if let Effect::TaskDone(token) = effect
+            && !completed.insert((&place.path, token))
+        {
+            return Err(format!("{place}: an earlier part completes the same task: remove one"));
+        }
+    }
+    Ok(())
 }
 
 fn parse_list<T>(lists: &[(&str, &Any)], list: &str, table: &[Operation<T>]) -> Parsed<Vec<(Place, T)>> {

@@ -6,7 +6,8 @@ use atomix::{Cluster, Right, SessionId, Sharing, new_token};
 use serde_json::json;
 
 use super::{
-    CURRENT, LONG, SHORT, eventually, numbered_session, session, until, until_waiters, without_delegation,
+    CURRENT, LONG, SHORT, as_of_0_1_3, eventually, numbered_session, session, until, until_waiters,
+    without_delegation,
 };
 use crate::support::{Http, World};
 
@@ -74,8 +75,8 @@ async fn l31_only_the_own_caller_uses_a_session_at_any_gateway() {
     let world = World::new(1).await;
     let tokens = [(); 2].map(|()| new_token().unwrap());
     let rules = world.atomix.permissions().await.unwrap();
-    for token in &tokens {
-        rules.add_token("job", token).await.unwrap();
+    for (name, token) in ["job", "other"].into_iter().zip(&tokens) {
+        rules.add_token(name, token).await.unwrap();
     }
     let opened = world.http.with_token(&tokens[0]).post("/v1/sessions", json!({"ttl_ms": LONG})).await.ok();
     let id = opened["session"].as_str().unwrap();
@@ -247,4 +248,27 @@ async fn sessions_stay_bound_until_the_upgrade_is_final() {
     .await;
     assert_eq!(stray.put(CURRENT, "").await.problem(), (421, "session-elsewhere"));
     assert_eq!(bound.put(CURRENT, "").await.ok()["grants"][0]["token"], grant["token"]);
+}
+
+#[tokio::test]
+async fn l31_a_session_outlasts_its_token_once_the_upgrade_is_final() {
+    for is_final in [false, true] {
+        let cluster = if is_final { Cluster::dev(1) } else { Cluster::dev(1).registry(as_of_0_1_3) };
+        let world = World::of(cluster.await.unwrap(), |gateway| gateway).await;
+        let tokens = [(); 2].map(|()| new_token().unwrap());
+        let rules = world.atomix.permissions().await.unwrap();
+        let old_id = rules.add_token("job", &tokens[0]).await.unwrap();
+        rules.add_token("job", &tokens[1]).await.unwrap();
+        let [old, new] = tokens.each_ref().map(|token| world.http.with_token(token));
+        let [old, new] = session_at([&old, &new], LONG).await;
+        let grant = old.put(LOCK, "").await.ok();
+        if !is_final {
+            assert_eq!(new.put(CURRENT, "").await.problem(), (403, "forbidden"));
+            continue;
+        }
+        rules.remove_token(old_id).await.unwrap();
+        until(async || (old.put(CURRENT, "").await.status == 401).then_some(())).await;
+        assert_eq!(new.put(CURRENT, "").await.ok()["grants"][0]["token"], grant["token"]);
+        new.delete(&format!("{LOCK}?grant={}", grant["grant"])).await.ok();
+    }
 }

@@ -1,6 +1,7 @@
 //! Sessions, and what they hold.
 
 mod across_gateways;
+mod completions;
 
 #[path = "."]
 mod delegated {
@@ -61,6 +62,10 @@ enum Mode {
 
 fn without_delegation(registry: Registry) -> Registry {
     registry.as_of(Feature::Delegation.name(), 0)
+}
+
+fn as_of_0_1_3(registry: Registry) -> Registry {
+    registry.as_of(Feature::AbsentCallers.name(), 0)
 }
 
 impl Mode {

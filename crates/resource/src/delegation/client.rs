@@ -42,6 +42,18 @@ pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, Re
     Ok(state(Feature::Delegation.name()).await? == Some(KindState::On))
 }
 
+/// Checks that a transaction can complete the task of a delegated session.
+///
+/// # Errors
+/// [`ResourceError::NotUnderstood`] until the upgrade to 0.1.4 is final; *not done*.
+pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceError> {
+    let kind = Feature::AbsentCallers.name();
+    match state_of(session, kind).await? {
+        Some(KindState::On) => Ok(()),
+        _ => Err(ResourceError::NotUnderstood { kind, operation: 1 }),
+    }
+}
+
 /// Submits a command immediately. The future returns the answer, with the index of its entry.
 ///
 /// # Errors

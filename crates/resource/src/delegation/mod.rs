@@ -35,11 +35,11 @@ pub(crate) mod wire;
 use atomix_protocol::{ClusterTime, Index};
 use bytes::Bytes;
 
-pub use self::client::{Wakes, await_delivery, is_available, open_error, reply_of, send};
+pub use self::client::{Wakes, await_delivery, check_completions, is_available, open_error, reply_of, send};
 pub(crate) use self::table::Delegations;
 pub use self::wire::{
-    Action, Answer, Ask, Call, Command, Key, Loss, Name, Origin, Poll, Promise, REQUEST, Renewal, Shortage,
-    Terms, digest,
+    Action, Answer, Ask, Call, Command, DONE, Key, Loss, Name, Origin, Poll, Promise, REQUEST, Renewal,
+    Shortage, Terms, digest,
 };
 use crate::state::context::Caller;
 

@@ -10,9 +10,10 @@ use atomix_session::{Context as EntryContext, TimerId};
 use super::agent::Agent;
 use super::legacy;
 use super::session::{Delegate, LINGER, Stage};
-use super::wire::{Action, Answer, Command, Key, Shortage, Terms};
+use super::wire::{Action, Answer, Command, DONE, Key, Shortage, Terms};
 use crate::registry::Registry;
 use crate::revocation::{millis, noticed_instance};
+use crate::state::context::Caller;
 
 /// Maximum number of sessions whose deadlines one entry handles.
 const SWEEPS_PER_ENTRY: usize = 128;
@@ -83,12 +84,25 @@ impl Registry {
             found.filter(|it| it.secret == key.secret && key.session != sender).ok_or(Answer::Ended)?;
         // The gateway derives the key, but only the cluster knows which client has sent it.
         let name = |session| cx.client_of(session).and_then(|client| client.name);
-        if session.caller != key.caller || name(key.session) != name(sender) {
+        let owner = name(key.session);
+        // A client's tokens change, and its name stays.
+        let is_name_enough = owner.is_some() && self.is_on(cx, Feature::AbsentCallers);
+        let has_credentials = is_name_enough || session.caller == key.caller;
+        if !has_credentials || owner != name(sender) {
             return Err(Answer::Foreign);
         }
         let has_ended = session.is_cut_off || session.end() <= cx.time();
         // A caller that closes its session relies on no promise any more.
         if has_ended && *action != Action::Close { Err(Answer::Ended) } else { Ok(()) }
+    }
+
+    /// Ends the holding of a take that a transaction has completed.
+    pub(crate) fn retire_completed(&mut self, cx: &mut EntryContext<'_>, take: Caller) {
+        self.state.remove_instance(take.instance);
+        self.state
+            .delegations
+            .change(take.session, |session| session.retire(take.instance, Some((DONE, true))));
+        self.state.delegations.set_timer(cx);
     }
 
     fn with_agent<T>(

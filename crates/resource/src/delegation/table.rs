@@ -12,6 +12,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use super::Absence;
 use super::session::Delegate;
 use super::wire::Origin;
+use crate::state::context::Caller;
 use crate::state::ordered::Ordered;
 
 /// The delegated sessions.
@@ -47,6 +48,12 @@ impl Delegations {
 
     pub(crate) fn last_request(&self, session: SessionId) -> Option<ClusterTime> {
         self.get(session).map(|delegate| delegate.last_request)
+    }
+
+    /// Returns whether a session that still answers has told its caller of a grant.
+    pub(crate) fn has_promised(&self, request: Caller) -> bool {
+        let session = self.get(request.session).filter(|session| !session.is_cut_off);
+        session.and_then(|session| session.holdings.get(&request.instance)?.promised()).is_some()
     }
 
     /// Counts the sessions of a gateway, and those of one caller among them.

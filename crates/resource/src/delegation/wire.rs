@@ -12,6 +12,8 @@ use crate::state::operation::Operation;
 
 /// The sequence with which a resource sees the request of each holding.
 pub const REQUEST: Sequence = Sequence(1);
+/// The code of [`Action::End`] for a take that is done. A transaction that completes a take records it too.
+pub const DONE: u8 = 1;
 /// Maximum bytes of the key of a take, and of each call that a holding keeps.
 const KEPT_BYTES: usize = 255;
 /// The bit of a [`wake_address`].
@@ -70,7 +72,7 @@ pub struct Key {
     pub session: SessionId,
     /// Digest of the secret that the caller has.
     pub secret: Hash,
-    /// Digest of that secret and the caller's credentials.
+    /// Digest of that secret and the caller's credentials. For a client with a name, only that name counts.
     pub caller: Hash,
 }
 
@@ -186,7 +188,7 @@ pub enum Answer {
     Refused(Bytes),
     /// The session has ended, or never had this secret.
     Ended,
-    /// The session belongs to other credentials.
+    /// The session belongs to another client.
     Foreign,
     /// The session has asked for the grant with other terms.
     OtherTerms,

@@ -18,7 +18,7 @@ use crate::registry::machine::Kind;
 use crate::request::Request;
 use crate::state::operation::Reply;
 use crate::state::size::Measure;
-use crate::transaction::wire::{Call, Commit, decode_decision};
+use crate::transaction::wire::{Call, decode_decision};
 
 /// Maximum size of a note that counts as no data, for the quota and for full disks.
 const SHORT_NOTE: usize = 4 << 10;
@@ -92,7 +92,7 @@ impl Registry {
         let malformed = || Verdict::NotRecorded.encode(Reply::refused(OperationStatus::Malformed).as_bytes());
         let Some(keyed) = Keyed::decode(&open.configuration) else { return malformed() };
         let subject = match &keyed.command {
-            Some(command) => self.subject_of(session, command),
+            Some(command) => self.subject_of(cx, session, command),
             None => Some(Subject::of_note(&open.path)),
         };
         let Some(subject) = subject else { return Verdict::Deleted.encode(&[]) };
@@ -172,19 +172,21 @@ impl Registry {
     }
 
     /// Returns `None` if an instance of the command has no resource.
-    fn subject_of(&self, session: SessionId, command: &Bytes) -> Option<Subject> {
+    fn subject_of(&self, cx: &EntryContext<'_>, session: SessionId, command: &Bytes) -> Option<Subject> {
         let find = |instance: InstanceId| {
             let slot = self.state.resources.get(&self.state.instance_of(session, instance)?)?;
             Some((slot.path.clone(), *self.kinds.get(slot.kind)?))
         };
         let mut subject = Subject::default();
+        let mut acts_for_others = false;
         let commands = match Request::decode(command) {
             Request::Operation { operation, body, .. } => {
                 let (number, _) = innermost(operation.number, body);
                 subject.operation = Some((find(operation.instance)?.1, number));
                 vec![(operation.instance, number)]
             }
-            Request::Commit(open) if let Some(commit) = Commit::decode(&open.configuration) => {
+            Request::Commit(open) if let Some(commit) = self.decode_commit(cx, &open.configuration) => {
+                acts_for_others = commit.acts_for_others();
                 for query in commit.queries() {
                     let (path, kind) = find(query.operation.instance)?;
                     subject.parts.insert((path, kind.name, None));
@@ -199,7 +201,7 @@ impl Registry {
         for (instance, number) in commands {
             let (path, kind) = find(instance)?;
             let is_new = subject.parts.insert((path.clone(), kind.name, Some(number)));
-            if is_new && !kind.is_for_readers(number) {
+            if is_new && (acts_for_others || !kind.is_for_readers(number)) {
                 subject.has_write = true;
                 subject.written.extend((kind.right == Right::Write).then_some(path));
             }

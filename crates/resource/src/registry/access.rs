@@ -150,8 +150,14 @@ impl Registry {
             Request::Commit(open) => Commit::decode(&open.configuration).is_some_and(|commit| {
                 let allows =
                     |call: &Call, is_query| self.allows_operation(&may, session, call.operation, is_query);
+                let may_change = |call: &Call| {
+                    self.slot_of(session, call).is_none_or(|slot| {
+                        self.kinds.get(slot.kind).is_some_and(|kind| may(kind.right, &slot.path))
+                    })
+                };
                 commit.queries().all(|query| allows(query, true))
                     && commit.commands().all(|command| allows(command, false))
+                    && (!commit.acts_for_others() || commit.commands().all(may_change))
             }),
             Request::Keyed(open) => {
                 Keyed::decode(&open.configuration).is_some_and(|keyed| match &keyed.command {

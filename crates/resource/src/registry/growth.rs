@@ -130,7 +130,8 @@ impl Registry {
         encoded: &[u8],
         receipt: usize,
     ) -> Growth {
-        let Some(commit) = Commit::decode(encoded) else { return Growth::Stores };
+        let Some(mut commit) = Commit::decode(encoded) else { return Growth::Stores };
+        let actors = self.redirect_completions(session, &mut commit);
         let rank = |growth: &Growth| match growth {
             Growth::Frees => 0,
             Growth::Reads => 1,
@@ -139,7 +140,8 @@ impl Registry {
         };
         let mut greatest = None;
         let mut balance = Balance { added: receipt, ..Balance::default() };
-        for effect in &commit.effects {
+        for (position, effect) in commit.effects.iter().enumerate() {
+            let session = actors.of(position);
             let predicted = self.predict(measure, session, effect.call.operation, effect.call.body.clone());
             let Some((resource, growth, change)) = predicted else { return Growth::Stores };
             greatest = greatest.into_iter().chain([growth]).max_by_key(rank);

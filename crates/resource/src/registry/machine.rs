@@ -78,6 +78,7 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn has_written(&self, command: u16) -> bool;
     fn held_tokens(&self) -> Option<Vec<crate::Index>>;
     fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>>;
+    fn request_of_token(&self, token: crate::Index) -> Option<Caller>;
     fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>>;
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index);
     /// Ignores a configuration that does not decode.
@@ -148,6 +149,10 @@ impl<R: Resource> Machine for R {
 
     fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>> {
         (R::HOOKS.judge_token)(self, token)
+    }
+
+    fn request_of_token(&self, token: crate::Index) -> Option<Caller> {
+        (R::HOOKS.request_of_token)(self, token)
     }
 
     fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>> {

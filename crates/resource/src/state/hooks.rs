@@ -58,6 +58,8 @@ pub struct Hooks<R: Resource> {
     pub has_written: Option<fn(&R, u16) -> bool>,
     /// Decides about the token of a [fenced](crate::fencing) command, if tokens are not indexes of entries.
     pub judge_token: JudgeToken<R>,
+    /// Returns the request whose grant has a token, so that a transaction can complete it for its session.
+    pub request_of_token: fn(&R, Index) -> Option<Caller>,
     /// Gets the configuration of a client that opens the resource while no session has it open. The recovery of
     /// a client does not count. This is for a kind that was released without keeping its configuration while it
     /// is unused.
@@ -98,6 +100,7 @@ impl<R: Resource> Hooks<R> {
         reply_for_receipt: |_, _| None,
         has_written: None,
         judge_token: |_, _| None,
+        request_of_token: |_, _| None,
         opened_unused: None,
         session_closes: None,
         leader_changed: None,

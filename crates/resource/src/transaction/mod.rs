@@ -68,6 +68,7 @@
 
 mod committing;
 mod deferred;
+mod delegated;
 mod draft;
 mod error;
 mod failures;

@@ -9,6 +9,7 @@ use atomix_protocol::{Sequence, SessionId};
 use atomix_session::{Context as EntryContext, QueryContext as EntryQueryContext};
 use bytes::Bytes;
 
+use super::delegated::Actors;
 use super::wire::{
     CHANGED_BYTES, Call, Cause, Commit, Condition, Decision, Effect, Expectation, Failure, LEVEL, READ_BYTES,
     RESULT_BYTES, Reading, encode_decision,
@@ -57,7 +58,7 @@ impl Registry {
         session: SessionId,
         commit: &[u8],
     ) -> Bytes {
-        let Some(commit) = Commit::decode(commit) else {
+        let Some(mut commit) = self.decode_commit(cx, commit) else {
             return Reply::refused(OperationStatus::Malformed).into_bytes();
         };
         let mut checked = self.check(&cx.for_query(session), &commit.conditions, &mut Budget::of_reads());
@@ -65,7 +66,14 @@ impl Registry {
         if let Err(failure) = &mut checked {
             self.stop_after_panic(cx, session, &commit, failure);
         }
-        encode_decision(&checked.and_then(|()| self.apply_all_or_none(cx, session, &commit)))
+        let actors = self.redirect_completions(session, &mut commit);
+        let decision = checked.and_then(|()| self.apply_all_or_none(cx, &actors, &commit));
+        if decision.is_ok() {
+            for take in actors.takes.into_values() {
+                self.retire_completed(cx, take);
+            }
+        }
+        encode_decision(&decision)
     }
 
     /// Answers the reads of a transaction, all from the present state. With `takes_snapshot`, the server keeps
@@ -121,7 +129,7 @@ impl Registry {
         is_required.then_some(Caller { session, instance: operation.instance, sequence })
     }
 
-    pub(super) fn slot_of(&self, session: SessionId, call: &Call) -> Option<&Slot> {
+    pub(crate) fn slot_of(&self, session: SessionId, call: &Call) -> Option<&Slot> {
         self.state.resources.get(&self.state.instance_of(session, call.operation.instance)?)
     }
 
@@ -156,6 +164,8 @@ impl Registry {
                 Ok(())
             }
             Condition::Held(_) | Condition::Granted(..) => Err(Cause::Unmet),
+            // Its effect decides, which also tells a deleted queue from a lost task.
+            Condition::Delegated(_) => Ok(()),
             Condition::Query(query, expectation) => {
                 let reply = self.evaluate(cx, query, reads)?;
                 // The client needs a value to compare it as its own type, and a status to report it.
@@ -209,6 +219,7 @@ impl Registry {
             let resource = match condition {
                 Condition::Query(query, _) => self.state.instance_of(session, query.operation.instance),
                 Condition::Held(token) | Condition::Granted(token, ..) => Some(token.lock),
+                Condition::Delegated(_) => None,
             };
             if let Some(resource) = resource
                 && self.state.resources.get(&resource).is_some_and(|slot| has_digests(cx, slot.kind))
@@ -218,19 +229,15 @@ impl Registry {
         }
     }
 
-    fn apply_all_or_none(
-        &mut self,
-        cx: &mut EntryContext<'_>,
-        session: SessionId,
-        commit: &Commit,
-    ) -> Decision {
+    fn apply_all_or_none(&mut self, cx: &mut EntryContext<'_>, actors: &Actors, commit: &Commit) -> Decision {
         let held = commit.conditions.iter().filter_map(|condition| match condition {
             Condition::Held(token) => Some(*token),
-            Condition::Query(..) | Condition::Granted(..) => None,
+            Condition::Query(..) | Condition::Granted(..) | Condition::Delegated(_) => None,
         });
         let held: Vec<_> = held.collect();
         if self.is_on(cx, Feature::TaskQueues) {
-            let completions = commit.effects.iter().filter_map(|effect| self.completion_by(session, effect));
+            let effects = commit.effects.iter().enumerate();
+            let completions = effects.filter_map(|(at, effect)| self.completion_by(actors.of(at), effect));
             self.state.completions = completions.collect();
         }
         let savepoint = cx.savepoint();
@@ -239,6 +246,7 @@ impl Registry {
         let mut marks = BTreeMap::new();
         let mut results = Budget::of_results();
         let apply = |(position, effect): (usize, &Effect)| {
+            let session = actors.of(position - commit.conditions.len());
             let resource = self.state.instance_of(session, effect.call.operation.instance);
             let first_change = resource.filter(|resource| !marks.contains_key(resource));
             marks.extend(first_change.map(|resource| (resource, self.state.mark(resource))));

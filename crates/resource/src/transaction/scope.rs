@@ -331,6 +331,21 @@ impl<R: Resource> Scope<'_, R> {
         self.transaction.draft.lock().withdraw(number);
     }
 
+    /// Lets the next effect, which must complete a task, act for the delegated session that has this token.
+    #[doc(hidden)]
+    pub fn act_for_delegated(&self, token: Index) {
+        let mut draft = self.transaction.draft.lock();
+        let part = Part::new(draft.parts + 1, "done".into(), Some(self.target.path.clone()));
+        match draft.count(&part, size_of::<Index>(), usize::MAX) {
+            Ok(()) => draft.conditions.push(DraftCondition {
+                part,
+                condition: Condition::Delegated(token),
+                reencode: None,
+            }),
+            Err(error) => drop(draft.fail(error)),
+        }
+    }
+
     /// Lets the commit wait until all live clients have the events of the transaction. See
     /// [`Handle::command_delivered`].
     pub fn await_delivery(&self) {

@@ -97,6 +97,9 @@ pub(crate) enum Condition {
     Held(FencingToken),
     /// The request of a session has a grant with this token. Other grants may have the same token.
     Granted(FencingToken, SessionId, Sequence),
+    /// A delegated session has the task with this token. The first such condition belongs to the first effect that
+    /// completes a task, and so on. That effect acts for the session, and fails if there is none.
+    Delegated(Index),
 }
 
 /// A command of a transaction. Another reply than the expected one refuses the transaction.
@@ -137,6 +140,20 @@ impl Commit {
     pub(crate) fn commands(&self) -> impl Iterator<Item = &Call> {
         self.effects.iter().map(|effect| &effect.call)
     }
+
+    /// Returns the tokens of the tasks that the transaction completes for delegated sessions.
+    pub(crate) fn delegated_tokens(&self) -> impl Iterator<Item = Index> {
+        self.conditions.iter().filter_map(|condition| match condition {
+            Condition::Delegated(token) => Some(*token),
+            Condition::Query(..) | Condition::Held(_) | Condition::Granted(..) => None,
+        })
+    }
+
+    /// Returns whether an effect acts for another session. A reader may only give back what it has itself, so all
+    /// commands then count as writes.
+    pub(crate) fn acts_for_others(&self) -> bool {
+        self.delegated_tokens().next().is_some()
+    }
 }
 
 /// The query that reads at one point in time. Its results are the replies that the client does not know.
@@ -171,7 +188,7 @@ impl Reading {
 fn queries_of(conditions: &[Condition]) -> impl Iterator<Item = &Call> {
     conditions.iter().filter_map(|condition| match condition {
         Condition::Query(query, _) => Some(query),
-        Condition::Held(_) | Condition::Granted(..) => None,
+        Condition::Held(_) | Condition::Granted(..) | Condition::Delegated(_) => None,
     })
 }
 
@@ -240,6 +257,7 @@ mod tests {
             codec::to_bytes(&Condition::Granted(token, SessionId(3), Sequence(4)))[..],
             [2, 7, 8, 3, 4]
         );
+        assert_eq!(codec::to_bytes(&Condition::Delegated(Index(8)))[..], [3, 8]);
         let reads = vec![(call(), None), (call(), Some(Expectation::same(&vec![0; 49].into())))];
         let reading = Reading { conditions: Vec::new(), reads };
         assert!(reading.encode().starts_with(b"\x3c\x00\x02\x05\x06\x01k\x00\x05\x06\x01k\x01\x01"));

@@ -5,6 +5,7 @@ use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Mutex, PoisonError};
 
+use atomix_resource::delegation::REQUEST;
 use atomix_resource::encoding::{EncodingError, decode_value};
 use atomix_resource::transaction::{Deferred, Scope};
 use atomix_resource::{Handle, Index, ResourceError, Sequence, Transaction, TransactionError};
@@ -152,6 +153,15 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
     /// As [`TaskQueueWithin::cancel`], for the task with a key.
     pub fn cancel_by_key(&self, key: &str) -> Deferred<bool> {
         self.0.scope.effect("cancel_by_key", &Cancel { task: Selector::Key(key.into()) })
+    }
+
+    /// As [`TakenWithin::done`], for the task that a gateway's caller has with this fencing token. One transaction
+    /// can't use both methods.
+    #[doc(hidden)]
+    pub fn done_for_caller(&self, token: Index) {
+        const LOST: &str = "no session of the HTTP API has a task with this token";
+        self.0.scope.act_for_delegated(token);
+        drop(self.0.scope.sure_effect("done", &Done { request: REQUEST }, LOST));
     }
 }
 

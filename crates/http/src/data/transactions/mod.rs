@@ -57,11 +57,13 @@ struct Run<'a> {
 }
 
 /// Checks conditions, reads, and applies effects on several resources: all in one step, or nothing.
+///
+/// The effect `tasks done` completes a task, by the `token` of its take. So the other effects happen exactly once.
 #[utoipa::path(post, path = "/v1/transactions", tag = "transactions", params(FenceHeader),
     request_body = TransactionBody, responses(
     (status = 200, description = "The transaction is done", body = TransactionResult),
     (status = 409, description = "A part is refused, or the grant of `Atomix-Fence` is not held"),
-    (status = 412, description = "A condition does not hold. `unmet` names it, as in `if[0]`"),
+    (status = 412, description = "A condition does not hold, or the task of `tasks done` is lost. `unmet` names the part, as in `if[0]`"),
 ))]
 async fn run_transaction(
     caller: Caller,
@@ -75,7 +77,12 @@ async fn run_transaction(
     let response = match (Run { plan: &plan, fence, keyed }).until_decided(&caller).await {
         Ok(Outcome::Done(report)) => done(&report, keyed),
         Ok(Outcome::Unmet(place)) => {
-            let detail = format!("not done: {place} does not hold; nothing was changed");
+            let cause = if place.completes_task() {
+                "names a task that is lost or has ended, or not the `token` of its take"
+            } else {
+                "does not hold"
+            };
+            let detail = format!("not done: {place} {cause}; nothing was changed");
             Problem::new(Code::ConditionFailed, detail)
                 .with_fields(json!({ "done": false, "unmet": place.name }))
         }
@@ -103,6 +110,10 @@ fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
 
 /// Names a part in its problem.
 fn blame(place: &Place, problem: Problem) -> Problem {
+    if problem.code == Code::NeedsUpgrade && place.completes_task() {
+        let remedy = "this effect needs 0.1.4: upgrade all servers, and finish the upgrade";
+        return Problem::new(problem.code, format!("{place}: {remedy}"));
+    }
     Problem::new(problem.code, format!("{place}: {}", problem.detail))
 }
 
@@ -145,6 +156,7 @@ impl<'a> Run<'a> {
             };
             let problem = match error {
                 TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
+                TransactionError::Refused(..) if place.completes_task() => return Ok(Outcome::Unmet(place)),
                 TransactionError::Conflict(_) if Instant::now() < give_up => continue,
                 TransactionError::Conflict(_) => Problem::new(
                     Code::Contended,
