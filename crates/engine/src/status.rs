@@ -72,6 +72,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("connections", node.links.len()),
         ("relayed_connections_total", node.stats.relays),
         ("requests_denied_total", node.stats.denied),
+        ("command_limit_bytes", limits::without_headroom(node.options.command_bytes) as u64),
         ("commands_refused_total", node.stats.not_logged),
         ("failure_tolerance", presence::failure_tolerance(node)),
         ("voters_missing", presence::missing_voters(node)),

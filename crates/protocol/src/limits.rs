@@ -139,3 +139,10 @@ pub const RESOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 pub const fn with_headroom(command_bytes: usize) -> usize {
     command_bytes.saturating_add(command_bytes / 128)
 }
+
+/// Returns the setting for a result of [`with_headroom`].
+#[doc(hidden)]
+#[must_use]
+pub const fn without_headroom(accepted_bytes: usize) -> usize {
+    accepted_bytes - accepted_bytes / 129
+}

@@ -131,11 +131,11 @@ fn start_http(
 }
 
 fn gateway(replica: &Replica, args: &Flags) -> Gateway {
-    // Each caller and each session takes up to two descriptors: both ends of a connection to this server.
+    // Each caller takes up to two descriptors: both ends of a connection to this server. So does a session while
+    // it opens, and the limit of callers bounds those too.
     let max = ConnectionLimits::default().usable_connections() / 2;
     let mut limits = Limits::default();
     limits.callers = limits.callers.min(max);
-    limits.sessions = limits.sessions.min(max);
     let builder = Gateway::builder(&replica.atomix()).limits(limits);
     let hosts = [&args.http, &args.listen, &args.advertise].into_iter().flatten().chain(&args.http_host);
     hosts.map(String::as_str).fold(builder, GatewayBuilder::host).build()

@@ -127,6 +127,13 @@ impl Reception {
         self.options.servers.clone()
     }
 
+    /// Returns the maximum size of a guest's command, which is that of the gateway's own client.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn command_bytes(&self) -> usize {
+        self.options.command_bytes
+    }
+
     /// Returns the gateway's own TLS, if it was given as files. A gateway checks its callers' certificates
     /// with it.
     #[cfg(feature = "tls")]
@@ -195,6 +202,7 @@ impl From<&Atomix> for Reception {
         options.own_server.clone_from(&own.own_server);
         options.host = own.host.clone();
         options.clock_drift = own.clock_drift;
+        options.command_bytes = own.command_bytes;
         options.on_behalf_of = Some(Introduction::default());
         let routes = atomix.routes().clone();
         #[cfg(feature = "tls")]

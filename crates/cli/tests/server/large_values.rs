@@ -2,7 +2,7 @@
 
 use atomix_cli::cluster::free_addresses;
 
-use crate::support::http::ask;
+use crate::support::http::{ask, open_session};
 use crate::support::shell::Shell;
 
 #[tokio::test]
@@ -21,6 +21,8 @@ async fn a_raised_limit_counts_and_a_refusal_names_it() {
     shell.write("large", &large);
     shell.out("map put /m k --file fitting").await;
     shell.run("map put /m k --file large").await.check(1, &["the input has 11264", "may have 1126400 bytes"]);
+    // The gateway connects a moment after the server has a leader.
+    open_session(http, "").await;
     for (value, words) in [(fitting, "\"version\""), (large, "1126400 bytes")] {
         let answer = ask(http, "PUT /v1/values/value/v", "", &format!("\"{value}\"")).await;
         assert!(answer.contains(words), "{answer}");

@@ -233,7 +233,7 @@ impl Queue {
     pub(super) fn grant(&mut self, owner: Caller, grant: Grant) {
         self.owners.insert(grant.task, owner);
         if let Some(lease) = grant.lease {
-            self.tokens.insert(lease.token);
+            self.tokens.insert(lease.token, owner);
         }
         self.grants.insert(owner, grant);
     }

@@ -83,7 +83,7 @@ impl Queue {
 
     pub(super) fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
         let greatest = self.extension.last_number?;
-        Some(if self.tokens.contains(&token) {
+        Some(if self.tokens.contains_key(&token) {
             Ok(())
         } else if token <= greatest {
             Err(FenceRefusal::OutOfDate { token, greatest })

@@ -32,7 +32,7 @@ use atomix_resource::{
     BadConfiguration, Caller, Context, Deletion, Hooks, Index, InstanceId, Operation, Participants, Resource,
     Sequence, SessionId, Slice, TimerId,
 };
-use imbl::{OrdMap, OrdSet};
+use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use self::grants::Grant;
@@ -67,8 +67,8 @@ pub struct Queue {
     grants: OrdMap<Caller, Grant>,
     /// The owner of each task. Invariant: derived from `grants`, one to one.
     owners: OrdMap<Index, Caller>,
-    /// The valid fencing tokens. Invariant: derived from `grants`.
-    tokens: OrdSet<Index>,
+    /// The request with each valid fencing token. Invariant: derived from `grants`.
+    tokens: OrdMap<Index, Caller>,
     /// Invariant: derived from `waiting` and `in_hand`.
     keys: TaskKeys,
     /// Invariant: derived from `waiting` and `in_hand`.
@@ -125,6 +125,7 @@ impl Resource for Queue {
         keys_read: Self::keys_read,
         keys_written: Self::keys_written,
         judge_token: Self::judge_token,
+        request_of_token: |queue, token| queue.tokens.get(&token).copied(),
         opened_unused: Some(Self::opened_unused),
         session_closes: Some(Self::session_closes),
         queue_gauges: Self::gauges,
