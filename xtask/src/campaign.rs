@@ -138,6 +138,7 @@ fn simulations(first: u64, count: u64) -> Vec<Step> {
     vec![
         Step::new("clusters", &format!("xtask sim --seeds {first}..{}", first + count)),
         programs("programs", "--package atomix-programs --test programs -- coordination:: data:: drivers::"),
+        programs("measures", "--package atomix-programs --test programs -- measures::"),
         programs("gateways", "--package atomix-programs --test gateways"),
         programs("instances", "--package atomix-sim --test sim -- instances:: neighbours::"),
     ]

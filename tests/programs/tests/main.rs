@@ -4,6 +4,7 @@ mod contract;
 mod coordination;
 mod data;
 mod drivers;
+mod measures;
 mod situations;
 
 /// The contract suite measures the memory of handles.

@@ -1,0 +1,83 @@
+//! The automatic measures of task queues and shards must never leave a service much worse off than it is without
+//! them, and must help if one instance is sick.
+//!
+//! Each seed draws a situation, which runs twice: on a server at the level of 0.1.2, which neither slows a worker
+//! down nor moves a shard that fails, and on a present one. The test compares how much healthy work gets done.
+
+mod comparison;
+mod fleet;
+mod rules;
+mod shards;
+mod situation;
+mod tasks;
+
+use std::time::Duration;
+
+use self::comparison::{Violation, compare, print_ratios};
+use self::rules::Rules;
+use self::situation::{Cause, LASTING, Situation, Symptom, Workload};
+
+const MS: Duration = Duration::from_millis(1);
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn measures_cost_little_and_help_against_a_sick_instance() {
+    let seeds = test_sizes::seeds(0..test_sizes::pick(40, 320));
+    let comparisons = compare(Rules::Present, seeds, Situation::draw);
+    if let [only] = &comparisons[..] {
+        only.print_timelines();
+    }
+    let mut failed = Vec::new();
+    for comparison in &comparisons {
+        if let Some(violation) = comparison.violation() {
+            println!("{violation:?}: {comparison}");
+            failed.push(comparison.seed);
+        }
+    }
+    print_ratios(&comparisons);
+    if let Some(first) = failed.first() {
+        let command = "cargo test -p atomix-programs --test programs measures_cost_little";
+        panic!("{} seeds fail: {failed:?}\nreplay: ATOMIX_SEEDS={first}..={first} {command}", failed.len());
+    }
+}
+
+#[test]
+fn the_rules_of_0_1_3_fail_behind_a_broken_source() {
+    let comparisons = compare(Rules::V0_1_3, 0..1, |_| Situation {
+        workload: Workload::Tasks(tasks::Load {
+            batches: 1,
+            bad: 300,
+            concurrency: 4,
+            task_time: 50 * MS,
+            attempts: Some(5),
+            backoff: 60 * SECOND,
+        }),
+        cause: Cause::Work,
+        symptom: Symptom::Error,
+        instances: 2,
+        during: LASTING,
+        failure_delay: Duration::ZERO,
+        restart_delay: SECOND,
+        flaky_percent: 0,
+        length: 8 * SECOND,
+    });
+    let comparison = &comparisons[0];
+    assert_eq!(comparison.violation(), Some(Violation::MuchWorse), "{comparison}");
+    assert_eq!(comparison.totals().0, u64::from(tasks::HEALTHY), "the level of 0.1.2 slows workers down");
+}
+
+#[test]
+fn the_rules_of_0_1_3_fail_with_a_poisoned_shard() {
+    let comparisons = compare(Rules::V0_1_3, 0..1, |_| Situation {
+        workload: Workload::Shards(shards::Load { share: 4, bad: 1 }),
+        cause: Cause::Work,
+        symptom: Symptom::Crash,
+        instances: 3,
+        during: LASTING,
+        failure_delay: Duration::ZERO,
+        restart_delay: SECOND,
+        flaky_percent: 0,
+        length: 60 * SECOND,
+    });
+    assert_eq!(comparisons[0].violation(), Some(Violation::MuchWorse), "{}", comparisons[0]);
+}
