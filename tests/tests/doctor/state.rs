@@ -5,6 +5,7 @@ use std::time::Duration;
 use atomix::doctor::Severity::{Critical, Warning};
 use atomix::doctor::Subject;
 use atomix::resource::prelude::*;
+use atomix::shards::{HandlerResult, Shard};
 use atomix::{Limit, QueueSettings};
 use serde::{Deserialize, Serialize};
 
@@ -68,6 +69,33 @@ async fn a_worker_that_fails_everything_is_named_once_another_one_does_its_tasks
     let _in_progress = at_sick.take().await?;
     let report = report_of(&sound.doctor(), &[(Warning, Subject::SickInstance)]).await;
     says(&report.findings[0], "sick", "`atomix tasks list /mails`");
+    Ok(())
+}
+
+async fn fail_at_shard_zero(shard: Shard) -> HandlerResult {
+    if shard.id().number() == Some(0) {
+        return Err("bad record".into());
+    }
+    shard.stopping().await;
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_shard_that_fails_at_two_members_is_named() -> Test {
+    let servers = Servers::with(1, |_, builder| builder).await;
+    let atomix = servers.client("shop").await;
+    let shards = atomix.shards::<()>("/orders", 4).await?;
+    let [first, second] = ["a", "b"].map(|name| Box::pin(shards.member(name, &()).run(fail_at_shard_zero)));
+    let examination = Box::pin(async {
+        tokio::time::sleep(Duration::from_secs(15)).await;
+        finding(&atomix.doctor(), Warning, Subject::SickInstance).await
+    });
+    let found = tokio::select! {
+        found = examination => found,
+        end = first => panic!("{end:?}"),
+        end = second => panic!("{end:?}"),
+    };
+    says(&found, "at /orders, shard 0 has failed at two members: bad record", "`atomix holders /orders`");
     Ok(())
 }
 

@@ -22,8 +22,7 @@ const MIN_FAILING: Duration = Duration::from_secs(5);
 const MIN_TRIAL: Duration = Duration::from_secs(10);
 /// Time for which a failure or the end of a process counts, and the shortest loan.
 const MEMORY: Duration = Duration::from_secs(60);
-/// Maximum time until the result of a trial is checked again.
-const MAX_VERDICT: Duration = Duration::from_secs(300);
+const MAX_LOAN: Duration = Duration::from_secs(300);
 /// Number of trials over which the shards of a crashing member are divided.
 const CRASH_TRIALS: usize = 8;
 /// Time from a handler's failure until the review, which visits all shards.
@@ -94,16 +93,13 @@ impl Case {
         match self.stage {
             Stage::AtHome | Stage::Faulty => self.last.plus(MEMORY),
             Stage::OnTrial(_) => self.since.plus(self.proof()),
-            Stage::Lent(_) => self.since.plus(self.last.since(self.first).clamp(MEMORY, MAX_VERDICT)),
+            Stage::Lent(_) => self.since.plus(self.last.since(self.first).clamp(MEMORY, MAX_LOAN)),
         }
     }
 
     fn needs_trial(&self) -> bool {
-        // The heir may have failed by chance. A second trial is harmless, unless the shard ends processes.
-        let is_open = self.stage == Stage::AtHome
-            || (self.error.is_some() && self.last.since(self.since) >= MAX_VERDICT);
         let persists = self.failures >= FAILURE_THRESHOLD && self.last.since(self.first) >= MIN_FAILING;
-        self.is_fresh && is_open && persists
+        self.is_fresh && self.stage == Stage::AtHome && persists
     }
 }
 

@@ -104,7 +104,8 @@ fn a_shard_that_fails_everywhere_has_one_trial() {
     // The failing shard was free, so it has moved at the join.
     assert_eq!(team.inspect().unowned, [(0.into(), Some("b".into()))]);
     let before = team.starts(other);
-    pass(&mut team, 90);
+    pass(&mut team, 20);
+    (0..70).for_each(|_| team.advance(5 * SECOND));
     assert_eq!((assigned(&team), team.starts(other) - before), (vec![3, 3], 1));
     team.start("c");
     assert_eq!(team.inspect().unowned, [(0.into(), Some("b".into()))], "a faulty shard stays");
