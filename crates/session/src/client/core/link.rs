@@ -9,8 +9,10 @@ use atomix_protocol::{Address, ClusterId, LinkId, LocalTime, ServerId};
 /// Time alone proves nothing: on a busy runtime, an answer that has arrived needs several turns to reach the
 /// core. The checks fill the end of the response timeout, so they delay only a client that is late for them.
 const SILENCE_CHECKS: u32 = 4;
-/// Minimum time between two of those turns.
+/// Planned time between two of those turns.
 const CHECK_PAUSE: Duration = Duration::from_millis(25);
+/// Minimum time between them. Every timer is slightly late, and those delays must not add up.
+const MIN_CHECK_PAUSE: Duration = Duration::from_millis(20);
 
 /// Progress of a link.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -122,7 +124,7 @@ impl Link {
             return true;
         }
         self.checks += 1;
-        self.next_check = now + CHECK_PAUSE;
+        self.next_check = now + MIN_CHECK_PAUSE;
         false
     }
 }

@@ -139,6 +139,20 @@ fn a_client_on_a_busy_runtime_keeps_its_link_and_its_validity() {
 }
 
 #[test]
+fn the_delays_of_timers_do_not_add_up_before_a_client_leaves() {
+    let [exact, late] = [0, 2].map(|delay| {
+        let mut rig = Rig::connected();
+        rig.submit(1);
+        while !rig.drain().contains(&Output::Close(MAIN)) {
+            rig.now = rig.core.next_deadline().unwrap() + millis(delay);
+            rig.core.step(rig.now, Input::Tick);
+        }
+        rig.now
+    });
+    assert_eq!(late, exact + millis(2));
+}
+
+#[test]
 fn a_client_on_a_busy_runtime_leaves_a_silent_leader_after_five_turns() {
     let mut rig = Rig::connected();
     rig.submit(1);
