@@ -272,6 +272,8 @@ pub enum Notice {
     },
     /// This server stops, and the voters that stay are no majority.
     StopTakesMajority,
+    /// The last voter stops, and its disk does not last. It waits at most this long for a successor.
+    AwaitsSuccessor(core::time::Duration),
     /// This server has ended its attempt to leave the cluster.
     Leaving {
         /// Whether it is no member any more.

@@ -5,6 +5,7 @@ use atomix_protocol::feature::needed_release;
 use atomix_protocol::status::{Counters, Status};
 use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKind, ServerId, limits};
 
+use crate::autopilot::arrival::{self, Arrival};
 use crate::forming::{Forming, bootstrap, discovery, joining};
 use crate::members::presence;
 use crate::node::Node;
@@ -201,7 +202,8 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
         && matches!(node.membership, Membership::Member { recovered: false });
     match own {
         _ if !heard => forming.why_restored_waits(node).or_else(|| Some(why_no_leader(node, reserve))),
-        _ if readiness::is_being_promoted(node) => {
+        // A standby that was ready stays so while it takes a vote.
+        _ if node.roster.arrival != Arrival::Complete && readiness::is_being_promoted(node) => {
             Some(format!("{NO_VOTE_YET}: the change that promotes this server has not ended"))
         }
         // A deployment must not go on to replace the voters by servers that would never get their votes.
@@ -214,7 +216,7 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
             Some(format!("{NO_VOTE_YET}: a lost data directory at this address still has the vote"))
         }
         Some(own) if joining::lacks_wanted_role(node) => Some(why_lower_role(node, forming, own)),
-        _ => None,
+        _ => arrival::obstacle(node).map(|obstacle| format!("{NO_VOTE_YET}: {obstacle}")),
     }
 }
 

@@ -212,6 +212,14 @@ impl Raft {
         self.as_leader().is_some_and(|leader| leader.is_working(&self.server, now, member))
     }
 
+    /// Whether the last answer of a follower has told this leader of a full disk.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn reports_full_disk(&self, follower: ServerId) -> bool {
+        let progress = self.as_leader().and_then(|leader| leader.progress.get(&follower));
+        progress.is_some_and(|progress| progress.answered && !progress.room)
+    }
+
     /// Whether a follower has not answered this leader yet, and does not count as silent yet either.
     #[doc(hidden)]
     #[must_use]

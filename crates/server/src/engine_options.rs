@@ -27,6 +27,11 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
     if !options.seeds.is_empty() {
         return check_seeds(options).map_err(ServerError::Settings);
     }
+    if options.has_ephemeral_disk {
+        return refused(
+            "a server with an ephemeral disk leaves at each stop, which needs automatic roles: start it from seeds".into(),
+        );
+    }
     if !options.join.is_empty() {
         if !options.bootstrap.is_empty() {
             return refused(
@@ -95,6 +100,7 @@ pub(crate) fn engine_options(
         replace_after: options.replace_after,
         expects_cluster: options.expects_cluster,
         standbys: options.standbys,
+        has_ephemeral_disk: options.has_ephemeral_disk,
         // A longer time could overflow the clock.
         hand_over_timeout: options.hand_over_timeout.min(Duration::from_hours(24)),
     });

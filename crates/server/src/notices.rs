@@ -217,6 +217,11 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
             term,
             "this stop takes the majority away: the cluster serves again when enough of its voters have restarted"
         ),
+        Notice::AwaitsSuccessor(time) => warn!(
+            server,
+            term,
+            "this is the last voter, and its disk does not last: the data is lost unless another server takes over within {time:.0?}"
+        ),
         Notice::Leaving { has_left: true, .. } => info!(server, term, "this server has left the cluster"),
         Notice::Leaving { is_last: true, .. } => {
             info!(server, term, "this server stays a member, because no other one can take its vote")

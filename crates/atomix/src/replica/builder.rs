@@ -234,6 +234,20 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Declares that the data directory is lost when this replica stops, as in a container without a volume. The
+    /// replica must [start](Self::start) from seeds. By default, disks are taken to last.
+    ///
+    /// [`Replica::shutdown`] then leaves the cluster, so the remaining instances keep a majority, down to a single
+    /// one. The last member [waits](Self::hand_over_timeout) for a successor, because the data ends with it.
+    ///
+    /// ```
+    /// let builder = atomix::Replica::builder("10.0.0.7:8701").data_dir("/tmp/data").ephemeral_disk(true);
+    /// ```
+    pub fn ephemeral_disk(mut self, is_ephemeral: bool) -> Self {
+        self.server.has_ephemeral_disk = is_ephemeral;
+        self
+    }
+
     /// Sets the failure domain of a replica that [starts](Self::start) from seeds, such as its rack or its
     /// availability zone. The leader spreads voters and standbys over the zones.
     pub fn zone(mut self, zone: impl Into<String>) -> Self {

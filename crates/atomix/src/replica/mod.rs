@@ -252,6 +252,7 @@ impl Replica {
     /// A voter that has [started](ReplicaBuilder::start) from seeds also hands its vote to a standby, and
     /// [waits](ReplicaBuilder::hand_over_timeout) for one that still copies the state. Without a standby it stays a
     /// voter. The log has a warning if the stop takes the majority away.
+    /// With an [ephemeral disk](ReplicaBuilder::ephemeral_disk), the server leaves the cluster instead.
     ///
     /// # Errors
     /// The reason, if the server has already stopped by itself.

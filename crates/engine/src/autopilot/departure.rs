@@ -1,7 +1,7 @@
 //! The graceful stop of this server. It asks the leader to take its vote, and waits for the answer.
 
 use atomix_protocol::autopilot::Intent;
-use atomix_protocol::{LinkId, LocalTime};
+use atomix_protocol::{Configuration, LinkId, LocalTime};
 
 use super::{Autopilot, may_go};
 use crate::members::Members;
@@ -20,6 +20,8 @@ pub(super) struct Departing {
     /// When this server has last known a leader.
     led_at: LocalTime,
     is_released: bool,
+    /// Whether this server has reported that it waits as the last voter.
+    has_warned: bool,
 }
 
 impl Autopilot {
@@ -28,8 +30,9 @@ impl Autopilot {
         let Some(settings) = &node.options.autopilot else { return finish(node, members) };
         let now = node.now;
         let until = now + settings.hand_over_timeout;
-        self.departing = Some(Departing { until, next_request: now, led_at: now, is_released: false });
-        node.roster.intent = intent;
+        self.departing =
+            Some(Departing { until, next_request: now, led_at: now, is_released: false, has_warned: false });
+        node.roster.intent = if settings.has_ephemeral_disk { Intent::Leave } else { intent };
     }
 
     pub(crate) fn is_departing(&self) -> bool {
@@ -50,29 +53,51 @@ impl Autopilot {
         if node.known_leader().is_some() {
             departing.led_at = now;
         }
+        // This vote would never return, so the server uses all its time to pass it on.
+        let must_pass_vote = holds_ephemeral_vote(node);
+        let awaits_successor = must_pass_vote && node.is_majority_alone();
+        if awaits_successor && !core::mem::replace(&mut departing.has_warned, true) {
+            node.notice(Notice::AwaitsSuccessor(departing.until.since(now)));
+        }
         if departing.next_request <= now {
             departing.next_request = now + node.options.raft.heartbeat;
             // Any member may be the next leader.
             let links: Vec<LinkId> = node.peers.outgoing.values().copied().collect();
             links.into_iter().for_each(|link| node.send_profile(link));
-            departing.is_released |= node.server().is_some_and(|own| may_go(node, members, own));
+            departing.is_released |=
+                !awaits_successor && node.server().is_some_and(|own| may_go(node, members, own));
         }
         let is_member = matches!(node.membership, Membership::Member { .. });
         let keeps_vote = node.raft.as_ref().is_some_and(|raft| raft.configuration().is_voter(raft.server()));
         let elections = if keeps_vote || node.roster.intent == Intent::Leave { ELECTIONS } else { 1 };
         let lacks_leader = now.since(departing.led_at) >= node.options.raft.election_timeout.1 * elections;
-        let is_in_vain = !is_member || lacks_leader || node.has_fixed_leader() || departing.until <= now;
+        let is_in_vain = !is_member
+            || (lacks_leader && !must_pass_vote)
+            || node.has_fixed_leader()
+            || departing.until <= now;
         if (departing.is_released && !has_young_follower(node)) || is_in_vain {
             let was_released = departing.is_released;
             self.departing = None;
             // A member without a log does not see its own removal.
             let has_left = !is_member || (was_released && !keeps_vote);
             if node.roster.intent == Intent::Leave {
-                node.notice(Notice::Leaving { has_left, is_last: was_released && keeps_vote });
+                let is_last = awaits_successor || (was_released && keeps_vote);
+                node.notice(Notice::Leaving { has_left, is_last });
             }
             finish(node, members);
         }
     }
+}
+
+/// Returns whether this server's disk does not last, and an election may still need its vote.
+fn holds_ephemeral_vote(node: &Node) -> bool {
+    let (Some(settings), Some(raft)) = (&node.options.autopilot, &node.raft) else { return false };
+    let own = raft.server();
+    let votes_in = |configuration: &Configuration| {
+        configuration.is_voter(own) || configuration.outgoing_voters.iter().flatten().any(|id| *id == own)
+    };
+    settings.has_ephemeral_disk
+        && (votes_in(raft.configuration()) || votes_in(raft.committed_configuration()))
 }
 
 /// Returns whether this server leads, and a voter has just connected. A server that has just started can't be elected

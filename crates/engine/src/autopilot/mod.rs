@@ -2,6 +2,8 @@
 //!
 //! Each decision is an ordinary change of the configuration, with all checks that an operator's change gets.
 
+pub(crate) mod arrival;
+pub(crate) mod crashes;
 pub(crate) mod departure;
 pub(crate) mod policy;
 pub(crate) mod removal;
@@ -14,7 +16,7 @@ use atomix_protocol::change::Change;
 use atomix_protocol::{Index, LinkId, Member, MemberKind, ServerId, limits};
 
 use self::departure::Departing;
-use self::policy::{Goal, MemberView, Step, View};
+use self::policy::{Goal, Health, MemberView, Step, View};
 use crate::forming::joining::FULL_LIST_TIME;
 use crate::members::Members;
 use crate::members::presence::Presences;
@@ -27,6 +29,8 @@ pub struct AutopilotOptions {
     pub voters: u8,
     /// Number of members without a vote that keep a copy. The leader's setting counts.
     pub standbys: usize,
+    /// Whether this server's data is lost when it stops. Each stop then leaves the cluster.
+    pub has_ephemeral_disk: bool,
     /// Failure domain of this server. Empty if it has none.
     pub zone: String,
     /// Time after which a member that does not answer loses its role. The leader's setting counts.
@@ -42,6 +46,7 @@ impl Default for AutopilotOptions {
         AutopilotOptions {
             voters: 3,
             standbys: 2,
+            has_ephemeral_disk: false,
             zone: String::new(),
             replace_after: Duration::from_secs(30),
             hand_over_timeout: Duration::from_secs(20),
@@ -79,6 +84,9 @@ pub(crate) fn on_profile(
     profile: Profile,
 ) {
     let intent = profile.intent;
+    if let Some(boot_nonce) = node.links.peer(id).map(|peer| peer.boot_nonce) {
+        crashes::note_process(node, from, boot_nonce);
+    }
     node.note_profile(from, Some(profile));
     if intent != Intent::Stay && may_go(node, members, from) {
         node.send_autopilot(id, &Message::Release);
@@ -143,6 +151,14 @@ pub(crate) fn outlooks(node: &Node, presences: &Presences) -> Vec<Outlook> {
     view.members.iter().map(outlook).collect()
 }
 
+/// Returns the highest number of voters in the members' settings, if this member has started from seeds.
+fn wanted_voters(node: &Node) -> Option<usize> {
+    let own = node.options.autopilot.as_ref()?.voters;
+    let members = node.configuration()?.members.iter();
+    let profiles = members.filter_map(|member| node.roster.profiles.get(&member.id)?.as_ref());
+    Some(profiles.map(|profile| profile.voters).fold(own, u8::max).into())
+}
+
 /// Returns the input of the policy, if this server leads and has started from seeds.
 fn view<'a>(node: &'a Node, presences: &Presences) -> Option<View<'a>> {
     let settings = node.options.autopilot.as_ref().filter(|_| node.is_established())?;
@@ -160,22 +176,27 @@ fn view<'a>(node: &'a Node, presences: &Presences) -> Option<View<'a>> {
             // The member has not connected since this server started, so it must not stay in the list for ever.
             None => !presence.is_up() || !node.peers.reaches(member.id),
         };
+        let health = if crashes::is_looping(node, member.id) {
+            Health::CrashLoop
+        } else {
+            presences.full_for(member.id).map_or(Health::Good, Health::Full)
+        };
         MemberView {
             id: member.id,
             kind: member.kind,
             zone: if is_leader { &settings.zone } else { profile_of(member).map_or("", |it| &it.zone) },
             intent: node.intent_of(member.id),
             presence,
+            health,
+            has_replacement: presences.has_replacement(member.id),
             is_managed: is_leader || is_managed,
             is_leader,
             is_caught_up: raft.is_caught_up(node.now, member.id),
             is_superseded: !is_leader && !node.peers.reaches(member.id) && all.iter().any(supersedes),
         }
     };
-    let voters =
-        all.iter().filter_map(profile_of).map(|profile| profile.voters).fold(settings.voters, u8::max);
     let goal = Goal {
-        voters: voters.into(),
+        voters: wanted_voters(node)?,
         standbys: settings.standbys.min(limits::MEMBERS),
         replace_after: settings.replace_after,
     };

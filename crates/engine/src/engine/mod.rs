@@ -213,6 +213,7 @@ impl Engine {
             self.on_time();
             self.settle();
             self.node.lag.observe(self.node.now, self.node.raft.as_ref());
+            crate::autopilot::arrival::observe(&mut self.node);
             self.leader.iter_mut().for_each(Leader::end_turn);
         }
         self.node.take_outputs()

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use atomix_protocol::autopilot::Intent;
 use atomix_protocol::feature::Feature;
 use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{Address, LinkId, Member, MemberKind, ServerId};
@@ -40,7 +41,13 @@ pub(super) fn compare(node: &Node) -> Comparison {
             && members.iter().any(|m| m.id > member.id && m.peer_address == *address && is_there(m))
     };
     let announced = |member: &Member| node.levels.others.get(&member.id);
-    let is_gone = |member: &Member| announced(member).is_none() && is_replaced(&member);
+    // A member that has stopped gracefully may never return. Only with a vote must it remain able to.
+    let has_stopped = |member: &Member| {
+        let may_vote = member.kind == MemberKind::Voter || raft.is_change_pending();
+        !may_vote && node.intent_of(member.id) != Intent::Stay && member.id != own
+    };
+    let is_gone =
+        |member: &Member| announced(member).is_none() && (is_replaced(&member) || has_stopped(member));
     // The leader may give a copy to a reserve member that has started from seeds, at any time.
     let may_get_state = |member: &Member| {
         announced(member).is_some() && node.roster.profiles.get(&member.id).is_some_and(Option::is_some)

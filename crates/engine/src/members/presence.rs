@@ -32,6 +32,10 @@ struct Observation {
     up: Duration,
     silent: Duration,
     is_reported: bool,
+    /// Time for which the member's disk has been full.
+    full: Option<Duration>,
+    /// Whether a new server has joined during the member's present absence.
+    has_replacement: bool,
 }
 
 /// The observations of one leadership.
@@ -39,6 +43,8 @@ struct Observation {
 pub(crate) struct Presences {
     members: BTreeMap<ServerId, Observation>,
     last_look: Option<LocalTime>,
+    /// The id for the next new member, as of the last look.
+    next_server_id: Option<u64>,
 }
 
 impl Presences {
@@ -49,6 +55,8 @@ impl Presences {
             return false;
         };
         let config = &node.options.raft;
+        let configuration = raft.configuration();
+        let first_new_id = *self.next_server_id.get_or_insert(configuration.next_server_id);
         let elapsed = node.now.since(*self.last_look.get_or_insert(node.now));
         if elapsed < config.heartbeat {
             return false;
@@ -56,7 +64,7 @@ impl Presences {
         self.last_look = Some(node.now);
         // A pause of this process says nothing about the members.
         let elapsed = elapsed.min(config.election_timeout.1);
-        let configuration = raft.configuration();
+        self.next_server_id = Some(configuration.next_server_id);
         self.members.retain(|id, _| configuration.member(*id).is_some());
         let mut notices = Vec::new();
         for member in &configuration.members {
@@ -64,6 +72,12 @@ impl Presences {
             seen.silent = if answers(node, member.id) { Duration::ZERO } else { seen.silent + elapsed };
             seen.up =
                 if seen.silent < config.election_timeout.1 { seen.up + elapsed } else { Duration::ZERO };
+            let is_leader = member.id == raft.server();
+            let is_full = if is_leader { node.disk.full } else { raft.reports_full_disk(member.id) };
+            seen.full = is_full.then_some(seen.full.map_or(Duration::ZERO, |time| time + elapsed));
+            let is_present = is_leader || (seen.silent.is_zero() && node.peers.reaches(member.id));
+            let has_newcomer = member.id.0 < first_new_id && first_new_id < configuration.next_server_id;
+            seen.has_replacement = !is_present && (seen.has_replacement || has_newcomer);
             let is_lost = seen.silent >= REPORT_AFTER;
             if core::mem::replace(&mut seen.is_reported, is_lost) != is_lost
                 && member.kind == MemberKind::Voter
@@ -74,6 +88,16 @@ impl Presences {
         }
         notices.into_iter().for_each(|notice| node.notice(notice));
         true
+    }
+
+    /// Returns how long a member's disk has been full.
+    pub(crate) fn full_for(&self, server: ServerId) -> Option<Duration> {
+        self.members.get(&server)?.full
+    }
+
+    /// Returns whether a member is absent, and a new server has joined meanwhile.
+    pub(crate) fn has_replacement(&self, server: ServerId) -> bool {
+        self.members.get(&server).is_some_and(|seen| seen.has_replacement)
     }
 
     /// Returns the presence of a member. One that this leader has not looked at yet is up, but not stable.

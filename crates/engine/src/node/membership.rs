@@ -10,6 +10,8 @@ use atomix_protocol::{
     Address, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, ServerId,
 };
 
+use crate::autopilot::arrival::Arrival;
+use crate::autopilot::crashes::Process;
 use crate::autopilot::removal::Witness;
 use crate::autopilot::standing::Standing;
 
@@ -92,6 +94,9 @@ pub(crate) struct Roster {
     /// The members that have connected since this server started, with their profiles if they have started from
     /// seeds.
     pub(crate) profiles: BTreeMap<ServerId, Option<Profile>>,
+    /// The latest process of each member that has started from seeds.
+    pub(crate) processes: BTreeMap<ServerId, Process>,
+    pub(crate) arrival: Arrival,
     /// When this leader has last told a server that the list of members is full.
     pub(crate) turned_away: Option<LocalTime>,
     /// What this server is about to do.

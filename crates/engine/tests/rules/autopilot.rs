@@ -157,8 +157,6 @@ fn u3_a_deployment_replaces_each_server_with_or_without_a_surge() {
         } else {
             world.stop(&[oldest]);
             world.scale_out(1);
-            // A new server is ready a moment before it has the vote of the one that has stopped.
-            world.run(SECOND);
         }
         assert_eq!(write(&mut world), (oldest + 1).to_string());
         assert_eq!(world.with_role(Voter), world.running());
@@ -200,6 +198,123 @@ fn u3_servers_leave_down_to_one_and_the_cluster_grows_again() {
     world.rejoin();
     world.until("three voters", |world| world.with_role(Voter) == [0, 5, 6]);
     assert_eq!(write(&mut world), "3");
+}
+
+/// Starts empty servers whose disks don't last.
+fn add_ephemeral(world: &mut World, count: usize) {
+    let new = world.servers.len()..world.servers.len() + count;
+    let seeds: Vec<usize> = world.running().into_iter().chain(new.clone()).collect();
+    for server in new {
+        world.instance(&seeds);
+        world.servers[server].autopilot.as_mut().expect("settings").has_ephemeral_disk = true;
+        world.start(server);
+    }
+}
+
+fn ephemeral_service() -> World {
+    let mut world = World::new(0);
+    add_ephemeral(&mut world, 3);
+    world.until_ready();
+    write(&mut world);
+    world
+}
+
+#[test]
+fn u3_servers_with_ephemeral_disks_shrink_to_one_and_grow_again() {
+    for (first, second) in [(0, 1), (1, 2), (2, 0)] {
+        for is_first_killed in [false, true] {
+            let mut world = ephemeral_service();
+            if is_first_killed {
+                world.crash(first);
+                world.stop(&[second]);
+            } else {
+                world.stop(&[first, second]);
+            }
+            assert_eq!((write(&mut world), world.roles()[0]), ("2".into(), 1));
+            add_ephemeral(&mut world, 2);
+            world.until_ready();
+            assert_eq!(world.with_role(Voter), world.running());
+        }
+    }
+}
+
+#[test]
+fn u3_the_last_server_with_an_ephemeral_disk_waits_for_a_successor() {
+    let mut world = ephemeral_service();
+    world.stop(&[0, 1]);
+    world.step(2, Input::HandOver);
+    world.run(5 * SECOND);
+    assert!(world.engine(2).is_handing_over());
+    add_ephemeral(&mut world, 1);
+    world.until("a hand-over", |world| !world.engine(2).is_handing_over());
+    world.crash(2);
+    assert_eq!(write(&mut world), "2");
+
+    world.step(3, Input::HandOver);
+    world.run(settings().hand_over_timeout + SECOND);
+    assert!(world.servers[3].notices.contains(&Notice::Leaving { has_left: false, is_last: true }));
+}
+
+#[test]
+fn u2_a_deployment_may_kill_a_server_as_soon_as_the_new_one_is_ready() {
+    let mut world = World::service(3);
+    for oldest in 0..6 {
+        world.scale_out(1);
+        assert!(world.with_role(Voter).iter().all(|voter| *voter >= oldest), "a dead server has a vote");
+        world.crash(oldest);
+    }
+    assert_eq!(write(&mut world), "1");
+}
+
+#[test]
+fn u2_running_servers_stay_ready_while_a_vote_moves() {
+    let mut world = World::service(5);
+    let victim = follower(&world);
+    world.crash(victim);
+    world.until("a successor", |world| {
+        assert!(world.running().iter().all(|server| world.status(*server).is_ready()));
+        world.with_role(Reserve) == [victim]
+    });
+}
+
+#[test]
+fn u2_standbys_replace_voters_with_full_disks() {
+    let mut world = World::service(5);
+    let full = [world.leader().expect("one"), follower(&world)];
+    for server in full {
+        world.step(server, Input::Room(false));
+    }
+    world.until("two successors", |world| full.iter().all(|server| !world.status(*server).votes));
+    assert_eq!((write(&mut world), world.roles()), ("1".into(), [3, 2, 0]));
+}
+
+#[test]
+fn u2_a_standby_replaces_a_voter_in_a_crash_loop() {
+    let mut world = World::service(4);
+    let victim = follower(&world);
+    for _ in 0..4 {
+        world.crash(victim);
+        world.run(SECOND);
+        world.start(victim);
+        world.run(SECOND);
+    }
+    assert!(reasons(&world).contains(&Reason::CrashLoop));
+    assert_eq!(world.with_role(Learner), [victim]);
+}
+
+#[test]
+fn u3_servers_that_have_stopped_delay_no_upgrade() {
+    let mut world = World::service(3);
+    for oldest in 0..3 {
+        let new = world.instance(&world.running());
+        world.servers[new].kinds = &[("new", 1)];
+        world.start(new);
+        world.until_ready();
+        world.run(SECOND);
+        world.stop(&[oldest]);
+    }
+    world.run(REPLACE_AFTER / 2);
+    assert_eq!(world.engine(world.leader().expect("one")).table().levels().of("new"), 1);
 }
 
 #[test]

@@ -1,13 +1,13 @@
 //! Which member should have which role. The policy is a pure function of what the leader sees.
 //!
-//! A voter loses its vote only to a successor, as a surplus, or because it leaves. So failures never lower the
-//! number of voters.
+//! A voter loses its vote only to a successor, as a surplus, or because a voter leaves. So failures alone
+//! never lower the number of voters.
 
+mod step;
 #[cfg(test)]
 mod tests;
 
 use core::cmp::Reverse;
-use core::fmt;
 use core::time::Duration;
 use std::collections::BTreeSet;
 
@@ -15,6 +15,7 @@ use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{MemberKind, ServerId, limits};
 
+pub use self::step::{Reason, Step};
 use crate::members::presence::Presence;
 
 /// Maximum number of steps that a forecast follows at one time. That is enough to change each member twice.
@@ -42,6 +43,24 @@ impl Goal {
     }
 }
 
+/// Returns whether a cluster with these numbers of voters and of possible further ones gets another voter.
+pub(super) fn grows(voters: usize, candidates: usize, wanted: usize) -> bool {
+    let reachable = wanted.min(voters + candidates);
+    // An even number survives no more failures than one voter less, and needs a larger majority.
+    let ends_even = reachable == voters + 1 && reachable.is_multiple_of(2) && reachable < wanted;
+    reachable > voters && !ends_even
+}
+
+/// Whether a member that answers is fit for a vote.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Health {
+    Good,
+    /// Its disk has been full for this time.
+    Full(Duration),
+    /// Its process crashes again and again.
+    CrashLoop,
+}
+
 /// One member, as the leader sees it.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct MemberView<'a> {
@@ -50,6 +69,7 @@ pub(crate) struct MemberView<'a> {
     pub(crate) zone: &'a str,
     pub(crate) intent: Intent,
     pub(crate) presence: Presence,
+    pub(crate) health: Health,
     /// False if it was started with a fixed role. It keeps that role, unless it is a voter that is gone.
     pub(crate) is_managed: bool,
     pub(crate) is_leader: bool,
@@ -57,78 +77,8 @@ pub(crate) struct MemberView<'a> {
     pub(crate) is_caught_up: bool,
     /// Whether a later member answers at its address.
     pub(crate) is_superseded: bool,
-}
-
-/// One change of the configuration.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Step {
-    /// The member that gets a higher role.
-    pub promote: Option<(ServerId, MemberKind)>,
-    /// The member that gets a lower role. Without a role, it is removed.
-    pub demote: Option<(ServerId, Option<MemberKind>)>,
-    /// Why the leader makes the change.
-    pub reason: Reason,
-}
-
-impl Step {
-    /// Returns the members with their new roles, the promoted one first.
-    pub fn changes(self) -> impl Iterator<Item = (ServerId, Option<MemberKind>)> {
-        self.promote.map(|(id, kind)| (id, Some(kind))).into_iter().chain(self.demote)
-    }
-
-    /// Returns what happens to a member that gets this role.
-    #[must_use]
-    pub fn fate(kind: Option<MemberKind>) -> &'static str {
-        match kind {
-            Some(Voter) => "becomes a voter",
-            Some(Learner) => "becomes a standby",
-            Some(Reserve) => "becomes a member without a copy",
-            Some(MemberKind::Leaving) | None => "is removed",
-        }
-    }
-}
-
-/// Why the leader changes a role.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Reason {
-    /// The member stops gracefully, or has done so.
-    Stops,
-    /// The member leaves for good.
-    Leaves,
-    /// Another data directory answers at the member's address.
-    Superseded,
-    /// The member has not answered for this time.
-    Gone(Duration),
-    /// The member does not answer, and the list has no room for a new one.
-    ListIsFull,
-    /// The cluster has fewer voters than its settings ask for.
-    TooFewVoters,
-    /// The cluster has more voters than its settings ask for.
-    TooManyVoters,
-    /// The voters can be spread over the zones more evenly.
-    Zones,
-    /// The cluster needs this member as a standby.
-    NeedsStandby,
-    /// The cluster has enough standbys without this member.
-    EnoughStandbys,
-}
-
-/// Completes a sentence that has named the demoted member last.
-impl fmt::Display for Reason {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Reason::Stops => "it stops",
-            Reason::Leaves => "it leaves",
-            Reason::Superseded => "another data directory answers at its address",
-            Reason::Gone(time) => return write!(f, "it has not answered for {time:.0?}"),
-            Reason::ListIsFull => "it does not answer, and the list of members is full",
-            Reason::TooFewVoters => "the cluster has too few voters",
-            Reason::TooManyVoters => "the cluster has too many voters",
-            Reason::Zones => "that spreads the voters over the zones",
-            Reason::NeedsStandby => "the cluster needs a standby",
-            Reason::EnoughStandbys => "the cluster has enough standbys",
-        })
-    }
+    /// Whether a new server has joined during its present absence, as in a deployment.
+    pub(crate) has_replacement: bool,
 }
 
 /// What the leader sees.
@@ -153,11 +103,10 @@ impl<'a> View<'a> {
 
     /// Returns the steps that become due if no member comes or goes, each with the time until then.
     pub(crate) fn forecast(&self) -> Vec<(Duration, Step)> {
-        let Goal { replace_after, .. } = self.goal;
         let waits = self.members.iter().flat_map(|member| match member.presence {
             Presence::Up(time) => [self.goal.stable_after(); 2].map(|due| due.saturating_sub(time)),
             Presence::Gone(time) => {
-                [replace_after, self.goal.remove_after()].map(|due| due.saturating_sub(time))
+                [self.patience_with(member), self.goal.remove_after()].map(|due| due.saturating_sub(time))
             }
         });
         let mut later = View { members: self.members.clone(), ..*self };
@@ -205,10 +154,7 @@ impl<'a> View<'a> {
 
     /// Returns the role of a server that joins.
     pub(crate) fn role_of_newcomer(&self) -> MemberKind {
-        let standbys = self
-            .standbys()
-            .into_iter()
-            .filter(|member| member.kind == Learner && member.intent == Intent::Stay);
+        let standbys = self.standbys().into_iter().filter(|member| member.kind == Learner);
         if standbys.count() < self.goal.standbys + self.vacancies() { Learner } else { Reserve }
     }
 
@@ -231,13 +177,37 @@ impl<'a> View<'a> {
         }
     }
 
+    /// Returns how long a silent member keeps its role. A deployment waits for that time.
+    fn patience_with(&self, member: &MemberView) -> Duration {
+        if member.has_replacement { self.goal.stable_after() } else { self.goal.replace_after }
+    }
+
+    /// Returns the reason to take the role of a member that has been silent for too long.
+    fn silence(&self, member: &MemberView) -> Option<Reason> {
+        Self::gone_for(member, self.patience_with(member)).map(Reason::Gone)
+    }
+
+    /// Returns the lasting failure for which another member should take this one's place.
+    fn failure(&self, member: &MemberView) -> Option<Reason> {
+        let illness = match member.health {
+            Health::Full(time) if time >= self.goal.replace_after => Some(Reason::FullDisk),
+            Health::CrashLoop => Some(Reason::CrashLoop),
+            Health::Good | Health::Full(_) => None,
+        };
+        self.silence(member).or(illness.filter(|_| member.is_managed))
+    }
+
+    fn is_healthy(member: &MemberView) -> bool {
+        Self::is_available(member) && member.health == Health::Good
+    }
+
     fn is_available(member: &MemberView) -> bool {
         member.intent == Intent::Stay && member.presence.is_up() && !member.is_superseded
     }
 
     /// Returns whether a server could take a vote: now, or after it has joined and copied the state.
     fn has_candidate(&self) -> bool {
-        self.has_applicant || self.non_voters().any(Self::is_available)
+        self.has_applicant || self.non_voters().any(Self::is_healthy)
     }
 
     /// Returns the voters that should give up their votes. Those that are gone come first, since that restores
@@ -247,7 +217,7 @@ impl<'a> View<'a> {
             Intent::Leave => Some(Reason::Leaves),
             _ if voter.is_superseded => Some(Reason::Superseded),
             Intent::Stop => Some(Reason::Stops),
-            Intent::Stay => Self::gone_for(voter, self.goal.replace_after).map(Reason::Gone),
+            Intent::Stay => self.failure(voter),
         };
         let mut vacating: Vec<_> =
             self.of_kind(Voter).filter_map(|voter| Some((voter, reason(voter)?))).collect();
@@ -266,39 +236,77 @@ impl<'a> View<'a> {
         self.of_kind(Voter).filter(|voter| voter.zone == zone).count() - vacating
     }
 
-    /// Returns the standbys that can vote now, the best first.
-    fn successors(&self, must_be_stable: bool) -> Vec<&MemberView<'a>> {
+    /// Returns the standbys that can vote now and meet a condition, the best first.
+    fn successors(&self, suits: impl Fn(&MemberView) -> bool) -> Vec<&MemberView<'a>> {
         let can_vote = |member: &&MemberView| {
-            let is_ready = member.kind == Learner && member.is_caught_up && Self::is_available(member);
-            is_ready && (!must_be_stable || self.is_stable(member))
+            member.kind == Learner && member.is_caught_up && Self::is_available(member) && suits(member)
         };
         let mut successors: Vec<_> = self.non_voters().filter(can_vote).collect();
-        successors.sort_by_key(|member| (!self.is_stable(member), self.voters_in(member.zone)));
+        successors.sort_by_key(|member| {
+            (!Self::is_healthy(member), !self.is_stable(member), self.voters_in(member.zone))
+        });
         successors
     }
 
+    /// Returns whether a member is good enough for a role that can wait.
+    fn is_reliable(&self, member: &MemberView) -> bool {
+        Self::is_healthy(member) && self.is_stable(member)
+    }
+
     fn replace(&self, voter: &MemberView, reason: Reason) -> Option<Step> {
-        let is_removed = matches!(reason, Reason::Leaves | Reason::Superseded);
-        let demote = Some((voter.id, (!is_removed).then_some(Learner)));
-        let voters = self.of_kind(Voter).count();
-        let needs_no_successor =
-            voters > self.goal.voters || (reason == Reason::Leaves && voters > 1 && !self.has_candidate());
+        if reason == Reason::Leaves {
+            return self.dismiss(voter);
+        }
+        let demote = Some((voter.id, (reason != Reason::Superseded).then_some(Learner)));
+        let needs_no_successor = self.of_kind(Voter).count() > self.goal.voters;
         if needs_no_successor {
             return Some(Step { promote: None, demote, reason });
         }
-        // A voter that is merely silent may return, so only a stable standby is better than it.
-        let successor = self.successors(matches!(reason, Reason::Gone(_))).first()?.id;
-        Some(Step { promote: Some((successor, Voter)), demote, reason })
+        let successors = self.successors(|standby| match reason {
+            // A voter that is merely silent may return, so only a stable standby is better than it.
+            Reason::Gone(_) => self.is_stable(standby),
+            Reason::FullDisk | Reason::CrashLoop => self.is_reliable(standby),
+            _ => true,
+        });
+        Some(Step { promote: Some((successors.first()?.id, Voter)), demote, reason })
+    }
+
+    /// Returns the next step towards the removal of a voter that leaves.
+    fn dismiss(&self, voter: &MemberView) -> Option<Step> {
+        let removal = Step { promote: None, demote: Some((voter.id, None)), reason: Reason::Leaves };
+        let voters = self.of_kind(Voter).count();
+        if voters <= self.goal.voters {
+            let staying = self.of_kind(Voter).filter(|other| Self::is_available(other)).count();
+            let successors = self.successors(|standby| Self::is_healthy(standby) || staying == 0);
+            if let Some(successor) = successors.first() {
+                return Some(Step { promote: Some((successor.id, Voter)), ..removal });
+            }
+            // The voter may be killed before a candidate has its copy. The voters that stay must survive that.
+            let can_wait = voter.presence.is_up() && (staying == 0 || staying * 2 > voters);
+            if voters == 1 || (can_wait && self.has_candidate()) {
+                return None;
+            }
+        }
+        let others = self.of_kind(Voter).filter(|other| other.id != voter.id);
+        let silent: Vec<_> = others.filter(|other| !other.presence.is_up()).collect();
+        let answering = voters - 1 - silent.len();
+        match silent.first() {
+            Some(other) if answering <= silent.len() => Some(Step {
+                promote: None,
+                demote: Some((other.id, Some(Learner))),
+                reason: Reason::BlocksLeave,
+            }),
+            _ => Some(removal),
+        }
     }
 
     fn add_voter(&self) -> Option<Step> {
         let voters = self.of_kind(Voter).count();
-        let successors = self.successors(true);
-        let reachable = self.goal.voters.min(voters + successors.len());
-        // An even number survives no more failures than one voter less, and needs a larger majority.
-        let ends_even =
-            reachable == voters + 1 && reachable.is_multiple_of(2) && reachable < self.goal.voters;
-        if reachable <= voters || ends_even {
+        // After an even number, one more voter does not enlarge the majority. So it need not be stable.
+        let is_even = voters.is_multiple_of(2);
+        let successors =
+            self.successors(|standby| Self::is_healthy(standby) && (is_even || self.is_stable(standby)));
+        if !grows(voters, successors.len(), self.goal.voters) {
             return None;
         }
         Some(Step {
@@ -310,7 +318,7 @@ impl<'a> View<'a> {
 
     /// Takes a vote from the zone with the most voters, but only while all voters are well.
     fn balance_voters(&self) -> Option<Step> {
-        if !self.of_kind(Voter).all(|voter| self.is_stable(voter) && Self::is_available(voter)) {
+        if !self.of_kind(Voter).all(|voter| self.is_reliable(voter)) {
             return None;
         }
         let managed = self.of_kind(Voter).filter(|voter| voter.is_managed);
@@ -319,7 +327,7 @@ impl<'a> View<'a> {
         if self.of_kind(Voter).count() > self.goal.voters {
             return Some(Step { promote: None, demote, reason: Reason::TooManyVoters });
         }
-        let successor = *self.successors(true).first()?;
+        let successor = *self.successors(|standby| self.is_reliable(standby)).first()?;
         let spreads = self.voters_in(successor.zone) + 1 < self.voters_in(voter.zone);
         spreads.then_some(Step { promote: Some((successor.id, Voter)), demote, reason: Reason::Zones })
     }
@@ -328,10 +336,12 @@ impl<'a> View<'a> {
     fn standbys(&self) -> Vec<&MemberView<'a>> {
         let vacancies = self.vacancies();
         let is_suitable = |member: &&MemberView| match member.kind {
-            _ if vacancies > 0 => Self::is_available(member),
-            // A standby that restarts keeps its role, because a new one would have to copy the state.
-            Learner => !member.is_superseded && Self::gone_for(member, self.goal.replace_after).is_none(),
-            _ => Self::is_available(member) && self.is_stable(member),
+            _ if vacancies > 0 => Self::is_healthy(member),
+            // A standby keeps its place during a short failure, because a new one would have to copy the state.
+            Learner => {
+                member.intent == Intent::Stay && !member.is_superseded && self.failure(member).is_none()
+            }
+            _ => self.is_reliable(member),
         };
         let mut rest: Vec<_> = self.non_voters().filter(is_suitable).collect();
         let mut chosen: Vec<&MemberView> = Vec::new();
@@ -351,18 +361,27 @@ impl<'a> View<'a> {
 
     fn balance_standbys(&self) -> Option<Step> {
         let standbys = self.standbys();
-        if let Some(reserve) = standbys.iter().find(|member| member.kind == Reserve) {
+        let is_full = |member: &MemberView| matches!(member.health, Health::Full(_));
+        // If the state is too large for the disks, further copies would only fill those of all members.
+        let is_futile = self.non_voters().filter(|member| is_full(member)).count() > self.goal.voters
+            && self.of_kind(Voter).all(Self::is_available);
+        if !is_futile && let Some(reserve) = standbys.iter().find(|member| member.kind == Reserve) {
             return Some(Step {
                 promote: Some((reserve.id, Learner)),
                 demote: None,
                 reason: Reason::NeedsStandby,
             });
         }
-        let are_complete = self.vacancies() == 0 && standbys.iter().all(|member| member.is_caught_up);
+        let are_complete = self.vacancies() == 0
+            && standbys.len() >= self.goal.standbys
+            && standbys.iter().all(|member| member.is_caught_up);
         self.non_voters().filter(|member| member.kind == Learner).find_map(|learner| {
-            let is_surplus = are_complete && standbys.iter().all(|standby| standby.id != learner.id);
-            let gone = Self::gone_for(learner, self.goal.replace_after).map(Reason::Gone);
-            let reason = gone.or(is_surplus.then_some(Reason::EnoughStandbys))?;
+            // A member without a copy does not report a full disk, so it would get its copy again and again.
+            let is_surplus =
+                are_complete && !is_full(learner) && standbys.iter().all(|standby| standby.id != learner.id);
+            // The new server has not heard of the stop. As a leader, it would let an upgrade wait for this member.
+            let stop = (learner.intent == Intent::Stop && learner.has_replacement).then_some(Reason::Stops);
+            let reason = self.silence(learner).or(stop).or(is_surplus.then_some(Reason::EnoughStandbys))?;
             Some(Step { promote: None, demote: Some((learner.id, Some(Reserve))), reason })
         })
     }

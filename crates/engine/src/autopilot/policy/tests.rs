@@ -25,6 +25,8 @@ fn view(voters: usize, members: &str) -> View<'_> {
             is_leader: id == 1,
             is_caught_up: kind != Reserve,
             is_superseded: false,
+            has_replacement: false,
+            health: Health::Good,
         };
         for word in words {
             match (word, word.parse()) {
@@ -36,6 +38,10 @@ fn view(voters: usize, members: &str) -> View<'_> {
                 ("leave", _) => member.intent = Intent::Leave,
                 ("fixed", _) => member.is_managed = false,
                 ("wiped", _) => member.is_superseded = true,
+                ("replaced", _) => member.has_replacement = true,
+                ("full", _) => member.health = Health::Full(LONG),
+                ("filled", _) => member.health = Health::Full(Duration::ZERO),
+                ("loop", _) => member.health = Health::CrashLoop,
                 (zone, _) => member.zone = zone,
             }
         }
@@ -90,7 +96,7 @@ fn a_lost_disk_is_replaced_at_once() {
 
 #[test]
 fn voters_that_stop_hand_over_and_the_leader_does_so_last() {
-    check(3, "V:stop V:stop V:stop L:stop L:new R:new R:new", "5V/2L 6L 6V/3L 7L 7V/1L 3R 4R");
+    check(3, "V:stop V:stop V:stop L:stop L:new R:new R:new", "5V/2L 6L 6V/3L 7L 7V/1L");
     check(3, "V:stop V V:0:stop L", "4V/3L");
     let may_go = |members| view(3, members).may_go(ServerId(1));
     assert!(may_go("V:stop V V") && may_go("V:stop V V L:stop L:0 L:fixed") && may_go("L:stop V V V"));
@@ -107,10 +113,48 @@ fn members_leave_down_to_one() {
 }
 
 #[test]
+fn the_majority_never_depends_on_a_voter_that_leaves() {
+    check(3, "V V:leave V:leave L:behind", "-2 -3");
+    check(3, "V V V:0:leave L:behind", "-3");
+    check(3, "V V:leave V:1", "3L -2");
+    check(3, "V V:leave V:1 L", "4V/-2");
+    check(5, "V V V:leave V:1 V:1", "4L -3");
+    check(3, "V V:leave L:full", "-2");
+    check(3, "V:leave L:full", "2V/-1");
+}
+
+#[test]
+fn a_new_server_shortens_the_wait_for_a_silent_member() {
+    check(3, "V V V:5:replaced L L:new", "");
+    check(3, "V V V:6:replaced L L:new", "4V/3L 3R");
+}
+
+#[test]
+fn a_healthy_standby_replaces_a_full_or_crashing_voter() {
+    check(3, "V V:full V:loop L L", "4V/2L 5V/3L");
+    check(3, "V V:filled V:full:fixed L", "");
+    check(3, "V V V:full L:filled L:loop L:new", "");
+    check(3, "V V V:full L:full R", "5L 5V/3L");
+    check(3, "V V V:stop L:full L:new", "5V/3L");
+    check(3, "V:a V:a V:b L:c:full L:a L:b", "");
+    check(3, "V:full V:full V:full L:full L:full L:full L:full R", "");
+}
+
+#[test]
+fn a_member_that_has_stopped_holds_no_place_of_a_standby() {
+    check(3, "V V V L L:0:stop R", "6L 5R");
+    check(3, "V V V L:stop L L:new", "4R");
+    check(3, "V V V L:0:stop", "");
+    check(3, "V V V L:0:stop:replaced", "4R");
+}
+
+#[test]
 fn the_number_of_voters_follows_the_settings() {
     check(3, "V L", "");
     check(3, "V L L", "2V 3V");
     check(2, "V L", "2V");
+    check(3, "V V L:new", "3V");
+    check(3, "V L L:full", "");
     check(5, "V V V L L:new", "");
     check(3, "V V V V V", "5L 4L");
     check(3, "V V V V:5 V", "");
@@ -131,7 +175,6 @@ fn voters_and_standbys_spread_over_zones() {
 fn a_few_members_keep_a_copy() {
     check(3, "V V V R R R", "4L 5L");
     check(3, "V V V L L:29 R", "");
-    check(3, "V V V L L:0:stop R", "");
     check(3, "V V V L L:30 R", "6L 5R");
     check(3, "V V V L L L:fixed", "");
     check(3, "V V V L R:recent R", "6L");
@@ -149,7 +192,24 @@ fn a_full_list_loses_the_member_that_is_gone_longest() {
 
 #[test]
 fn the_policy_settles_and_keeps_its_voters() {
-    let remarks = ["", "", "", "", ":5", ":40", ":400", ":new", ":stop", ":0:stop", ":fixed", ":0:wiped"];
+    let remarks = [
+        "",
+        "",
+        "",
+        "",
+        ":5",
+        ":40",
+        ":400",
+        ":new",
+        ":stop",
+        ":0:stop",
+        ":fixed",
+        ":0:wiped",
+        ":full",
+        ":filled",
+        ":loop",
+        ":7:replaced",
+    ];
     for seed in test_sizes::seeds(0..3_000) {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut pick = |words: &[&'static str]| words[random.random_range(0..words.len())];
@@ -159,7 +219,7 @@ fn the_policy_settles_and_keeps_its_voters() {
         }
         let mut view = view(1 + (seed % 7) as usize, &members);
         let least = view.of_kind(Voter).count().min(view.goal.voters);
-        let available = |view: &View| view.of_kind(Voter).filter(|voter| View::is_available(voter)).count();
+        let available = |view: &View| view.of_kind(Voter).filter(|voter| View::is_healthy(voter)).count();
         let least_available = available(&view).min(view.goal.voters);
         settle(&mut view);
         assert!(view.of_kind(Voter).count() >= least && available(&view) >= least_available, "{members}");

@@ -1,0 +1,96 @@
+//! Keeps a new server from being ready while the leader is about to fill a missing vote.
+//!
+//! A deployment ends the next instance as soon as the new one is ready, and that may be a second voter. So the new
+//! server waits, whichever standby gets the vote. A server that has been ready once never waits.
+
+use core::time::Duration;
+
+use atomix_protocol::autopilot::Intent;
+use atomix_protocol::{LocalTime, Member, ServerId};
+
+use super::{policy, wanted_voters};
+use crate::node::Node;
+use crate::node::membership::Membership;
+use crate::readiness;
+
+/// Maximum wait under one leader: a multiple of `replace_after` and an election timeout. If the vote has not moved
+/// by then, the leader still reaches the voter.
+const PATIENCE: u32 = 3;
+
+/// How far a server that has started from seeds is from being ready for the first time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Arrival {
+    /// The server has not caught up with a leader that chooses roles.
+    #[default]
+    Behind,
+    /// The server has waited for a change of the voters since this time.
+    Waiting(LocalTime),
+    Complete,
+}
+
+/// Notes whether this server has become ready.
+pub(crate) fn observe(node: &mut Node) {
+    let Some(settings) = &node.options.autopilot else { return };
+    let since = match node.roster.arrival {
+        Arrival::Behind => node.now,
+        Arrival::Waiting(since) => since,
+        Arrival::Complete => return,
+    };
+    let replacement = settings.replace_after.saturating_add(node.options.raft.election_timeout.1);
+    let is_overdue = node.now.since(since) >= replacement.saturating_mul(PATIENCE);
+    let keeps_up = node.is_managed_reserve() || readiness::behind(node).is_none();
+    let awaits_own_vote = readiness::is_being_promoted(node) || readiness::replaces_voter(node);
+    node.roster.arrival = if node.known_leader().is_none() || node.has_fixed_leader() || !keeps_up {
+        Arrival::Behind
+    } else if awaits_own_vote || (!is_overdue && obstacle(node).is_some()) {
+        Arrival::Waiting(since)
+    } else {
+        Arrival::Complete
+    };
+}
+
+/// Returns the change of the voters for which this new server waits.
+pub(crate) fn obstacle(node: &Node) -> Option<String> {
+    let waited = match node.roster.arrival {
+        Arrival::Behind => Duration::ZERO,
+        Arrival::Waiting(since) => node.now.since(since),
+        Arrival::Complete => return None,
+    };
+    let wanted = wanted_voters(node)?;
+    let raft = node.raft.as_ref()?;
+    let own = raft.server();
+    let latest = raft.configuration();
+    let committed = raft.committed_configuration();
+    if !matches!(node.membership, Membership::Member { recovered: false }) || node.has_fixed_leader() {
+        return None;
+    }
+    let is_reached = |server: ServerId| server == own || node.peers.reaches(server);
+    let stays = |server: ServerId| node.intent_of(server) == Intent::Stay;
+
+    // Until a change is committed, the former voters are needed too.
+    for configuration in [latest, committed] {
+        let outgoing = configuration.outgoing_voters.iter().flatten().copied();
+        let missing = configuration.voters().chain(outgoing).find(|id| !is_reached(*id) || !stays(*id));
+        if !latest.is_voter(own)
+            && let Some(voter) = missing.and_then(|id| configuration.member(id))
+        {
+            let address = &voter.peer_address;
+            return Some(format!(
+                "the voter at {address} stops or does not answer: this new server is ready when that vote has moved, or the voter is back"
+            ));
+        }
+    }
+
+    let voters = committed.outgoing_voters.clone().unwrap_or_else(|| committed.voters().collect());
+    let is_still_dialling = waited < node.options.raft.election_timeout.1;
+    let is_candidate = |member: &&Member| {
+        let has_fixed_role = matches!(node.roster.profiles.get(&member.id), Some(None));
+        let runs = stays(member.id) && (is_still_dialling || is_reached(member.id));
+        !voters.contains(&member.id) && !has_fixed_role && runs
+    };
+    let candidates = latest.members.iter().filter(is_candidate).count();
+    let voters = voters.len();
+    policy::grows(voters, candidates, wanted).then(|| {
+        format!("the cluster has {voters} of {wanted} voters: this new server is ready when the leader has added more")
+    })
+}
