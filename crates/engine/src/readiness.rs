@@ -19,7 +19,7 @@ const FAR: Duration = Duration::from_secs(3);
 /// How this member keeps up with the leader.
 #[derive(Debug, Default)]
 pub(crate) struct Lag {
-    is_caught_up: bool,
+    pub(crate) is_caught_up: bool,
     /// A commit index that this member has not reached yet, and when the leader announced it.
     goal: Option<(Index, LocalTime)>,
 }

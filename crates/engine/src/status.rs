@@ -170,7 +170,8 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
                 node.disk.repair.notice(),
                 notice_of_address(node),
                 notice_of_role(node, forming),
-                readiness::behind(node).filter(|_| !node.is_managed_reserve()),
+                readiness::behind(node)
+                    .filter(|_| !node.is_managed_reserve() && node.roster.arrival != Arrival::WithoutCopy),
             ];
             notices.into_iter().flatten().collect::<Vec<_>>().join("; ")
         }
@@ -203,7 +204,7 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
     match own {
         _ if !heard => forming.why_restored_waits(node).or_else(|| Some(why_no_leader(node, reserve))),
         // A standby that was ready stays so while it takes a vote.
-        _ if node.roster.arrival != Arrival::Complete && readiness::is_being_promoted(node) => {
+        _ if !node.roster.arrival.has_been_ready() && readiness::is_being_promoted(node) => {
             Some(format!("{NO_VOTE_YET}: the change that promotes this server has not ended"))
         }
         // A deployment must not go on to replace the voters by servers that would never get their votes.

@@ -25,7 +25,15 @@ pub(crate) enum Arrival {
     Behind,
     /// The server has waited for a change of the voters since this time.
     Waiting(LocalTime),
+    /// The server has been ready as a member without a copy. It stays ready while it gets one.
+    WithoutCopy,
     Complete,
+}
+
+impl Arrival {
+    pub(crate) fn has_been_ready(self) -> bool {
+        matches!(self, Arrival::WithoutCopy | Arrival::Complete)
+    }
 }
 
 /// Notes whether this server has become ready.
@@ -34,11 +42,11 @@ pub(crate) fn observe(node: &mut Node) {
     let since = match node.roster.arrival {
         Arrival::Behind => node.now,
         Arrival::Waiting(since) => since,
-        Arrival::Complete => return,
+        Arrival::WithoutCopy | Arrival::Complete => return observe_copy(node),
     };
     let replacement = settings.replace_after.saturating_add(node.options.raft.election_timeout.1);
     let is_overdue = node.now.since(since) >= replacement.saturating_mul(PATIENCE);
-    let keeps_up = node.is_managed_reserve() || readiness::behind(node).is_none();
+    let keeps_up = node.is_managed_reserve() || node.lag.is_caught_up;
     let awaits_own_vote = readiness::is_being_promoted(node) || readiness::replaces_voter(node);
     node.roster.arrival = if node.known_leader().is_none() || node.has_fixed_leader() || !keeps_up {
         Arrival::Behind
@@ -49,12 +57,21 @@ pub(crate) fn observe(node: &mut Node) {
     };
 }
 
+/// Notes whether a server that has been ready lacks a copy.
+fn observe_copy(node: &mut Node) {
+    if node.is_managed_reserve() {
+        node.roster.arrival = Arrival::WithoutCopy;
+    } else if node.lag.is_caught_up {
+        node.roster.arrival = Arrival::Complete;
+    }
+}
+
 /// Returns the change of the voters for which this new server waits.
 pub(crate) fn obstacle(node: &Node) -> Option<String> {
     let waited = match node.roster.arrival {
         Arrival::Behind => Duration::ZERO,
         Arrival::Waiting(since) => node.now.since(since),
-        Arrival::Complete => return None,
+        Arrival::WithoutCopy | Arrival::Complete => return None,
     };
     let wanted = wanted_voters(node)?;
     let raft = node.raft.as_ref()?;

@@ -268,7 +268,7 @@ fn u2_a_deployment_may_kill_a_server_as_soon_as_the_new_one_is_ready() {
 
 #[test]
 fn u2_running_servers_stay_ready_while_a_vote_moves() {
-    let mut world = World::service(5);
+    let mut world = World::service(6);
     let victim = follower(&world);
     world.crash(victim);
     world.until("a successor", |world| {
