@@ -67,7 +67,10 @@ impl Engine {
         match (&link.stage, frame) {
             (LinkStage::Client(_), Frame::Request(request)) => self.on_request(id, request),
             (LinkStage::Peer(peer), Frame::Peer(message)) => {
-                if matches!(message, PeerMessage::Configure(_)) {
+                // A reserve member that gets a copy learns of its new role only at the end of that copy.
+                let is_copying = node.roster.arrival == autopilot::arrival::Arrival::WithoutCopy
+                    && matches!(message, PeerMessage::AppendEntries(_) | PeerMessage::InstallSnapshot(_));
+                if is_copying || matches!(message, PeerMessage::Configure(_)) {
                     node.roster.configured_by = Some((peer.server, node.now));
                 }
                 node.consensus(atomix_raft::Input::Received { from: peer.server, message });
