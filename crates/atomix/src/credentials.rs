@@ -4,7 +4,8 @@ use std::sync::Arc;
 #[cfg(feature = "tcp")]
 use std::sync::LazyLock;
 
-use atomix_client::{AccessToken, TokenSlot};
+use atomix_client::{AccessToken, ExpectedName, TokenSlot};
+use atomix_protocol::nameplate::parse_name;
 use atomix_transport::Transport;
 #[cfg(feature = "tls")]
 use atomix_transport_tls::{TlsFiles, TlsTransport};
@@ -30,6 +31,7 @@ pub struct Credentials {
     #[cfg(feature = "tls")]
     tls: Option<TlsFiles>,
     token: Option<AccessToken>,
+    cluster_name: Option<String>,
     inner: Option<OwnTransport>,
 }
 
@@ -76,6 +78,21 @@ impl Credentials {
         self
     }
 
+    /// Connects only to a cluster of this name. See [`AtomixBuilder::cluster_name`](crate::AtomixBuilder::cluster_name).
+    ///
+    /// ```
+    /// let credentials = atomix::Credentials::new().cluster_name("shop-production");
+    /// ```
+    pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
+        self.cluster_name = Some(name.into());
+        self
+    }
+
+    pub(crate) fn expected_name(&self) -> Result<Option<ExpectedName>, Error> {
+        let name = self.cluster_name.as_deref().map(parse_name).transpose().map_err(Error::Settings)?;
+        Ok(name.map(|name| ExpectedName { name, accepts_unnamed: false }))
+    }
+
     /// Uses another transport than TCP.
     pub fn over(mut self, transport: Arc<dyn Transport>) -> Self {
         self.inner = Some(OwnTransport(transport));
@@ -85,7 +102,7 @@ impl Credentials {
     /// Returns a transport that shows these credentials.
     ///
     /// # Errors
-    /// [`Error::Settings`] if a certificate or a key can't be used.
+    /// [`Error::Settings`] if a certificate, a key or the cluster's name can't be used.
     pub fn transport(self) -> Result<Arc<dyn Transport>, Error> {
         Ok(self.renewable()?.0)
     }
@@ -93,6 +110,7 @@ impl Credentials {
     /// Returns the transport, and the means to replace its credentials.
     pub(crate) fn renewable(self) -> Result<(Arc<dyn Transport>, Renewal), Error> {
         let mut renewal = Renewal::default();
+        let expected = self.expected_name()?;
         let inner = self.inner;
         // TLS sends short frames. So a stranger's handshake can't take the memory of a long one.
         #[cfg(all(feature = "tls", feature = "tcp"))]
@@ -111,6 +129,10 @@ impl Credentials {
                 TlsTransport::new(transport, files).map_err(|error| Error::Settings(error.to_string()))?;
             renewal.tls = Some(tls.clone());
             transport = Arc::new(tls);
+        }
+        // The name comes first, so that another cluster never gets the token.
+        if let Some(expected) = expected {
+            transport = expected.guard(transport);
         }
         if let Some(token) = self.token {
             let slot = TokenSlot::new(transport, token);

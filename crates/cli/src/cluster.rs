@@ -277,14 +277,13 @@ impl Cluster {
 
     /// Returns the status of a server. `None` if it does not answer.
     pub async fn status(&self, server: usize) -> Option<Status> {
-        let tcp =
-            credentials::transport(None, None).ok().filter(|_| self.servers[server].process.is_some())?;
+        let tcp = credentials::plain_transport().ok().filter(|_| self.servers[server].process.is_some())?;
         status::query_one(&tcp, &self.servers[server].address, STATUS_TIMEOUT).await.ok()
     }
 
     /// Returns the status of each running server.
     pub async fn statuses(&self) -> Vec<Option<Status>> {
-        let Ok(tcp) = credentials::transport(None, None) else { return vec![None; self.size()] };
+        let Ok(tcp) = credentials::plain_transport() else { return vec![None; self.size()] };
         let answers =
             status::query(&tcp, &self.addresses(), STATUS_TIMEOUT).await.into_iter().zip(&self.servers);
         answers.map(|(answer, server)| answer.status.ok().filter(|_| server.process.is_some())).collect()

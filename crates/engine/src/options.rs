@@ -26,6 +26,8 @@ pub struct Options {
     pub join: Vec<Address>,
     /// Set if the server starts from seeds. `join` then has their addresses, and `kind` has no effect.
     pub autopilot: Option<AutopilotOptions>,
+    /// The cluster's name, as `parse_name` returns it.
+    pub cluster_name: Option<String>,
     /// Role to ask for in the cluster to join.
     pub kind: MemberKind,
     /// Priority to ask for there.
@@ -103,6 +105,7 @@ impl Options {
             bootstrap,
             join: Vec::new(),
             autopilot: None,
+            cluster_name: None,
             kind: MemberKind::Voter,
             priority: 0,
             raft: atomix_raft::Config::default(),

@@ -56,6 +56,7 @@ fn shared_settings(options: &Options) -> BTreeMap<String, String> {
         settings.insert("voters".into(), autopilot.voters.to_string());
         settings.insert("replace-after".into(), format!("{:?}", autopilot.replace_after));
     }
+    settings.insert("cluster-name".into(), options.cluster_name.clone().unwrap_or_else(|| "not set".into()));
     // The number of connections may follow the size of each machine.
     for limit in Limit::ALL.iter().filter(|limit| **limit != Limit::AllConnections) {
         let value = options.limits.get(limit).map_or("the default".into(), u64::to_string);

@@ -19,6 +19,10 @@ pub const FEATURE_LEVEL: u32 = ABSENT_CALLERS;
 /// The first feature level at which a server can pass over the absent callers of a gateway.
 pub const ABSENT_CALLERS: u32 = 7;
 
+/// The first feature level at which a server tells the name of its cluster.
+#[doc(hidden)]
+pub const NAMES: u32 = 7;
+
 /// The first feature level at which a leader holds upgrades and compares all copies, a joining server reports
 /// its kinds, a server stops at a feature that it lacks, and a follower answers linearizable reads.
 pub const UPGRADES: u32 = 6;

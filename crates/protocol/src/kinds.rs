@@ -11,6 +11,7 @@ pub(crate) const REPLACE: u8 = 8;
 pub(crate) const TOKEN: u8 = 9;
 pub(crate) const RELAY_HELLO: u8 = 10;
 pub(crate) const RESIGNATION: u8 = 11;
+pub(crate) const NAMEPLATE: u8 = 12;
 pub(crate) const PRE_VOTE: u8 = 16;
 pub(crate) const PRE_VOTE_REPLY: u8 = 17;
 pub(crate) const REQUEST_VOTE: u8 = 18;

@@ -76,6 +76,8 @@ pub mod load;
 pub mod mark;
 pub mod member;
 pub mod missing_right;
+#[doc(hidden)]
+pub mod nameplate;
 pub mod oversize;
 pub mod overview;
 mod parts;

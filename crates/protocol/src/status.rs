@@ -84,6 +84,10 @@ impl Status {
     pub const FILES_DAMAGED: &str = "files are corrupt";
     /// Beginning of the notice of a server at which the code of a resource does not return.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
+    /// First words of the part of [`Status::notice`] that reports a server that is not ready, because its seeds
+    /// name mostly servers of another cluster.
+    #[doc(hidden)]
+    pub const OUTNUMBERED: &str = "most seeds belong to another cluster";
     /// First words of the part of [`Status::notice`] that reports a replica whose own client has lost its session,
     /// and can't open another. Only the replica's own process sees it.
     pub const CLIENT_HAS_ENDED: &str = "the program's client has ended";
@@ -94,7 +98,10 @@ impl Status {
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let has_its_vote = self.abstains_until.is_none() && !self.reports(Self::NO_VOTE_YET);
-        self.is_serving() && has_its_vote && !self.reports(Self::CLIENT_HAS_ENDED)
+        self.is_serving()
+            && has_its_vote
+            && !self.reports(Self::CLIENT_HAS_ENDED)
+            && !self.reports(Self::OUTNUMBERED)
     }
 
     /// Returns whether the server is [ready](Status::is_ready), apart from its vote.

@@ -183,6 +183,8 @@ fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     let builder = set(builder, args.zone.as_deref().map(str::trim), ReplicaBuilder::zone);
     let builder = set(builder, args.replace_after, ReplicaBuilder::replace_after);
     let builder = if args.expect_cluster { builder.expect_cluster() } else { builder };
+    let builder = set(builder, args.cluster_name.as_deref(), ReplicaBuilder::cluster_name);
+    let builder = if args.ephemeral_disk { builder.ephemeral_disk(true) } else { builder };
     let superusers = args.superuser.iter().map(|name| name.trim()).filter(|name| !name.is_empty());
     let builder = superusers.fold(builder, ReplicaBuilder::superuser);
     let builder = args.limits.iter().fold(builder, |builder, (limit, max)| builder.limit(*limit, *max));

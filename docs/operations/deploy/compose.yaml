@@ -11,6 +11,7 @@ x-server: &server
 
 x-settings: &settings
   ATOMIX_LISTEN: "0.0.0.0:8701"
+  ATOMIX_CLUSTER_NAME: "production"
   ATOMIX_SEEDS: "atomix-0:8701,atomix-1:8701,atomix-2:8701"
   ATOMIX_DATA_DIR: "/var/lib/atomix"
   # A third of mem_limit.

@@ -68,6 +68,7 @@ spec:
             - { name: NS, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
             - { name: ATOMIX_LISTEN, value: "0.0.0.0:8701" }
             - { name: ATOMIX_ADVERTISE, value: "$(POD).atomix.$(NS).svc:8701" }
+            - { name: ATOMIX_CLUSTER_NAME, value: "atomix.$(NS)" }
             - { name: ATOMIX_SEEDS, value: "atomix-0.atomix.$(NS).svc:8701,atomix-1.atomix.$(NS).svc:8701,atomix-2.atomix.$(NS).svc:8701" }
             # Where Kubernetes does not copy this label from the node to the pod, the server has no zone.
             - name: ATOMIX_ZONE

@@ -49,6 +49,17 @@ impl AtomixBuilder {
         self
     }
 
+    /// Connects only to servers that have this cluster name, so that a wrong or stale address leads to no other
+    /// cluster. Name the servers first. By default the client takes any cluster.
+    ///
+    /// ```
+    /// let builder = atomix::Atomix::builder().cluster_name("shop-production");
+    /// ```
+    pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
+        self.credentials = self.credentials.cluster_name(name);
+        self
+    }
+
     /// Sets the session timeout, 5 seconds by default. The cluster may raise or lower it to its own limits.
     ///
     /// A shorter timeout frees the locks of a crashed process sooner. But a shorter pause then costs a live
@@ -227,8 +238,9 @@ impl AtomixBuilder {
             check_command_bytes(self.options.command_bytes)?;
         }
         self.options.servers = servers;
+        let name = self.credentials.expected_name()?;
         let (transport, renewal) = self.credentials.renewable()?;
-        Ok(Atomix::lazy(self.options, transport, GuestRoutes::of(&renewal)))
+        Ok(Atomix::lazy(self.options, transport, GuestRoutes::of(&renewal, name)))
     }
 
     pub(crate) fn with_options(options: ClientOptions) -> Self {

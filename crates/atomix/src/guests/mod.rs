@@ -29,7 +29,7 @@ mod pool;
 use std::fmt;
 use std::sync::Arc;
 
-use atomix_client::{ClientOptions, with_token};
+use atomix_client::{ClientOptions, ExpectedName, with_token};
 use atomix_transport::Transport;
 
 use self::anonymous::AnonymousTransport;
@@ -74,15 +74,26 @@ pub(crate) struct GuestRoutes {
     tls: Option<crate::tls::TlsTransport>,
     /// The server in this process, with its address. Only a member may vouch for a certificate.
     pub(crate) local_acceptor: Option<(Address, LocalAcceptor)>,
+    /// The cluster's name, which guests expect as the gateway does.
+    name: Option<ExpectedName>,
 }
 
 impl GuestRoutes {
     #[cfg_attr(not(feature = "tls"), expect(unused_variables, reason = "only TLS adds a way"))]
-    pub(crate) fn of(renewal: &Renewal) -> Self {
+    pub(crate) fn of(renewal: &Renewal, name: Option<ExpectedName>) -> Self {
         GuestRoutes {
             #[cfg(feature = "tls")]
             tls: renewal.tls.clone(),
             local_acceptor: None,
+            name,
+        }
+    }
+
+    /// Adds the check of the cluster's name to a client's transport.
+    pub(crate) fn guard(&self, transport: Arc<dyn Transport>) -> Arc<dyn Transport> {
+        match &self.name {
+            Some(name) => name.guard(transport),
+            None => transport,
         }
     }
 
@@ -151,8 +162,8 @@ impl Reception {
     /// with TLS.
     pub fn transport(&self, guest: &Guest) -> Result<Arc<dyn Transport>, Error> {
         match (guest, &self.routes.local_acceptor) {
-            (Guest::Anonymous, _) => Ok(self.bare.clone()),
-            (Guest::Token(token), _) => Ok(with_token(self.bare.clone(), token.clone())),
+            (Guest::Anonymous, _) => Ok(self.routes.guard(self.bare.clone())),
+            (Guest::Token(token), _) => Ok(with_token(self.routes.guard(self.bare.clone()), token.clone())),
             (Guest::Certificate(name), Some((server, acceptor))) => {
                 let vouched = AuthenticatedTransport {
                     name: name.clone(),

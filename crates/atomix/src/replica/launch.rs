@@ -4,8 +4,9 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use atomix_client::{OwnServer, read_addresses};
+use atomix_client::{ExpectedName, OwnServer, read_addresses};
 use atomix_protocol::Address;
+use atomix_protocol::nameplate::parse_name;
 use atomix_resource::StateMachine;
 use atomix_server::Server;
 use atomix_storage::Storage;
@@ -19,6 +20,9 @@ use crate::{Atomix, Error};
 impl ReplicaBuilder {
     pub(super) async fn launch(mut self) -> Result<Replica, Error> {
         check_command_bytes(self.server.command_bytes)?;
+        let name =
+            self.server.cluster_name.as_deref().map(parse_name).transpose().map_err(Error::Settings)?;
+        let name = name.map(|name| ExpectedName { name, accepts_unnamed: true });
         let (transport, renewal) = self.credentials.renewable()?;
         let read = |written: &[Address]| read_addresses(&*transport, written);
         self.server.bootstrap = read(&self.server.bootstrap)?;
@@ -49,8 +53,9 @@ impl ReplicaBuilder {
             }
             (None, None) => return Err(Error::Settings("no data directory was given".into())),
         };
-        let mut routes = GuestRoutes::of(&renewal);
+        let mut routes = GuestRoutes::of(&renewal, name);
         let (listening, acceptor) = routes.with_acceptor(transport.clone());
+        let transport = routes.guard(transport);
         self.client.embedded_kinds = self.registry.kinds().into_iter().map(|known| known.kind).collect();
         let longest_hand_over = if has_seeds { self.server.hand_over_timeout } else { Duration::ZERO };
         let bootstrap = Arc::from(self.server.bootstrap.as_slice());

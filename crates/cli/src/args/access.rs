@@ -14,6 +14,9 @@ use super::{Cluster, ClusterQuery};
 /// unset.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Identity {
+    /// Connect only to a cluster of this name [env: ATOMIX_CLUSTER_NAME]
+    #[arg(long, value_name = "NAME")]
+    pub(crate) cluster_name: Option<String>,
     /// Use TLS, and trust the CA certificates in this file [env: ATOMIX_TLS_CA]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) tls_ca: Option<PathBuf>,

@@ -11,7 +11,7 @@ use super::values::{address, http_address};
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples, a server with automatic roles; the first of three with fixed roles, and a fourth that joins them:
-  atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/1
+  atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/1
   atomix serve --listen 127.0.0.1:8701 --bootstrap 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/1
   atomix serve --listen 127.0.0.1:8704 --join 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/4
 

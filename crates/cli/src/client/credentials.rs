@@ -19,7 +19,17 @@ impl Identity {
             warn_of_variables(Reader::Client);
         }
         let file = self.path(self.token_file.as_ref(), "token-file");
-        transport(self.tls()?, if self.reads_environment { token(file.as_deref())? } else { None })
+        self.transport_with(if self.reads_environment { token(file.as_deref())? } else { None })
+    }
+
+    /// As [`Identity::transport`], with another token or none.
+    pub(crate) fn transport_with(&self, token: Option<AccessToken>) -> Result<Arc<dyn Transport>> {
+        let variable = from_environment("cluster-name").filter(|_| self.reads_environment);
+        let name = self.cluster_name.clone().or_else(|| Some(variable?.to_string_lossy().into_owned()));
+        let credentials = name.into_iter().fold(Credentials::new(), Credentials::cluster_name);
+        let credentials = self.tls()?.into_iter().fold(credentials, Credentials::tls);
+        let credentials = token.into_iter().fold(credentials, Credentials::token);
+        credentials.transport().map_err(|error| failure!(Usage, "{error}"))
     }
 
     pub(crate) fn tls(&self) -> Result<Option<TlsFiles>> {
@@ -43,9 +53,7 @@ impl Identity {
     }
 }
 
-/// Returns TCP, with TLS and a token if they are given.
-pub(crate) fn transport(tls: Option<TlsFiles>, token: Option<AccessToken>) -> Result<Arc<dyn Transport>> {
-    let credentials = tls.into_iter().fold(Credentials::new(), Credentials::tls);
-    let credentials = token.into_iter().fold(credentials, Credentials::token);
-    credentials.transport().map_err(|error| failure!(Usage, "{error}"))
+/// Returns TCP without credentials.
+pub(crate) fn plain_transport() -> Result<Arc<dyn Transport>> {
+    Credentials::new().transport().map_err(|error| failure!(Usage, "{error}"))
 }

@@ -12,7 +12,7 @@ use atomix_protocol::change::{Change, ChangeRefused};
 use atomix_protocol::feature::Record;
 use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
 use atomix_protocol::session::{RaiseLevel, SessionEntry};
-use atomix_protocol::{Address, Incarnation, LocalTime};
+use atomix_protocol::{Address, Configuration, Incarnation, LocalTime};
 
 use super::standing;
 use crate::node::Node;
@@ -21,6 +21,7 @@ use crate::output::StopReason;
 // These texts are part of the wire format, because released servers could not read a new `RefusalReason`.
 const AUTOMATIC: &str = "the leader has removed this member, because it was gone or has left";
 const BY_OPERATOR: &str = "an operator has removed this member";
+const REFERRAL: &str = "; the leader is at ";
 const REMEDY: &str = "to add it again, start it with an empty data directory";
 
 /// Time for which a refusal counts. A refused server dials again much sooner.
@@ -62,19 +63,49 @@ pub(crate) fn record(node: &mut Node, change: &Change) -> Result<(), ChangeRefus
 pub(crate) fn verdict(node: &Node, hello: &Hello) -> Option<String> {
     let raft = node.raft.as_ref().filter(|_| node.options.autopilot.is_some() && node.is_established())?;
     let configuration = raft.configuration();
-    let is_removed = match hello.server {
-        Some(server) => server.0 < configuration.next_server_id && configuration.member(server).is_none(),
-        // The server knows of its removal, and no longer has an id.
-        None => configuration.member_by_incarnation(hello.incarnation).is_none(),
-    };
     // The record of the removal is applied only with its configuration.
     let is_applied = configuration.index <= raft.applied_index();
-    if hello.role != Role::Peer || hello.cluster != Some(configuration.cluster) || !is_removed || !is_applied
-    {
+    if !is_removed(configuration, hello) || !is_applied {
         return None;
     }
     let cause = if node.levels.agreed(&name_of(hello.incarnation)) > 0 { BY_OPERATOR } else { AUTOMATIC };
     Some(format!("{cause}; {REMEDY}"))
+}
+
+/// Returns whether a handshake is that of a former member.
+fn is_removed(configuration: &Configuration, hello: &Hello) -> bool {
+    let is_unlisted = match hello.server {
+        Some(server) => server.0 < configuration.next_server_id && configuration.member(server).is_none(),
+        // The server knows of its removal, and no longer has an id.
+        None => configuration.member_by_incarnation(hello.incarnation).is_none(),
+    };
+    is_unlisted && hello.role == Role::Peer && hello.cluster == Some(configuration.cluster)
+}
+
+/// Adds the leader's address to a follower's refusal of a removed server. Only the leader gives a verdict, and it may
+/// have joined after that server has left.
+pub(crate) fn with_referral(node: &Node, hello: &Hello, detail: String) -> String {
+    let configuration = node.configuration().filter(|configuration| is_removed(configuration, hello));
+    let leader = configuration.and_then(|configuration| configuration.member(node.known_leader()?));
+    let is_managed = |server| node.roster.profiles.get(&server).is_some_and(Option::is_some);
+    match leader.filter(|leader| node.options.autopilot.is_some() || is_managed(leader.id)) {
+        Some(leader) => format!("{detail}{REFERRAL}{}", leader.peer_address),
+        None => detail,
+    }
+}
+
+/// Dials the leader that a refusal from `address` names, whenever this server dials its seeds. That leader is no
+/// further witness.
+pub(crate) fn follow_referral(node: &mut Node, address: &Address, refusal: &Refusal) {
+    let leader = refusal.detail.rsplit_once(REFERRAL).map(|(_, leader)| Address::new(leader));
+    let leader = leader.filter(|leader| node.options.autopilot.is_some() && !leader.is_too_long());
+    if let Some(target) = node.peers.targets.get_mut(address)
+        && leader.is_some()
+        && target.referral != leader
+    {
+        target.referral = leader;
+        node.update_targets();
+    }
 }
 
 /// Returns why this server must stop, if it has started from seeds and a refusal is the leader's verdict.

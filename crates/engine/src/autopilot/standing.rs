@@ -1,8 +1,8 @@
 //! Whether this server's own cluster still works with it, and so how far it relies on other addresses (U5).
 //!
-//! A cluster that was made from copies of the data directories has the same cluster id and the same identities. No
-//! handshake tells it from this server's own cluster. So a member turns to its seeds, and believes a refusal, only
-//! after its own members have failed it.
+//! A cluster that was made from copies of the data directories has the same cluster id and the same identities. Without
+//! names, no handshake tells it from this server's own cluster. So a member turns to its seeds, and believes a refusal,
+//! only after its own members have failed it.
 
 use atomix_protocol::{Address, LocalTime};
 

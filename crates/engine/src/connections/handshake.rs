@@ -4,15 +4,16 @@ use atomix_protocol::access::Denial;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, Refusal, RefusalReason, Role};
 use atomix_protocol::limits::{KINDS, MEMBERS, PATH_BYTES};
+use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::relay::RelayFrame;
 use atomix_protocol::{DecodeError, LinkId, ServerId};
 use atomix_session::Action;
 use bytes::Bytes;
 
 use super::identity::{self, Remote};
-use super::{Connections, probing, relayed, token_check};
+use super::{Connections, naming, probing, relayed, token_check};
 use crate::autopilot::{removal, standing};
-use crate::forming::{Forming, bootstrap};
+use crate::forming::{Forming, bootstrap, twins};
 use crate::node::Node;
 use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
 use crate::output::{Notice, StopReason};
@@ -41,7 +42,11 @@ impl Connections {
             }
             // A client asks whether this server serves without TLS, before it shows its token.
             Ok(Frame::Hello(hello)) if !dialed && hello.is_plain_probe() => node.send(id, &Frame::Pong(0)),
-            Ok(Frame::Hello(hello)) => self.on_hello(node, forming, id, hello),
+            Ok(Frame::Hello(hello)) => {
+                if !naming::ask_first(node, id, &hello) {
+                    self.on_hello(node, forming, id, hello);
+                }
+            }
             Ok(Frame::Refusal(refusal)) if dialed => on_refusal(node, forming, id, &refusal),
             Ok(Frame::Token(token)) if !dialed => access::on_token(node, id, token),
             Err(DecodeError::UnknownGroup(group)) => {
@@ -54,12 +59,20 @@ impl Connections {
             {
                 relayed::on_hello(node, id, &hello);
             }
+            Err(_) if let Some(plate) = Nameplate::decode(bytes) => {
+                if let Some(hello) = naming::on_nameplate(node, forming, id, &plate) {
+                    self.on_hello(node, forming, id, hello);
+                }
+            }
             Ok(_) => node.reject(id, "the first frame is not a handshake".into()),
             Err(error) => node.reject(id, format!("the first frame is not a handshake: {error}")),
         }
     }
 
     fn on_hello(&mut self, node: &mut Node, forming: &mut Forming, id: LinkId, hello: Hello) {
+        if naming::refuse_unnamed(node, forming, id, &hello) {
+            return;
+        }
         let Some(link) = node.links.link_mut(id) else { return };
         link.feature_level = hello.feature_level;
         let dialed = link.dialed.clone();
@@ -88,8 +101,18 @@ impl Connections {
         if let Some(detail) =
             access::certificate_mismatch(node, id, hello.role, hello.server, hello.incarnation)
         {
+            let detail = removal::with_referral(node, &hello, detail);
             return access::refuse_certificate(node, id, &detail);
         }
+        if twins::is_twin(node, &hello) && forming.renew_identity(node) {
+            return;
+        }
+        self.on_authorized(node, forming, id, hello);
+    }
+
+    /// Goes on with a handshake whose name and credentials fit.
+    fn on_authorized(&mut self, node: &mut Node, forming: &mut Forming, id: LinkId, hello: Hello) {
+        let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
         match identity::classify(node, &hello, dialed.as_ref()) {
             Err((RefusalReason::ForeignCluster, _))
                 if hello.role == Role::Peer
@@ -98,6 +121,7 @@ impl Connections {
                 node.refuse(id, RefusalReason::NotAMember, &detail);
             }
             Err((reason, detail)) => {
+                let detail = removal::with_referral(node, &hello, detail);
                 refuse_remote(node, forming, id, &hello, reason, &detail);
             }
             Ok(Remote::Forming | Remote::Member(_)) if node.failed().is_some() => {
@@ -115,6 +139,7 @@ impl Connections {
                     node.peers.met_forming(&address, cluster, node.now);
                     bootstrap::send_messages(node, id);
                 } else {
+                    forming.met_cluster = forming.met_cluster.or(cluster);
                     probing::watch(node, id);
                 }
             }
@@ -293,6 +318,9 @@ fn other_processes(node: &Node, server: ServerId, hello: &Hello) -> Vec<LinkId> 
 
 /// The other end has refused this server.
 pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, refusal: &Refusal) {
+    if refusal.reason == RefusalReason::DuplicateIdentity && forming.renew_identity(node) {
+        return;
+    }
     let detail: String = refusal.detail.chars().take(DETAIL_CHARS).collect();
     node.notice(Notice::Refused { link: id, detail: format!("by the other end: {detail}") });
     let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
@@ -307,6 +335,7 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
         _ => (None, false),
     };
     if let Some(address) = &dialed {
+        removal::follow_referral(node, address, refusal);
         node.peers.slow_down(address);
         let is_doubted = verdict.is_some() && !is_confirmed;
         let detail = if is_doubted { format!("{detail} ({UNCONFIRMED})") } else { detail.clone() };

@@ -3,9 +3,11 @@
 
 pub(crate) mod handshake;
 pub(crate) mod identity;
+pub(crate) mod naming;
 pub(crate) mod probing;
 pub(crate) mod relay;
 mod relayed;
+pub(crate) mod survey;
 mod token_check;
 
 use std::collections::BTreeMap;

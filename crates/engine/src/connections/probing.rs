@@ -6,7 +6,7 @@ use atomix_protocol::LinkId;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Refusal, RefusalReason, Role};
 
-use super::{identity, relay};
+use super::{identity, relay, survey};
 use crate::limits;
 use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage};
@@ -26,6 +26,10 @@ pub(crate) fn dial_due(node: &mut Node) {
         if node.roster.standing.skips_seeds && !target.member {
             continue;
         }
+        // All addresses are due again when the incarnation is durable.
+        if matches!(node.membership, Membership::Fresh) {
+            continue;
+        }
         let link = node.links.next_id();
         target.link = Some(link);
         node.links.insert(link, Some(address.clone()), LinkStage::Dialing);
@@ -38,6 +42,7 @@ pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
     let Some(link) = node.links.link_mut(id) else { return };
     match link.stage {
         LinkStage::Dialing => {}
+        LinkStage::Surveying => return survey::on_dialed(node, id),
         LinkStage::Relay(RelayStage::Calling { .. }) => return relay::on_dialed(node, id),
         _ => return,
     }

@@ -20,7 +20,7 @@ use bytes::Bytes;
 use super::Engine;
 use super::postponing::waits_for_state;
 use super::runs::NO_SESSION;
-use crate::connections::{handshake, identity, probing, relay};
+use crate::connections::{handshake, identity, probing, relay, survey};
 use crate::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
 use crate::input::Input;
@@ -38,6 +38,7 @@ impl Engine {
         let Some(link) = node.links.link_mut(id) else { return };
         link.unanswered = 0;
         let (is_greeting, relay) = match link.stage {
+            LinkStage::Surveying => return survey::on_answer(node, id, bytes),
             LinkStage::Greeting => (true, None),
             LinkStage::Relay(stage) => (false, Some(stage)),
             _ => (false, None),
@@ -313,6 +314,7 @@ impl Engine {
             }
             LinkStage::Client(_) => readers::on_attach_deadline(node, id),
             LinkStage::Relay(stage) => relay::on_deadline(node, id, *stage),
+            LinkStage::Surveying => node.close(id),
             LinkStage::Dialing => {}
         }
     }

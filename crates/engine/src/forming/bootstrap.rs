@@ -8,12 +8,11 @@ use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::UPGRADES;
 use atomix_protocol::{
-    Address, Configuration, Identity, Incarnation, Index, LinkId, Member, MemberKind, ServerId, WriteBatch,
-    limits,
+    Address, Configuration, Incarnation, Index, LinkId, Member, MemberKind, ServerId, WriteBatch, limits,
 };
 use bytes::Bytes;
 
-use super::{Forming, REPEAT, joining, restored};
+use super::{Forming, REPEAT, joining, restored, twins};
 use crate::disk;
 use crate::node::Node;
 use crate::node::links::{Link, LinkStage};
@@ -39,9 +38,7 @@ impl Forming {
             // granted and undone since. A server that is behind would then give this one a place that it no
             // longer has. A server that starts from seeds recovers from that, and may be one of the first voters.
             (identity, None) if identity.is_none() || (node.joins() && node.options.autopilot.is_none()) => {
-                node.identity = Identity { incarnation: node.options.fresh_incarnation };
-                let batch = WriteBatch { identity: Some(node.identity), ..WriteBatch::default() };
-                node.write_own(batch);
+                twins::write_identity(node);
             }
             (_, None) => self.find_cluster(node),
             (identity, Some(configuration)) => {
@@ -170,6 +167,10 @@ impl Forming {
             if asked {
                 self.stay_outside(node, &configuration);
             }
+            return;
+        }
+        if twins::has_twin_in(node, &configuration) && self.renew_identity(node) {
+            self.met_cluster = Some(configuration.cluster);
             return;
         }
         node.stats.bootstrap_resumed += u64::from(asked && configuration.index == Index::ZERO);

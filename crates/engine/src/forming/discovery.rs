@@ -9,7 +9,7 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use atomix_protocol::autopilot::{Discovery, Message, SEEDS};
-use atomix_protocol::{Address, Incarnation, LinkId};
+use atomix_protocol::{Address, ClusterId, Incarnation, LinkId};
 
 use super::{Forming, REPEAT, bootstrap};
 use crate::node::Node;
@@ -25,6 +25,7 @@ const MAX_NAMED: usize = 8;
 enum Obstacle<'a> {
     NoSeeds,
     ExpectsCluster(&'a Address),
+    Called(ClusterId),
     Missing(Vec<&'a str>),
     TooFew { found: usize, voters: usize },
     Founder(&'a Address),
@@ -62,7 +63,7 @@ impl Forming {
         let discovery = Discovery {
             address: node.options.address.clone(),
             voters: settings.voters,
-            expects_cluster: expects_cluster(node),
+            expects_cluster: expects_cluster(node) || self.called_by().is_some(),
             known: known.into_iter().cloned().collect(),
         };
         node.send_autopilot(id, &Message::Discovered(discovery));
@@ -104,7 +105,7 @@ impl Forming {
             node.roster.discovered = all.into_iter().cloned().collect();
             node.update_targets();
         }
-        if let Ok(founders) = founders(node) {
+        if let Ok(founders) = founders(node, self) {
             bootstrap::form(node, founders);
         }
     }
@@ -116,12 +117,16 @@ fn expects_cluster(node: &Node) -> bool {
 }
 
 /// Returns the first voters, if this server is the one to form the cluster now.
-fn founders(node: &Node) -> Result<Vec<(Address, Incarnation)>, Obstacle<'_>> {
+fn founders<'a>(node: &'a Node, forming: &Forming) -> Result<Vec<(Address, Incarnation)>, Obstacle<'a>> {
     let own = &node.options.address;
     let Some(settings) = node.options.autopilot.as_ref().filter(|_| !node.options.join.is_empty()) else {
         return Err(Obstacle::NoSeeds);
     };
-    let others = || node.peers.targets.iter().filter(|(_, target)| !target.is_this_server);
+    if let Some(cluster) = forming.called_by().filter(|_| !expects_cluster(node)) {
+        return Err(Obstacle::Called(cluster));
+    }
+    let others =
+        || node.peers.targets.iter().filter(|(_, target)| !target.is_this_server && !target.has_other_name);
     let answers = || others().filter_map(|(_, target)| target.discovered.as_ref());
     let expecting = answers().find(|(_, answer)| answer.expects_cluster).map(|(_, answer)| &answer.address);
     if let Some(address) = expects_cluster(node).then_some(own).or(expecting) {
@@ -151,19 +156,28 @@ fn founders(node: &Node) -> Result<Vec<(Address, Incarnation)>, Obstacle<'_>> {
 }
 
 /// Returns why this empty server is in no cluster yet.
-pub(crate) fn why_waiting(node: &Node) -> String {
-    match founders(node) {
+pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
+    match founders(node, forming) {
         Ok(_) => "this server forms the cluster".into(),
         Err(Obstacle::NoSeeds) => "the seeds have no address yet".into(),
         Err(Obstacle::ExpectsCluster(address)) => format!(
             "{address} knows that the cluster exists, but none of its members answers at the seeds, and a new cluster would lack its data"
         ),
+        Err(Obstacle::Called(cluster)) => format!(
+            "a member of cluster {cluster} has dialled this server, and a new cluster would lack its data: let the seeds name a member. If that is another service, give each its own `cluster-name`, and restart this server"
+        ),
         Err(Obstacle::Missing(missing)) => {
+            let is_seed = |address: &&str| node.options.join.iter().any(|seed| seed.as_str() == *address);
+            let remedy = if missing.iter().any(is_seed) {
+                "take it out of the seeds of all servers"
+            } else {
+                "restart all waiting servers, in any order, once the seeds of none name it: they remember it, because it may have formed a cluster"
+            };
             let (shown, others) = missing.split_at(missing.len().min(MAX_NAMED));
             let others =
                 if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
             format!(
-                "a new cluster needs the answer of each known server, because any may have data: missing {}{others}. If one runs, check the network and the certificates. If one is gone for good, take it out of the seeds, and restart the others",
+                "a new cluster needs the answer of each known server, because any may have data: missing {}{others}. If one runs, check the network and the certificates. If one is gone for good, {remedy}",
                 shown.join(", ")
             )
         }

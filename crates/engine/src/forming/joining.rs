@@ -6,7 +6,7 @@ use core::time::Duration;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::{self, Frame};
 use atomix_protocol::{
-    Address, Configuration, EntryKind, Index, LinkId, Member, MemberKind, ServerId, limits,
+    Address, ClusterId, Configuration, EntryKind, Index, LinkId, Member, MemberKind, ServerId, limits,
 };
 
 use super::{Forming, REPEAT};
@@ -21,6 +21,16 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(2);
 pub(crate) const FULL_LIST_TIME: Duration = Duration::from_secs(3);
 
 impl Forming {
+    /// Returns whether this server without a configuration has chosen a cluster, or has been its member.
+    pub(crate) fn is_bound_for(&self, node: &Node, cluster: ClusterId) -> bool {
+        let chosen = match &node.membership {
+            Membership::Empty { outside_of } => *outside_of,
+            Membership::Adopting(adoption) => Some(adoption.configuration.cluster),
+            _ => None,
+        };
+        [chosen, self.former_cluster].contains(&Some(cluster))
+    }
+
     pub(crate) fn on_full_list(&mut self, node: &Node, leader: ServerId) {
         self.full_list = Some((leader, node.now));
     }

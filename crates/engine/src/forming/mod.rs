@@ -2,10 +2,12 @@
 //! to it.
 
 pub(crate) mod bootstrap;
+mod callers;
 mod check;
 pub(crate) mod discovery;
 pub(crate) mod joining;
 mod restored;
+pub(crate) mod twins;
 
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -22,6 +24,10 @@ pub(crate) struct Forming {
     absent_from: Index,
     /// The cluster that has removed this server, if it now joins again.
     pub(crate) former_cluster: Option<ClusterId>,
+    /// A cluster that has met this server while it was empty, also under an earlier identity.
+    pub(crate) met_cluster: Option<ClusterId>,
+    /// A cluster that has lately dialled this empty server without a complete handshake, and until when that counts.
+    caller: Option<(ClusterId, LocalTime)>,
     /// When to send the next join request.
     next_join: Option<LocalTime>,
     /// Until when the listed servers may report their cluster. Set if the list names servers that the
@@ -53,6 +59,6 @@ impl Forming {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<LocalTime> {
-        self.check_until.into_iter().chain(self.next_join).min()
+        self.check_until.into_iter().chain(self.next_join).chain(self.caller.map(|(_, until)| until)).min()
     }
 }

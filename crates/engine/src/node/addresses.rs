@@ -35,6 +35,8 @@ impl Node {
         if !has_left {
             let listed = self.options.bootstrap.iter().chain(&self.options.join);
             let listed = listed.chain(&self.roster.join_addresses).chain(&self.roster.discovered);
+            let listed =
+                listed.chain(self.peers.targets.values().filter_map(|target| target.referral.as_ref()));
             wanted.extend(listed.map(|address| (address.clone(), false)));
             let configurations = self.configuration().into_iter().chain(&self.roster.committed);
             let members = configurations.flat_map(|configuration| &configuration.members);

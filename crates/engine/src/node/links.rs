@@ -13,6 +13,7 @@ use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, Server
 use super::pacing::Pacing;
 use super::traffic::Traffic;
 use crate::calls::turns::Share;
+use crate::connections::naming::Naming;
 use crate::origin::Origin;
 
 /// Time between two probes of a dialled link.
@@ -27,6 +28,7 @@ pub(crate) struct Link {
     pub(crate) dialed: Option<Address>,
     pub(crate) stage: LinkStage,
     pub(crate) origin: Origin,
+    pub(crate) naming: Naming,
     /// The account for which the link counts. Links of members count for none.
     pub(crate) account: Option<Arc<str>>,
     /// Feature level of the other end. Zero before its handshake.
@@ -63,6 +65,8 @@ impl Link {
 pub(crate) enum LinkStage {
     /// Being dialled.
     Dialing,
+    /// To a seed that is only asked for its nameplate.
+    Surveying,
     /// Open, and waiting for the handshake of the other end.
     Greeting,
     /// The other end shows the server id of another live process. Probes decide which of the two stays.
@@ -214,6 +218,7 @@ impl Links {
             dialed,
             stage,
             origin: Origin::default(),
+            naming: Naming::default(),
             account: None,
             feature_level: 0,
             joiner_levels: None,

@@ -39,6 +39,7 @@ use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
 use self::sending::Outgoing;
 use crate::calls::watch::CallWatch;
+use crate::connections::survey::Survey;
 use crate::disk_watch::DiskWatch;
 use crate::elections::Elections;
 use crate::options::Options;
@@ -78,6 +79,7 @@ pub(crate) struct Node {
     pub(crate) accounts: Accounts,
     pub(crate) sampler: load::Sampler,
     pub(crate) peers: Peers,
+    pub(crate) survey: Survey,
     pub(crate) stats: Stats,
     /// The latest time passed in. Invariant: never runs back, even if the driver's clock does.
     pub(crate) now: LocalTime,
@@ -116,6 +118,7 @@ impl Node {
             accounts: Accounts::default(),
             sampler: load::Sampler::default(),
             peers: Peers::new(options.seed),
+            survey: Survey::default(),
             stats: Stats::default(),
             now,
             outputs: Vec::new(),

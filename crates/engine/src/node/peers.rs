@@ -51,6 +51,12 @@ pub(crate) struct Target {
     is_only_this_server: bool,
     /// The member that has last answered there.
     server: Option<ServerId>,
+    /// Whether the last dial has found a cluster with another name.
+    pub(crate) has_other_name: bool,
+    /// Why the name of the server there does not fit.
+    pub(crate) name_problem: Option<String>,
+    /// The leader's address, if the server there has named it when it refused this one as removed.
+    pub(crate) referral: Option<Address>,
 }
 
 /// The other servers.
@@ -119,6 +125,8 @@ impl Peers {
         if let Some(target) = self.targets.get_mut(address) {
             target.open_since = Some(now);
             target.cluster = cluster;
+            target.has_other_name = false;
+            target.name_problem = None;
             target.is_this_server = false;
             target.asked = true;
         }
@@ -132,6 +140,9 @@ impl Peers {
         target.own = true;
         target.foreign = false;
         target.refused = None;
+        target.has_other_name = false;
+        target.name_problem = None;
+        target.referral = None;
         target.open_since = Some(now);
         if !target.member {
             target.link = None;
@@ -150,6 +161,14 @@ impl Peers {
         if let Some(target) = self.targets.get_mut(address) {
             target.is_this_server = true;
             target.is_only_this_server = is_seed;
+        }
+    }
+
+    /// Notes another name at an address, after its link has closed.
+    pub(crate) fn met_other_name(&mut self, address: &Address) {
+        if let Some(target) = self.targets.get_mut(address) {
+            target.has_other_name = true;
+            target.foreign = false;
         }
     }
 
@@ -178,7 +197,8 @@ impl Peers {
     /// Returns the other listed servers with which this one has no completed handshake now.
     pub(crate) fn not_connected<'a>(&'a self, options: &'a Options) -> impl Iterator<Item = &'a Address> {
         let listed = options.bootstrap.iter().chain(&options.join);
-        let is_missing = |target: &Target| target.open_since.is_none() && !target.is_this_server;
+        let is_missing =
+            |target: &Target| target.open_since.is_none() && !target.is_this_server && !target.has_other_name;
         listed.filter(move |address| self.targets.get(*address).is_some_and(is_missing))
     }
 
@@ -234,6 +254,7 @@ impl Peers {
         target.link = None;
         target.empty = None;
         target.discovered = None;
+        target.has_other_name = false;
         target.asked = true;
         let open_since = target.open_since.take();
         if open_since.is_some_and(|since| now.since(since) >= STABLE) {

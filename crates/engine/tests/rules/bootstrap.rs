@@ -234,7 +234,7 @@ fn i2_a_server_that_is_not_listed_says_so() {
 }
 
 #[test]
-fn i2_the_same_server_under_two_addresses_forms_nothing() {
+fn i2_one_incarnation_never_gets_two_votes() {
     let mut world = World::new(2);
     // The second server reports the incarnation of the first: its directory is a copy.
     world.start(0);
@@ -242,6 +242,6 @@ fn i2_the_same_server_under_two_addresses_forms_nothing() {
     world.servers[1].disk = world.servers[0].disk.clone();
     world.start(1);
     world.run(Duration::from_secs(2));
-    assert!(world.servers.iter().all(|server| server.disk.configuration.is_none()));
-    assert!(world.servers.iter().any(|server| server.stopped.is_some()), "{}", world.describe());
+    assert_ne!(world.servers[0].disk.identity, world.servers[1].disk.identity);
+    assert!((0..2).all(|server| world.status(server).votes), "{}", world.describe());
 }

@@ -151,3 +151,36 @@ fn u1_lists_that_overlap_lead_to_one_cluster_under_partitions() {
         assert_eq!(clusters(&world), 1, "seed {seed}");
     }
 }
+
+#[test]
+fn i1_copies_of_a_directory_without_data_become_different_members() {
+    let mut world = started(&[&[0]]);
+    world.run(Duration::from_secs(1));
+    world.crash(0);
+    for count in [3, 1] {
+        for _ in 0..count {
+            let copy = world.instance(&[1, 2, 3]);
+            world.servers[copy].disk = world.servers[0].disk.clone();
+            world.start(copy);
+        }
+        world.until_ready();
+    }
+    assert_eq!((world.running().len(), world.roles()), (4, [3, 1, 0]));
+}
+
+#[test]
+fn u1_a_restart_forgets_a_dead_server_that_no_seed_has_named() {
+    let mut world = World::new(0);
+    for server in 0..4 {
+        world.instance(&[1, 2, 3]);
+        world.start(server);
+        world.run(Duration::from_secs(1));
+        if server == 1 {
+            world.crash(0);
+        }
+    }
+    assert_waits(&world, 1, "restart all waiting servers");
+    world.crash(1);
+    world.start(1);
+    world.until_ready();
+}

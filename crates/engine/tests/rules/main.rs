@@ -31,6 +31,7 @@ mod logged_time;
 mod members;
 mod missing_rights;
 mod moved_members;
+mod neighbours;
 mod overview;
 mod reader_openings;
 mod readers;

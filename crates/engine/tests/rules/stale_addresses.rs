@@ -71,8 +71,11 @@ fn u5_members_with_a_leader_stay_away_from_a_copy_that_would_accept_them() {
         world.start(server);
     }
     assert_none_stops(&mut world, 4 * SECOND);
-    let has_dialled = ORIGINALS.iter().any(|server| world.accepted.contains_key(&(*server, stale)));
-    assert!(!has_dialled, "a member has dialled the copy");
+    for (server, first) in [(0, 0), (1, 0), (2, 0), (stale, 3)] {
+        let addresses = world.status(server).members.into_iter().map(|member| member.peer_address);
+        assert!(addresses.eq((first..first + 3).map(address)), "a member has met the copy");
+    }
+    assert_eq!(world.gauge(stale, "voters_missing"), 1);
 }
 
 #[test]
@@ -146,4 +149,21 @@ fn u5_the_copy_of_an_only_voter_stops_beside_its_original() {
     world.start(copy);
     world.until("its end", |world| world.running() == [0, 1]);
     assert!(matches!(world.servers[copy].stopped, Some(StopReason::DuplicateIdentity(_))));
+}
+
+#[test]
+fn u4_a_removed_server_finds_a_leader_that_it_has_never_known() {
+    let mut world = World::service(4);
+    world.depart(&[3], || Input::Leave);
+    world.scale_out(3);
+    // Each returns without its vote.
+    for server in ORIGINALS {
+        world.run(2 * SECOND);
+        world.stop(&[server]);
+    }
+    ORIGINALS.into_iter().for_each(|server| world.start(server));
+    world.until_ready();
+    assert_eq!(world.with_role(Voter), [4, 5, 6]);
+    world.start(3);
+    world.until("the verdict", |world| world.servers[3].stopped == Some(StopReason::MustJoinAgain));
 }

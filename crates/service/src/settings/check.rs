@@ -17,8 +17,8 @@ use crate::http::{Identity, plain_transport};
 /// Settings that contradict `bootstrap`.
 pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
 /// Settings that need `seeds`.
-pub(super) const FOR_SEEDS: [&str; 6] =
-    ["voters", "standbys", "hand-over-timeout", "zone", "replace-after", "expect-cluster"];
+pub(super) const FOR_SEEDS: [&str; 7] =
+    ["voters", "standbys", "hand-over-timeout", "zone", "replace-after", "expect-cluster", "ephemeral-disk"];
 /// The settings for TLS.
 pub const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
 /// The settings for a certificate of the HTTP address.

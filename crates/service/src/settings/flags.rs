@@ -31,6 +31,9 @@ pub struct Flags {
     /// to it, and the leader chooses its role
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', num_args = 1.., value_parser = addresses)]
     pub seeds: Vec<String>,
+    /// Name of the cluster, such as shop-production. The server forms or joins only a cluster of this name
+    #[arg(long, value_name = "NAME", value_parser = atomix::parse_cluster_name)]
+    pub cluster_name: Option<String>,
     /// Number of voters that the leader keeps, with --seeds [default: 3]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=7))]
     pub voters: Option<u8>,
@@ -52,6 +55,10 @@ pub struct Flags {
     #[arg(long, value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub expect_cluster: bool,
+    /// The data directory does not outlast this process, with --seeds. Each stop then leaves the cluster
+    #[arg(long, value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
+    #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
+    pub ephemeral_disk: bool,
     /// All servers of a new cluster, including this one
     #[arg(
         long,

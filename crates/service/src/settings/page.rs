@@ -30,7 +30,7 @@ fn the_page_lists_every_setting() {
 fn no_variable_has_another_meaning() {
     for name in Setting::all().map(Setting::name) {
         let taken = ["port", "service", "cluster", "token", "path", "epoch", "task", "id"];
-        let is_checked = ["token-file", "expect-cluster"].contains(&name);
+        let is_checked = ["token-file", "expect-cluster", "cluster-name"].contains(&name);
         assert!(is_checked || !name.split('-').any(|word| taken.contains(&word)), "{name}");
     }
 }

@@ -17,7 +17,8 @@ const MAX_SHOWN: usize = 100;
 const WARNINGS: usize = 20;
 
 /// Variables of clients, without the prefix.
-const OF_CLIENTS: [&str; 7] = ["CLUSTER", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
+const OF_CLIENTS: [&str; 8] =
+    ["CLUSTER", "CLUSTER_NAME", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
 /// Variables that commands give to their jobs, and that of HTTP callers. A job may start a server or a
 /// client.
 const OTHERS: [&str; 19] = [

@@ -18,7 +18,6 @@ use tokio::time::{sleep, timeout};
 use super::naming::id_of;
 use super::view::View;
 use crate::args::Cluster;
-use crate::client::credentials;
 use crate::exit::{Exit, Failure, Result, bail, denial, failure};
 use crate::operations::status;
 
@@ -92,7 +91,7 @@ impl Operator {
     async fn ask_newcomer(&self, address: &str) -> Result<Status> {
         let with_token = status::query_one(&self.transport, address, STATUS_TIMEOUT).await;
         let Err(failure) = with_token else { return with_token };
-        let without_token = credentials::transport(self.cluster.identity.tls()?, None)?;
+        let without_token = self.cluster.identity.transport_with(None)?;
         status::query_one(&without_token, address, STATUS_TIMEOUT).await.or(Err(failure))
     }
 
@@ -104,7 +103,7 @@ impl Operator {
                 timeout(STATUS_TIMEOUT, cluster_counters_over(transport, address)).await.ok()?.ok()?;
             Some(counters.into_iter().find(|(name, _)| name == wanted).map_or(V0_1_2, |(_, number)| number))
         };
-        let without_token = credentials::transport(self.cluster.identity.tls()?, None)?;
+        let without_token = self.cluster.identity.transport_with(None)?;
         let numbers = tokio::join!(
             counter(without_token, address, "version_number"),
             counter(self.with_relays.clone(), view.status.client_address.as_str(), "needed_version_number"),

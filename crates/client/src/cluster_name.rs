@@ -1,0 +1,117 @@
+//! A transport that connects only to the servers of a cluster with a given name.
+
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::NAMES;
+use atomix_protocol::nameplate::Nameplate;
+use atomix_protocol::text::brief;
+use atomix_transport::{Connection, FrameReceiver, Listener, Transport, TransportError};
+use bytes::Bytes;
+
+/// The name that a client expects of its cluster.
+#[derive(Clone, Debug)]
+pub struct ExpectedName {
+    /// The result of [`parse_name`](atomix_protocol::nameplate::parse_name).
+    pub name: String,
+    /// Whether servers without a name pass. That suits a replica's clients, which also compare the cluster id.
+    pub accepts_unnamed: bool,
+}
+
+impl ExpectedName {
+    /// Returns a transport that first asks each server for its name, which takes one round trip.
+    #[must_use]
+    pub fn guard(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
+        Arc::new(WithName { inner, expected: self.clone() })
+    }
+}
+
+struct WithName {
+    inner: Arc<dyn Transport>,
+    expected: ExpectedName,
+}
+
+#[async_trait]
+impl Transport for WithName {
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let ExpectedName { name, accepts_unnamed } = &self.expected;
+        let mut connection = self.inner.connect(address).await?;
+        connection.sender.send(&mut vec![Nameplate::default().encode()]).await?;
+        let mut answer = Vec::new();
+        let received = connection.receiver.receive(&mut answer).await;
+        let reason = match answer.first().and_then(Nameplate::decode).map(|plate| plate.name) {
+            Some(Some(theirs)) if theirs == *name => return Ok(connection),
+            Some(Some(theirs)) => {
+                format!("its cluster is named `{theirs}`, not `{name}`: correct the address or the name")
+            }
+            Some(None) if *accepts_unnamed => return Ok(connection),
+            Some(None) => {
+                format!("its cluster has no name: correct the address, or first name the servers `{name}`")
+            }
+            None if *accepts_unnamed => {
+                let connection = self.inner.connect(address).await?;
+                let receiver = Box::new(EarlierRelease { inner: connection.receiver, is_checked: false });
+                return Ok(Connection { receiver, ..connection });
+            }
+            None => match (received?, answer.first().map(Frame::decode)) {
+                (_, Some(Ok(Frame::Refusal(refusal)))) => brief(refusal.detail),
+                _ => "it has not told its cluster's name, which needs a server from 0.1.4 on".into(),
+            },
+        };
+        Err(TransportError::Unreachable { address: address.into(), reason })
+    }
+
+    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+        self.inner.listen(address).await
+    }
+
+    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
+        self.inner.resolve(address).await
+    }
+
+    async fn is_shared(&self, address: &str) -> bool {
+        self.inner.is_shared(address).await
+    }
+
+    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
+        self.inner.addresses(written)
+    }
+
+    fn suits_any_runtime(&self) -> bool {
+        self.inner.suits_any_runtime()
+    }
+
+    fn frame_bytes(&self) -> usize {
+        self.inner.frame_bytes()
+    }
+
+    fn between_clients(&self) -> Option<Arc<dyn Transport>> {
+        Some(self.inner.between_clients().unwrap_or_else(|| self.inner.clone()))
+    }
+}
+
+/// Receiver from a server that has left the question unanswered, as those before 0.1.4 do. A broken connection
+/// looks the same, so the handshake must confirm the release.
+struct EarlierRelease {
+    inner: Box<dyn FrameReceiver>,
+    is_checked: bool,
+}
+
+#[async_trait]
+impl FrameReceiver for EarlierRelease {
+    async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError> {
+        let before = frames.len();
+        let goes_on = self.inner.receive(frames).await?;
+        if !self.is_checked
+            && let Some(Ok(Frame::Hello(hello))) = frames.get(before).map(Frame::decode)
+        {
+            if hello.feature_level >= NAMES {
+                frames.truncate(before);
+                return Err(TransportError::Lost("the server has not told its cluster's name".into()));
+            }
+            self.is_checked = true;
+        }
+        Ok(goes_on)
+    }
+}

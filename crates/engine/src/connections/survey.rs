@@ -1,0 +1,175 @@
+//! Finds other clusters behind the seeds (U7).
+//!
+//! A server asks each seed at which it has no link into its own cluster for its nameplate. No handshake follows, so
+//! a copy of the cluster can neither accept nor refuse it. The answers change only its status.
+
+use core::time::Duration;
+use std::collections::{BTreeMap, BTreeSet};
+
+use atomix_protocol::nameplate::Nameplate;
+use atomix_protocol::status::Status;
+use atomix_protocol::{Address, ClusterId, LinkId, LocalTime};
+use bytes::Bytes;
+
+use super::naming;
+use crate::node::Node;
+use crate::node::links::LinkStage;
+use crate::node::membership::Membership;
+use crate::output::{Notice, Output};
+
+/// Time between two looks at the seeds, and between two questions to another cluster.
+const ROUND: Duration = Duration::from_secs(1);
+/// Time between two questions to any other seed. An answer counts for as long.
+const PAUSE: Duration = Duration::from_secs(4);
+/// Time for which an outnumbered server stays ready. In it, the server learns whether the other cluster is
+/// outnumbered too.
+const GRACE: Duration = Duration::from_secs(3);
+/// Maximum number of clusters that a notice names.
+const MAX_NAMED: usize = 3;
+
+/// What the seeds have answered.
+#[derive(Debug, Default)]
+pub(crate) struct Survey {
+    pub(crate) next_round: Option<LocalTime>,
+    /// The last question to each seed, and its time.
+    questions: BTreeMap<Address, (LinkId, LocalTime)>,
+    /// The seeds that belong to other clusters, and when each has answered.
+    foreign: BTreeMap<Address, (Nameplate, LocalTime)>,
+    /// The other cluster that has most of the seeds, and since when.
+    outnumbered: Option<(ClusterId, LocalTime)>,
+    /// The finding for operators.
+    pub(crate) notice: Option<String>,
+}
+
+impl Survey {
+    pub(crate) fn outnumbered_by(&self) -> Option<ClusterId> {
+        self.outnumbered.map(|(cluster, _)| cluster)
+    }
+
+    pub(crate) fn foreign_seeds(&self) -> u64 {
+        self.foreign.len() as u64
+    }
+
+    fn plates(&self) -> impl Iterator<Item = &Nameplate> {
+        self.foreign.values().map(|(plate, _)| plate)
+    }
+}
+
+/// Returns the cluster in which this server with seeds is a member, or which it has asked to add it.
+fn own_cluster(node: &Node) -> Option<ClusterId> {
+    node.options.autopilot.as_ref()?;
+    match node.membership {
+        Membership::Member { .. } => node.configuration().map(|configuration| configuration.cluster),
+        Membership::Empty { outside_of } => outside_of,
+        _ => None,
+    }
+}
+
+/// Judges the answers so far, and asks the seeds that are due.
+pub(crate) fn on_time(node: &mut Node) {
+    let Some(own) = own_cluster(node) else {
+        node.survey = Survey::default();
+        return;
+    };
+    let now = node.now;
+    if now < *node.survey.next_round.get_or_insert(now + ROUND) {
+        return;
+    }
+    node.survey.next_round = Some(now + ROUND);
+    let unknown = node.options.join.iter().filter(|seed| !leads_into(node, seed, own));
+    let unknown: BTreeSet<Address> = unknown.cloned().collect();
+    node.survey.questions.retain(|seed, _| unknown.contains(seed));
+    node.survey.foreign.retain(|seed, (_, at)| unknown.contains(seed) && now.since(*at) < PAUSE);
+    judge(node, own);
+    for seed in unknown {
+        let pause = if node.survey.foreign.contains_key(&seed) { ROUND } else { PAUSE };
+        let last = node.survey.questions.get(&seed);
+        if last.is_none_or(|(link, at)| node.links.link(*link).is_none() && now.since(*at) >= pause) {
+            let link = node.links.next_id();
+            node.links.insert(link, Some(seed.clone()), LinkStage::Surveying);
+            node.survey.questions.insert(seed.clone(), (link, now));
+            node.push(Output::Dial(link, seed));
+        }
+    }
+}
+
+/// Returns whether a seed is this server, or an open link shows that it belongs to `own`.
+fn leads_into(node: &Node, seed: &Address, own: ClusterId) -> bool {
+    let link = node.peers.targets.get(seed).and_then(|target| target.link);
+    match link.and_then(|link| node.links.stage(link)) {
+        Some(LinkStage::Peer(_)) => true,
+        Some(LinkStage::Forming(hello)) => hello.cluster == Some(own),
+        _ => *seed == node.options.address,
+    }
+}
+
+pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
+    node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
+    naming::send_nameplate(node, id);
+}
+
+/// Takes the only frame of a seed.
+pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
+    let link = node.links.link(id).filter(|link| link.origin.fits(None, None));
+    let seed = link.and_then(|link| link.dialed.clone());
+    node.close(id);
+    let (Some(seed), Some(plate), Some(own)) = (seed, Nameplate::decode(bytes), own_cluster(node)) else {
+        return;
+    };
+    if plate.cluster.is_some_and(|theirs| theirs != own || naming::differs(node, &plate)) {
+        node.survey.foreign.insert(seed, (plate, node.now));
+    } else {
+        node.survey.foreign.remove(&seed);
+    }
+    note_majority(node);
+}
+
+/// Notes the other cluster that has most of the seeds, with at least two servers, unless names tell it from this one.
+fn note_majority(node: &mut Node) {
+    let mut processes: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    for plate in node.survey.plates().filter(|plate| !naming::differs(node, plate)) {
+        processes.entry(plate.cluster).or_default().push(plate.process);
+    }
+    let majority = processes.into_iter().find_map(|(cluster, processes)| {
+        let has_two_servers = processes.windows(2).any(|pair| pair[0] != pair[1]);
+        cluster.filter(|_| has_two_servers && processes.len() * 2 > node.options.join.len())
+    });
+    if majority != node.survey.outnumbered_by() {
+        node.survey.outnumbered = majority.map(|cluster| (cluster, node.now));
+    }
+}
+
+/// Updates the notice, and logs a new one.
+fn judge(node: &mut Node, own: ClusterId) {
+    note_majority(node);
+    let survey = &node.survey;
+    // If the seeds of each cluster name mostly the other one, they show nothing about either.
+    let is_mutual = survey.plates().any(|plate| plate.outnumbered_by == Some(own));
+    let has_lasted = survey.outnumbered.is_some_and(|(_, since)| node.now.since(since) >= GRACE);
+    let finding =
+        if has_lasted && !is_mutual { Status::OUTNUMBERED } else { "the seeds name another cluster" };
+    let notice = (!survey.foreign.is_empty()).then(|| {
+        format!(
+            "{finding}: {}. This server's cluster is {own}: correct the seeds, or stop the cluster that should not run",
+            clusters_in_words(survey)
+        )
+    });
+    if notice != node.survey.notice {
+        node.survey.notice.clone_from(&notice);
+        node.notice(notice.map_or(Notice::OneCluster, Notice::OtherCluster));
+    }
+}
+
+fn clusters_in_words(survey: &Survey) -> String {
+    let mut clusters: BTreeMap<_, (&Address, usize)> = BTreeMap::new();
+    for (seed, (plate, _)) in &survey.foreign {
+        let Some(cluster) = plate.cluster else { continue };
+        clusters.entry((cluster, &plate.name)).or_insert((seed, 0)).1 += 1;
+    }
+    let words = clusters.into_iter().take(MAX_NAMED).map(|((cluster, name), (first, count))| {
+        let name = name.as_ref().map(|name| format!(" (`{name}`)")).unwrap_or_default();
+        let others = if count > 1 { format!(" and {} more", count - 1) } else { String::new() };
+        format!("{cluster}{name} at {first}{others}")
+    });
+    Vec::from_iter(words).join(", ")
+}

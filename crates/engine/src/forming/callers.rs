@@ -1,0 +1,37 @@
+//! An empty server that a member has dialled forms no cluster (U1). Its own seeds may lag, and name only empty servers.
+
+use core::time::Duration;
+
+use atomix_protocol::{ClusterId, LinkId};
+
+use super::Forming;
+use crate::node::Node;
+use crate::node::membership::Membership;
+
+/// Time for which a call without a complete handshake counts. The caller repeats it much sooner.
+const CALL_TIME: Duration = Duration::from_secs(10);
+
+impl Forming {
+    /// Notes the cluster of a server that has dialled this one, but has not taken it for a server of its own. It
+    /// may be a neighbour with a stale address, so it counts only while it goes on dialling.
+    pub(crate) fn note_caller(&mut self, node: &Node, id: LinkId, cluster: Option<ClusterId>) {
+        let is_from_server =
+            node.links.link(id).is_some_and(|link| link.dialed.is_none() && link.origin.fits(None, None));
+        if let (Some(cluster), Membership::Empty { .. }) = (cluster, &node.membership)
+            && is_from_server
+        {
+            self.caller = Some((cluster, node.now + CALL_TIME));
+        }
+    }
+
+    pub(crate) fn forget_caller(&mut self, node: &mut Node) {
+        if self.caller.take_if(|(_, until)| *until <= node.now).is_some() {
+            self.discover(node);
+        }
+    }
+
+    /// Returns the cluster whose member has dialled this server.
+    pub(super) fn called_by(&self) -> Option<ClusterId> {
+        self.met_cluster.or(self.caller.map(|(cluster, _)| cluster))
+    }
+}
