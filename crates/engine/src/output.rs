@@ -297,6 +297,12 @@ pub enum Notice {
     /// This restored server does not lead before all listed servers have answered. The text has cause and
     /// remedy.
     RestoredWaits(String),
+    /// An address leads to another cluster, or may do so. The text has cause and remedy.
+    OtherCluster(String),
+    /// The seeds no longer name another cluster.
+    OneCluster,
+    /// This directory without data has had the identity of another server, and takes a new one.
+    NewIdentity,
     /// A link was refused or given up.
     Refused {
         /// The link.

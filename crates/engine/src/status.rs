@@ -6,6 +6,7 @@ use atomix_protocol::status::{Counters, Status};
 use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKind, ServerId, limits};
 
 use crate::autopilot::arrival::{self, Arrival};
+use crate::connections::naming;
 use crate::forming::{Forming, bootstrap, discovery, joining};
 use crate::members::presence;
 use crate::node::Node;
@@ -57,7 +58,8 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
     }
     status.counters = all_counters(node);
     let disk = node.disk_watch.notice(now);
-    for warning in disk.as_deref().into_iter().chain(access::exposure(node)) {
+    let other_cluster = node.survey.notice.as_deref().into_iter().chain(naming::notice(node));
+    for warning in other_cluster.chain(disk.as_deref()).chain(access::exposure(node)) {
         if !status.notice.is_empty() {
             status.notice += "; ";
         }
@@ -77,6 +79,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("commands_refused_total", node.stats.not_logged),
         ("failure_tolerance", presence::failure_tolerance(node)),
         ("voters_missing", presence::missing_voters(node)),
+        ("foreign_seeds", node.survey.foreign_seeds()),
         ("automatic_roles", node.options.autopilot.is_some().into()),
         ("upgrade_held", node.levels.hold.is_some().into()),
         ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
@@ -149,7 +152,7 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
             format!("no vote yet: cluster {cluster} was asked to add this server")
         }
         (Membership::Empty { outside_of: None }, _) if node.options.autopilot.is_some() => {
-            format!("{NO_VOTE_YET}: {}", discovery::why_waiting(node))
+            format!("{NO_VOTE_YET}: {}", discovery::why_waiting(node, forming))
         }
         (Membership::Empty { outside_of: None }, _) if node.joins() => {
             let asked: Vec<&str> = node.options.join.iter().map(Address::as_str).collect();

@@ -6,6 +6,7 @@ use std::time::Duration;
 use atomix_engine::{AutopilotOptions, Options};
 use atomix_protocol::access::Limit;
 use atomix_protocol::autopilot::{SEEDS, ZONE_BYTES};
+use atomix_protocol::nameplate::parse_name;
 use atomix_protocol::{BootNonce, ClusterId, Incarnation, MemberKind, limits, oversize};
 use atomix_transport::Transport;
 
@@ -104,6 +105,8 @@ pub(crate) fn engine_options(
         // A longer time could overflow the clock.
         hand_over_timeout: options.hand_over_timeout.min(Duration::from_hours(24)),
     });
+    let name = options.cluster_name.as_deref().map(parse_name);
+    engine.cluster_name = name.transpose().map_err(ServerError::Settings)?;
     engine.kind = options.kind;
     engine.priority = options.priority;
     engine.raft.heartbeat = options.heartbeat;

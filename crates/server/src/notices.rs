@@ -152,6 +152,9 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
         Notice::Member { cluster, server } => {
             info!(server = server.0, %cluster, "this server is a member of the cluster")
         }
+        Notice::OtherCluster(problem) => warn!(server, term, "{problem}"),
+        Notice::OneCluster => info!(server, term, "the seeds name only this cluster again"),
+        Notice::NewIdentity => info!("this directory is a copy without data, so it takes a new identity"),
         Notice::Joiner { cluster, asks: true } => {
             info!(%cluster, "joining the cluster; this server has no vote yet")
         }

@@ -1,6 +1,8 @@
 //! What a client reports and how it recovers, when calls, networks or processes fail.
 
 mod cancellation;
+#[cfg(unix)]
+mod cluster_name;
 mod effects;
 mod errors;
 #[cfg(unix)]

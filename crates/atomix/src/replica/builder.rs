@@ -64,6 +64,21 @@ impl ReplicaBuilder {
         self
     }
 
+    /// Sets the name of the cluster. The replica then forms or joins only a cluster of this name, wherever its
+    /// addresses lead. Give each service and each environment its own. The name guards against mistakes, and is
+    /// no secret.
+    ///
+    /// A name has up to 128 ASCII letters, digits and `-_.:/`, and its case does not matter. A running cluster can
+    /// get one in a rolling restart that keeps the data directories.
+    ///
+    /// ```
+    /// let builder = atomix::Replica::builder("10.0.0.7:8701").cluster_name("shop-production");
+    /// ```
+    pub fn cluster_name(mut self, name: impl Into<String>) -> Self {
+        self.server.cluster_name = Some(name.into());
+        self
+    }
+
     /// Sets the session timeout of this replica's own client.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.client.session_timeout = timeout;
@@ -405,7 +420,8 @@ impl ReplicaBuilder {
     /// # async fn example() -> Result<(), atomix::Error> {
     /// use atomix::Replica;
     ///
-    /// let replica = Replica::builder("10.0.0.7:8701").data_dir("data").start("shop.internal:8701").await?;
+    /// let builder = Replica::builder("10.0.0.7:8701").cluster_name("shop-production");
+    /// let replica = builder.data_dir("data").start("shop.internal:8701").await?;
     /// replica.ready().await?;
     /// # Ok(())
     /// # }

@@ -17,9 +17,9 @@ use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
 use crate::output::{Notice, Output};
 
-/// Time between two looks at the seeds, and between two questions to another cluster.
+/// Time between two looks at the seeds.
 const ROUND: Duration = Duration::from_secs(1);
-/// Time between two questions to any other seed. An answer counts for as long.
+/// Time between two questions to a seed that has shown no other cluster. Any answer counts for as long.
 const PAUSE: Duration = Duration::from_secs(4);
 /// Time for which an outnumbered server stays ready. In it, the server learns whether the other cluster is
 /// outnumbered too.
@@ -31,7 +31,7 @@ const MAX_NAMED: usize = 3;
 #[derive(Debug, Default)]
 pub(crate) struct Survey {
     pub(crate) next_round: Option<LocalTime>,
-    /// The last question to each seed, and its time.
+    /// The last question to each seed, and the earliest time of the next one.
     questions: BTreeMap<Address, (LinkId, LocalTime)>,
     /// The seeds that belong to other clusters, and when each has answered.
     foreign: BTreeMap<Address, (Nameplate, LocalTime)>,
@@ -82,9 +82,8 @@ pub(crate) fn on_time(node: &mut Node) {
     node.survey.foreign.retain(|seed, (_, at)| unknown.contains(seed) && now.since(*at) < PAUSE);
     judge(node, own);
     for seed in unknown {
-        let pause = if node.survey.foreign.contains_key(&seed) { ROUND } else { PAUSE };
         let last = node.survey.questions.get(&seed);
-        if last.is_none_or(|(link, at)| node.links.link(*link).is_none() && now.since(*at) >= pause) {
+        if last.is_none_or(|(link, at)| node.links.link(*link).is_none() && *at <= now) {
             let link = node.links.next_id();
             node.links.insert(link, Some(seed.clone()), LinkStage::Surveying);
             node.survey.questions.insert(seed.clone(), (link, now));
@@ -120,6 +119,7 @@ pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
         node.survey.foreign.insert(seed, (plate, node.now));
     } else {
         node.survey.foreign.remove(&seed);
+        node.survey.questions.insert(seed, (id, node.now + PAUSE));
     }
     note_majority(node);
 }

@@ -18,7 +18,7 @@ use self::calls::Calls;
 use self::postponing::Postponed;
 use crate::autopilot::{Autopilot, standing};
 use crate::checksums::Checksums;
-use crate::connections::{Connections, probing};
+use crate::connections::{Connections, probing, survey};
 use crate::digests::OwnDigests;
 use crate::forming::Forming;
 use crate::input::Input;
@@ -230,6 +230,7 @@ impl Engine {
             node.raft.as_ref().and_then(atomix_raft::Raft::next_deadline),
             node.links.next_deadline(),
             node.peers.next_dial(),
+            node.survey.next_round,
             self.forming.next_deadline(),
             self.members.next_deadline(node),
             self.autopilot.next_deadline(),
@@ -269,6 +270,8 @@ impl Engine {
         self.members.report_address(node);
         self.autopilot.on_time(node, &mut self.members);
         standing::observe(node, &self.forming);
+        self.forming.forget_caller(node);
+        survey::on_time(node);
         probing::dial_due(node);
         disk_watch::on_time(node);
         if node.is_lent() {

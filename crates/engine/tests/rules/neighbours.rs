@@ -119,7 +119,7 @@ fn u7_only_the_cluster_with_fewer_seeds_is_not_ready_and_only_meanwhile() {
     set_seeds(&mut world, 3..6, &[0, 1, 2]);
     for _ in 0..12 {
         world.run(SECOND / 2);
-        assert_eq!(ready(&world).len(), 6, "{}", world.describe());
+        assert_eq!(ready(&world).len(), 6, "the clusters stop each other:\n{}", world.describe());
     }
 }
 
