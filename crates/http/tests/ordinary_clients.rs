@@ -53,8 +53,7 @@ async fn a_caller_does_not_break_a_rust_reader_by_accident() {
         (&conditional, "DELETE", "entry/orders?key=7", "", 412),
         (&http, "GET", "ttl/orders?key=7", "", 404),
         (&http, "PUT", "ttl/orders?key=7", r#"{"ttl_ms": 1}"#, 404),
-        (&http, "GET", "entries/orders?from=7", "", 409),
-        (&http, "GET", "events/orders?key=7", "", 409),
+        (&http, "GET", "entries/orders?from=7", "", 200),
         (&http, "GET", "entry/texts?key=7&json_key=true", "", 404),
         (&http, "GET", "entry/texts?key=%227%22", "", 404),
     ] {
@@ -63,6 +62,10 @@ async fn a_caller_does_not_break_a_rust_reader_by_accident() {
     }
     assert_eq!(http.get("/v1/maps/entry/orders?key=8").await.json["detail"], r#"/orders has no key "8""#);
     assert_eq!(orders.entries().await.unwrap(), [(7, 1)]);
+    let watch = http.begin("GET", "/v1/maps/events/orders?key=7", "".into()).await;
+    assert_eq!(watch.status(), 200);
+    let first = watch.into_body().into_data_stream().next().await.unwrap().unwrap();
+    assert!(first.starts_with(b": the map has this key only as JSON"), "{first:?}");
     for query in ["key=7&json_key=false", "key=7", "key=8"] {
         http.put(&format!("/v1/maps/entry/orders?{query}"), 2).await.ok();
     }

@@ -12,7 +12,7 @@ use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
 use utoipa_axum::routes;
 
-use super::spelling::refuse_twin;
+use super::spelling::{hint, with_comment};
 use super::{Map, fenced, key_of, problem};
 use crate::callers::Caller;
 use crate::data::{Freshness, consistency};
@@ -61,6 +61,9 @@ struct EntryPage {
     /// The parameter `page` for the next page. `null` on the last one.
     #[schema(required)]
     next: Option<String>,
+    /// Present on the first page if `json_key` is missing, and the map has the key `from` or `to` only as JSON.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    detail: Option<String>,
 }
 
 #[derive(Serialize, ToSchema)]
@@ -124,7 +127,6 @@ mod cursor {
 /// Returns a page of entries. Pages are no snapshot, but an entry that does not change is on exactly one.
 #[utoipa::path(get, path = "/v1/maps/entries/{*path}", tag = "maps", params(At, Range), responses(
     (status = 200, description = "The page, which is empty if there is no map", body = EntryPage),
-    (status = 409, description = "`json_key` is missing, and the map has the key `from` or `to` only as JSON"),
 ))]
 async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>) -> Result<Json<EntryPage>> {
     let limit = range.limit.unwrap_or(PAGE_ENTRIES);
@@ -132,20 +134,22 @@ async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>
         return Err(Problem::malformed(format!("`limit` must be from 1 to {MAX_PAGE_ENTRIES}")));
     }
     let bounds = range.bounds()?;
-    let read = |map: Map| read_page(map, &path, &range, bounds.clone(), limit);
-    Ok(Json(caller.find(&path, read).await?.unwrap_or_default()))
-}
-
-async fn read_page(map: Map, path: &str, range: &Range, bounds: Bounds, limit: u64) -> Result<EntryPage> {
-    let map = map.with_consistency(consistency(range.consistency));
-    if range.json_key.is_none() && range.page.is_none() {
-        for bound in range.from.iter().chain(&range.to) {
-            refuse_twin(&map, path, &Any::Text(bound.clone())).await?;
+    let read = |map: Map| read_page(map, &range, bounds.clone(), limit);
+    let mut page = caller.find(&path, read).await?.unwrap_or_default();
+    for bound in [&range.from, &range.to] {
+        if let (Some(text), None, None) = (bound, range.json_key, &range.page)
+            && page.detail.is_none()
+        {
+            page.detail = Box::pin(hint(&caller, &path, &Any::Text(text.clone()))).await;
         }
     }
+    Ok(Json(page))
+}
+
+async fn read_page(map: Map, range: &Range, bounds: Bounds, limit: u64) -> Result<EntryPage> {
     // A prefix without an upper bound reaches the keys that are no text.
     let skips_keys = range.prefix.is_some() && bounds.1 == Bound::Unbounded;
-    let entries = range_versioned(&map, bounds);
+    let entries = range_versioned(&map.with_consistency(consistency(range.consistency)), bounds);
     // One more entry shows whether a page follows.
     let entries = if skips_keys { entries } else { entries.limit(limit + 1) };
     let mut entries = if range.backwards == Some(true) { entries.backwards() } else { entries };
@@ -241,7 +245,6 @@ fn event_of(change: MapChange<Any, Any>) -> Result<Event> {
 /// Read the entries after the event `ready`, and again after each `gap`.
 #[utoipa::path(get, path = "/v1/maps/events/{*path}", tag = "maps", params(At, Watch, Resume), responses(
     (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
-    (status = 409, description = "`json_key` is missing, and the map has the key only as JSON"),
 ))]
 async fn watch_map(
     caller: Caller,
@@ -255,12 +258,7 @@ async fn watch_map(
         let map: Map = caller.client().await?.atomix.get(&path).await?;
         let changes = match (key, prefix) {
             (None, None) => map.watch().await?,
-            (Some(key), None) => {
-                if watch.json_key.is_none() {
-                    refuse_twin(&map, &path, key).await?;
-                }
-                map.watch_key(key).await?
-            }
+            (Some(key), None) => map.watch_key(key).await?,
             (None, Some(prefix)) => map.watch_range(Prefix(prefix)).await?,
             (Some(_), Some(_)) => return Err(Problem::malformed("give either `key` or `prefix`")),
         };
@@ -268,11 +266,16 @@ async fn watch_map(
             Some((changes.next().await.map_err(Problem::from).and_then(event_of), changes))
         }))
     };
-    events::stream(
+    let response = events::stream(
         caller.clone(),
         &format!("map {path} {watch:?}"),
         (Content::Changes, resume),
         Box::pin(subscribe),
     )
-    .await
+    .await?;
+    let is_misspelled = match (key, watch.json_key) {
+        (Some(key), None) => Box::pin(hint(&caller, &path, key)).await.is_some(),
+        _ => false,
+    };
+    Ok(if is_misspelled { with_comment(response) } else { response })
 }

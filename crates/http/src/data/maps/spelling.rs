@@ -3,19 +3,23 @@
 use atomix::Consistency;
 use atomix::resource::encoding::Any;
 use atomix::resource::text::brief;
+use axum::body::Body;
+use axum::response::Response;
+use bytes::Bytes;
+use futures_util::{StreamExt as _, stream};
 
 use super::Map;
 use crate::callers::Caller;
 use crate::json::{Data, twin_in};
 use crate::problem::{Code, Problem, Result};
 
-/// Refuses a text that the map lacks, if the map has what the text spells in JSON. It is for a request without
+/// Refuses a text that the map lacks, if the map has what the text spells in JSON. It is for a write without
 /// `json_key`, which would otherwise succeed with the wrong key.
 pub(super) async fn refuse_twin(map: &Map, path: &str, key: &Any) -> Result<()> {
     let Some(twin) = twin_in(key, |key| map.contains_key(key)).await? else { return Ok(()) };
     let (key, twin) = (brief(key), brief(twin));
     let detail = format!(
-        "not done: {path} has the key {twin}, and this request names the text {key}: \
+        "not done: {path} has the key {twin}, and this would add the text {key} beside it: \
         add `json_key=true`, or `json_key=false` if you mean the text"
     );
     Err(Problem::new(Code::Refused, detail))
@@ -39,8 +43,16 @@ pub(super) async fn with_hint(caller: &Caller, path: &str, key: &Any, problem: P
     }
 }
 
-/// Returns `None` also after an error, because the request has its answer already.
-async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<String> {
+/// Begins the events of a misspelled key with a comment. The watch is valid, because the text may be added later.
+pub(super) fn with_comment(events: Response) -> Response {
+    const COMMENT: &[u8] = b": the map has this key only as JSON: for that one, send `json_key=true`\n";
+    let comment = stream::iter([Ok::<_, axum::Error>(Bytes::from_static(COMMENT))]);
+    events.map(|body| Body::from_stream(comment.chain(body.into_data_stream())))
+}
+
+/// Names the spelling in which the map has a missing key. Returns `None` also after an error, because the request
+/// has its answer already.
+pub(super) async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<String> {
     let (other, remedy) = match key {
         Any::Text(text) => (serde_json::from_str::<Data>(text).ok()?.0, "send `json_key=true`"),
         json => (Any::Text(json.to_string()), "send it without quotes, and with `json_key=false`"),
