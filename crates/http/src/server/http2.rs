@@ -167,13 +167,25 @@ impl AsyncRead for Inspected {
         while this.held.is_empty() || this.cleared == 0 {
             let start = buffer.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
-            let arrived = &buffer.filled()[start..];
+            let arrived = &mut buffer.filled_mut()[start..];
             if !this.is_http2 || arrived.is_empty() {
                 return Poll::Ready(Ok(()));
             }
-            this.held.extend_from_slice(arrived);
-            buffer.set_filled(start);
-            this.cleared = authority::repair(&mut this.held, this.cleared);
+            if this.held.is_empty() {
+                // The bytes stay in hyper's buffer, except for a frame whose head or headers are incomplete.
+                let next = authority::repair(arrived, this.cleared);
+                let length = next.min(arrived.len());
+                this.held.extend_from_slice(&arrived[length..]);
+                this.cleared = next - length;
+                buffer.set_filled(start + length);
+                if length > 0 {
+                    return Poll::Ready(Ok(()));
+                }
+            } else {
+                this.held.extend_from_slice(arrived);
+                buffer.set_filled(start);
+                this.cleared = authority::repair(&mut this.held, 0);
+            }
         }
         let length = this.held.len().min(this.cleared).min(buffer.remaining());
         buffer.put_slice(&this.held[..length]);
