@@ -265,7 +265,10 @@ impl Session<'_> {
         sleep(self.millis(if self.one_in(8) { 6_000 } else { 500 })).await;
         let valid_until = self.model.valid_until(reliance);
         self.end(TASKS);
-        let verb = ["done", "done", "fail", "release"][self.process.random(0..4) as usize];
+        let verb = ["done", "commit", "fail", "release"][self.process.random(0..4) as usize];
+        if verb == "commit" {
+            return self.commit(task, &reply.json, valid_until).await;
+        }
         let report = self.request(format!("POST /v1/tasks/{verb}{TASKS}?grant={}", reply.json["grant"]));
         let reply = self.persist(&report).await?;
         if reply.status != 204 {
@@ -274,9 +277,41 @@ impl Session<'_> {
                 "task {task} is lost in its validity: {reply:?}"
             );
         } else if verb == "done" {
-            assert_eq!(self.model.done.borrow_mut().insert(task, now()), None, "task {task} is done twice");
-            self.model.note_success(self.process.name(), TASKS);
+            self.note_done(task);
         }
         Ok(())
+    }
+
+    /// Completes a task in a transaction, which also adds 1 to a counter of this take.
+    async fn commit(&self, task: u64, take: &Value, valid_until: Duration) -> Result<(), Ended> {
+        let counter = format!("/commits/{}", take["token"]);
+        let effects = [
+            json!({"op": "long add", "path": counter, "value": 1}),
+            json!({"op": "tasks done", "path": TASKS, "token": take["token"]}),
+        ];
+        let request = Request {
+            line: "POST /v1/transactions".into(),
+            headers: format!("idempotency-key: {counter}\r\n"),
+            body: json!({"then": effects}).to_string(),
+        };
+        self.model.commits.borrow_mut().insert(counter.clone(), (task, None));
+        let reply = self.persist(&request).await?;
+        self.model.commits.borrow_mut().insert(counter, (task, Some(reply.status == 200)));
+        if reply.status == 200 {
+            mark("task committed");
+            self.note_done(task);
+        } else {
+            assert_eq!(reply.json["unmet"], "then[1]", "{reply:?}");
+            assert!(
+                valid_until <= now() || self.is_targeted(),
+                "task {task} is lost within its validity: {reply:?}"
+            );
+        }
+        Ok(())
+    }
+
+    fn note_done(&self, task: u64) {
+        assert_eq!(self.model.done.borrow_mut().insert(task, now()), None, "task {task} is done twice");
+        self.model.note_success(self.process.name(), TASKS);
     }
 }

@@ -17,6 +17,7 @@ mod model;
 mod request;
 mod rival;
 
+use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -37,6 +38,7 @@ const MARKS: &[&str] = &[
     "permit",
     "leadership",
     "task",
+    "task committed",
     "granted after a wait",
     "renewed at another gateway",
     "turn skipped",
@@ -72,7 +74,7 @@ fn l31_no_two_holders_overlap_within_their_validity() {
                 assert!(now() < deadline, "silent callers have left {leftover}");
                 sleep(Duration::from_millis(500)).await;
             }
-            Ok(())
+            check_commits(&atomix, &model).await
         });
     });
 }
@@ -102,6 +104,21 @@ fn deploy(world: &mut World) {
 async fn serve(process: &Process, reception: Reception) -> Result {
     let listener = process.bind(&format!("{}:80", process.name()))?;
     Ok(axum::serve(listener, Gateway::builder(reception).build().router()).await?)
+}
+
+/// Checks that each transaction has counted as its caller was told, and that no task has ended twice.
+async fn check_commits(atomix: &Atomix, model: &Model) -> Result {
+    let commits = model.commits.borrow().clone();
+    let mut done = BTreeSet::from_iter(model.done.borrow().keys().copied());
+    for (path, (task, is_applied)) in commits {
+        let count = atomix.long(&path).await?.get().await?;
+        let is_right = match is_applied {
+            Some(is_applied) => count == i64::from(is_applied),
+            None => count == 0 || (count == 1 && done.insert(task)),
+        };
+        assert!(is_right, "task {task} has not counted exactly once: {path} is {count} after {is_applied:?}");
+    }
+    Ok(())
 }
 
 /// Describes something that a caller still has.

@@ -32,7 +32,12 @@ pub(crate) struct Model {
     pub(crate) targeted: RefCell<BTreeSet<u64>>,
     /// The time at which a worker has learned that each task is done.
     pub(crate) done: RefCell<BTreeMap<u64, Duration>>,
+    /// The transactions that were to complete a task, by the paths of their counters.
+    pub(crate) commits: RefCell<BTreeMap<String, Commit>>,
 }
+
+/// The task of a transaction, and whether that was applied. `None` if its caller has no answer.
+type Commit = (u64, Option<bool>);
 
 /// One use of a grant, from its request to its release.
 #[derive(Debug)]
