@@ -22,7 +22,7 @@ pub struct Limits {
     /// may first need answers for its session and its resource.
     pub operation_time: Duration,
     /// Maximum number of callers with different tokens or certificates: 1,024. Each has a session in the cluster.
-    /// As many sessions, but at least 128, may be opening at one time, because each needs a connection meanwhile.
+    /// Until an upgrade from 0.1.2 is final, it also limits `sessions`, but not below 128: each then has a connection.
     pub callers: usize,
     /// Maximum number of sessions of callers that this gateway has opened: 8,192. One token or certificate gets half
     /// of them, and one program without either seven eighths. Each is a session in the cluster.

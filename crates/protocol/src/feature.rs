@@ -120,7 +120,7 @@ features! {
     /// Resources learn of each new leader in its first entry.
     LeaderChanges: "(0.1.3 leader changes)", V0_1_3, Registry;
     /// A grant passes over a gateway's caller that has stopped waiting, and a silent holder is protected once.
-    /// A caller's session belongs to its client's name, and a transaction can complete its task.
+    /// A delegated session belongs to its client's name, if it has one, and a transaction can complete its task.
     AbsentCallers: "(0.1.4 absent callers)", V0_1_4, Registry;
     /// A worker or a shard's owner counts as faulty only if the same work has succeeded elsewhere.
     /// A rerun replaces the value of a waiting task, and an interruption uses up a task's single attempt.

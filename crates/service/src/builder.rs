@@ -131,8 +131,8 @@ fn start_http(
 }
 
 fn gateway(replica: &Replica, args: &Flags) -> Gateway {
-    // Each caller takes up to two descriptors: both ends of a connection to this server. So does a session while
-    // it opens, and the limit of callers bounds those too.
+    // Each caller takes up to two descriptors: both ends of a connection to this server. So does a session that is
+    // bound to this server, and the limit of callers bounds those too.
     let max = ConnectionLimits::default().usable_connections() / 2;
     let mut limits = Limits::default();
     limits.callers = limits.callers.min(max);

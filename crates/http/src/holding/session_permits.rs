@@ -11,8 +11,10 @@ use crate::Limits;
 use crate::callers::Caller;
 use crate::problem::Result;
 
-/// Permits of a gateway that allows only few callers. One caller may be a fleet that starts at once.
-const MIN_PERMITS: usize = 128;
+/// Maximum number of sessions that open at one time. Each needs a connection meanwhile.
+pub(super) const MAX_OPENINGS: usize = 64;
+/// Permits of a gateway that allows only few callers. The share of one account covers all openings.
+const MIN_PERMITS: usize = 2 * MAX_OPENINGS;
 
 /// The callers whose sessions count together: those with one token or certificate. Without either, those with one
 /// `program`, or else with one address.

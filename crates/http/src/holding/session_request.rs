@@ -13,12 +13,13 @@ use atomix::{Atomix, Host, ResourceError, Session};
 use axum::extract::FromRequestParts;
 use axum::http::HeaderName;
 use axum::http::request::Parts;
+use tokio::sync::Semaphore;
 use tokio::time::timeout;
 use utoipa::IntoParams;
 
 use super::grant::{Ending, Grant, Kind, Renewal, Wanted};
 use super::rejection::Rejection;
-use super::session_permits::{Account, SessionPermit, SessionPermits};
+use super::session_permits::{Account, MAX_OPENINGS, SessionPermit, SessionPermits};
 use super::{bound, delegated, refusals};
 use crate::Limits;
 use crate::callers::Caller;
@@ -40,6 +41,8 @@ pub(crate) struct Sessions {
     /// A random number of this gateway.
     pub(super) gateway: u64,
     permits: SessionPermits,
+    /// Lets a fleet that starts at once wait for its sessions.
+    openings: Semaphore,
     /// The number of the next poll in a delegated session.
     pub(super) next_poll: AtomicU64,
     bound: bound::Table,
@@ -68,13 +71,23 @@ impl Sessions {
     pub(crate) fn new(limits: &Limits) -> Self {
         let gateway = RandomState::new().hash_one(());
         let permits = SessionPermits::new(limits);
-        Sessions { gateway, permits, next_poll: AtomicU64::new(0), bound: bound::Table::new(gateway) }
+        Sessions {
+            gateway,
+            permits,
+            openings: Semaphore::new(MAX_OPENINGS),
+            next_poll: AtomicU64::new(0),
+            bound: bound::Table::new(gateway),
+        }
     }
 
     /// Opens a delegated session, or a bound one if the cluster has no such sessions yet.
     pub(super) async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Opened> {
-        let connection = Connection::open(caller, ttl, reported).await.map_err(Problem::of_read)?;
         let max_wait = caller.shared.limits.operation_time;
+        let Ok(Ok(_turn)) = timeout(max_wait, caller.shared.sessions.openings.acquire()).await else {
+            let detail = "earlier new sessions still wait for the cluster: retry, or use another server";
+            return Err(Problem::new(Code::Unavailable, detail));
+        };
+        let connection = Connection::open(caller, ttl, reported).await.map_err(Problem::of_read)?;
         let is_available =
             match timeout(max_wait, delegation::is_available::<LockState>(&*connection.cluster)).await {
                 Ok(Err(ResourceError::UnknownKind(_))) => {

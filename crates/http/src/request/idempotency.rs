@@ -84,7 +84,10 @@ pub(super) fn undecided(problem: Problem) -> Response {
     if problem.code.effect() != Outcome::NotDone || matches!(problem.code, Code::Malformed | Code::TooLarge) {
         return problem.into_response();
     }
-    let detail = format!("{}; an earlier request with this key may have taken effect", problem.detail);
+    let mut detail = format!("{}; an earlier request with this key may have taken effect", problem.detail);
+    if matches!(problem.code, Code::Unauthenticated | Code::Forbidden) {
+        detail += ", and a retry with another token would be a new write";
+    }
     Problem::new(problem.code, detail).with_fields(json!({ "effect": Outcome::Unknown }))
 }
 

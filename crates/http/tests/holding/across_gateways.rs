@@ -3,6 +3,8 @@
 use atomix::coordination::legacy::lock::LockState;
 use atomix::resource::Handle;
 use atomix::{Cluster, Right, SessionId, Sharing, new_token};
+use atomix_http::Limits;
+use futures_util::future::join_all;
 use serde_json::json;
 
 use super::{
@@ -271,4 +273,12 @@ async fn l31_a_session_outlasts_its_token_once_the_upgrade_is_final() {
         assert_eq!(new.put(CURRENT, "").await.ok()["grants"][0]["token"], grant["token"]);
         new.delete(&format!("{LOCK}?grant={}", grant["grant"])).await.ok();
     }
+}
+
+#[tokio::test]
+async fn a_fleet_opens_its_sessions_at_once() {
+    let mut limits = Limits::default();
+    limits.callers = 8;
+    let world = World::with(1, |gateway| gateway.limits(limits)).await;
+    join_all((0..130).map(|_| session(&world.http, LONG))).await;
 }
