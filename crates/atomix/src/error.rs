@@ -104,7 +104,7 @@ pub enum Error {
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Settings(reason) => write!(f, "{reason}"),
+            Self::Settings(text) | Self::Refused(text) => f.write_str(text),
             Self::DataDirectory { path, problem, reason } => {
                 write!(f, "data directory {}: {problem}: {reason}", path.display())
             }
@@ -122,7 +122,6 @@ impl fmt::Display for Error {
             }
             Self::Stopped(reason) => write!(f, "the server has stopped: {reason}"),
             Self::SessionEnded => write!(f, "the session has ended"),
-            Self::Refused(reason) => write!(f, "{reason}"),
             Self::Lost(error) => fmt::Display::fmt(error, f),
             Self::StreamEnded(error) => fmt::Display::fmt(error, f),
             Self::Resource(error) => fmt::Display::fmt(error, f),

@@ -2,7 +2,6 @@
 
 use std::fmt::{self, Display};
 
-use atomix_protocol::text::brief;
 use atomix_protocol::{Effect, HasEffect, limits};
 use atomix_session::{NotDone, SessionError};
 
@@ -137,16 +136,14 @@ impl fmt::Display for ResourceError {
             Self::OtherConfiguration { path, wanted, found } => {
                 write!(f, "{path} was created with the configuration {found}, not {wanted}")
             }
-            Self::Stopped(reason) => write!(f, "{reason}"),
+            Self::Stopped(text) | Self::Done(text) | Self::Declined(text) => f.write_str(text),
             Self::Deleted => write!(f, "the resource was deleted"),
             Self::InUse(path) => write!(f, "{path} is in use"),
             Self::NotOpen => write!(f, "the resource is not open in this session"),
             Self::NotUnderstood { kind, operation } => {
                 write!(f, "the cluster does not understand operation {operation} of a {kind}")
             }
-            Self::Done(reason) => write!(f, "{reason}"),
             Self::PartlyDone(reason) => write!(f, "partly done: {reason}"),
-            Self::Declined(reason) => write!(f, "{reason}"),
             Self::Fenced(reason) => write!(f, "refused: {reason}"),
         }
     }
@@ -310,83 +307,6 @@ impl From<SessionError> for ResourceError {
             SessionError::NotDone(reason) => ResourceError::NotDone(reason),
             SessionError::Unknown(reason) => ResourceError::Unknown(reason),
             other => ResourceError::with_effect_of(&other),
-        }
-    }
-}
-
-/// Why a call that the resource can refuse has no result.
-///
-/// ```
-/// use atomix_resource::CallError;
-///
-/// /// The resource's own refusal.
-/// #[derive(Debug, PartialEq)]
-/// struct SoldOut;
-///
-/// fn describe(error: &CallError<SoldOut>) -> &'static str {
-///     match error {
-///         CallError::Refused(SoldOut) => "sold out",
-///         error if error.is_unknown() => "it may have been done",
-///         _ => "not done",
-///     }
-/// }
-///
-/// assert_eq!(describe(&CallError::Refused(SoldOut)), "sold out");
-/// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum CallError<E> {
-    /// The resource has refused the operation.
-    Refused(E),
-    /// There is no reply.
-    Resource(ResourceError),
-}
-
-/// A long refusal is shortened.
-impl<E: Display> Display for CallError<E> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            CallError::Refused(refusal) => write!(f, "refused: {}", brief(refusal)),
-            CallError::Resource(error) => error.fmt(f),
-        }
-    }
-}
-
-impl<E: fmt::Debug + Display> std::error::Error for CallError<E> {
-    fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
-        match self {
-            CallError::Refused(_) => None,
-            CallError::Resource(error) => error.source(),
-        }
-    }
-}
-
-impl<E> From<ResourceError> for CallError<E> {
-    fn from(error: ResourceError) -> Self {
-        CallError::Resource(error)
-    }
-}
-
-impl<E> CallError<E> {
-    /// Returns whether the operation certainly was not done, and never will be. That is so after a refusal
-    /// too.
-    #[must_use]
-    pub fn is_not_done(&self) -> bool {
-        self.effect() == Effect::NotDone
-    }
-
-    /// Returns whether it is unknown if the operation was done, or may yet be.
-    #[must_use]
-    pub fn is_unknown(&self) -> bool {
-        self.effect() == Effect::Unknown
-    }
-}
-
-impl<E> HasEffect for CallError<E> {
-    fn effect(&self) -> Effect {
-        match self {
-            CallError::Refused(_) => Effect::NotDone,
-            CallError::Resource(error) => error.effect(),
         }
     }
 }

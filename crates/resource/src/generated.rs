@@ -8,9 +8,10 @@ use serde::de::DeserializeOwned;
 
 pub use serde;
 
+use crate::call_error::CallError;
 use crate::client::call::Call;
 pub use crate::encoding::outline::Outline;
-use crate::error::{CallError, ResourceError};
+use crate::error::ResourceError;
 pub use crate::state::required::{Form, HasDefault, LacksDefault, Probe, Required};
 use crate::transaction::{Read, TransactionError, describe};
 

@@ -101,6 +101,7 @@
 extern crate self as atomix_resource;
 
 mod audit_log;
+mod call_error;
 mod client;
 #[doc(hidden)]
 pub mod delegation;
@@ -154,6 +155,7 @@ pub use atomix_session::{
 pub use bytes::Bytes;
 pub use imbl::{OrdMap, OrdSet, Vector};
 
+pub use crate::call_error::CallError;
 pub use crate::client::call::Call;
 pub use crate::client::configuration::{open_checked, open_configured};
 pub use crate::client::current_or_legacy::CurrentOrLegacy;
@@ -168,7 +170,7 @@ pub use crate::client::value_watch::{ValueWatch, WatchEvent};
 pub use crate::client::view::{Content, Fact, View, ViewChange, ViewChanges};
 pub use crate::client::{management, stream};
 pub use crate::encoding::Encoding;
-pub use crate::error::{CallError, ResourceError};
+pub use crate::error::ResourceError;
 #[expect(deprecated, reason = "programs of earlier releases use these names")]
 pub use crate::legacy::{Following, News, Renewed, Replaced};
 pub use crate::opaque::Opaque;

@@ -55,7 +55,8 @@
 
 pub use atomix_macros::resource;
 
-pub use crate::error::{CallError, ResourceError};
+pub use crate::call_error::CallError;
+pub use crate::error::ResourceError;
 pub use crate::fencing::FencedHandle;
 pub use crate::opaque::Opaque;
 pub use crate::registry::Registry;

@@ -9,8 +9,9 @@ use atomix_session::Session;
 
 use super::op::{Add, AddToken, Clear, List, Listing, PermissionRefusal, Remove, RemoveToken, Rule, hash};
 use super::state::{PATH, Permissions};
+use crate::call_error::CallError;
 use crate::client::handle::{Handle, ResourceHandle, open};
-use crate::error::{CallError, ResourceError};
+use crate::error::ResourceError;
 
 /// Minimum length of a token in bytes. A shorter one could be guessed.
 const MIN_TOKEN: usize = 16;
