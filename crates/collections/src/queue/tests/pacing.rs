@@ -85,25 +85,30 @@ fn logs_of_released_versions_slow_workers_down_by_their_own_rules() {
 }
 
 #[test]
-fn a_worker_whose_handler_finds_no_room_slows_down_and_uses_no_attempt() {
+fn tasks_that_find_no_room_use_no_attempt_and_hold_up_no_other() {
     let loopback = loopback();
     let tasks = numbers(&loopback, defaults().attempts(2));
-    ready(tasks.submit_all(0..100)).unwrap();
-    let (runs, is_full) = (Cell::new(0), Cell::new(true));
-    let mut worker = pin!(tasks.work(async |_| {
-        runs.set(runs.get() + 1);
-        if is_full.get() { Err(QueueError::Full) } else { Ok(()) }
-    }));
-    let mut run = |seconds| {
-        for _ in 0..10 * seconds {
-            assert!(poll(&mut worker).is_pending());
-            loopback.advance(100 * MS);
+    ready(tasks.submit_all([0; 10])).unwrap();
+    let (failures, done, is_full) = (Cell::new(0), Cell::new(0), Cell::new(true));
+    let mut worker = pin!(tasks.work(async |task: u8| {
+        if task == 0 && is_full.get() {
+            failures.set(failures.get() + 1);
+            return Err(QueueError::Full);
         }
-    };
-    run(60);
-    assert!((30..70).contains(&runs.get()), "{runs:?}");
+        done.set(done.get() + 1);
+        Ok(())
+    }));
+    let mut run = || (0..50).for_each(|_| assert!(poll(&mut worker).is_pending()));
+    for healthy in 1..=60 {
+        ready(tasks.submit(&1)).unwrap();
+        run();
+        assert_eq!(done.get(), healthy);
+        loopback.advance(SECOND);
+    }
+    assert!((50..=80).contains(&failures.get()), "the delay grows despite other successes: {failures:?}");
     is_full.set(false);
-    run(35);
+    loopback.advance(30 * SECOND);
+    run();
     assert_eq!(ready(tasks.counts()), Ok(TaskCounts::default()));
 }
 

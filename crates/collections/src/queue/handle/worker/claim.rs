@@ -90,9 +90,6 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
 
     /// Requests a task until there is one, or until no request can succeed any more.
     pub(super) async fn next_claim(&self, claimant: &Claimant) -> Result<TaskClaim, QueueError> {
-        if let Some(end) = self.shortage.pause_end() {
-            self.handle().session().sleep_until(end).await;
-        }
         persist(self.requests(), || self.claim(claimant, Wait::Forever, None)).await
     }
 
@@ -187,7 +184,7 @@ impl TaskClaim {
     pub(super) fn report(self, result: Result<(), Failure>) -> Report {
         let Inner { queue, request, completion, .. } = &*self.attempt.0;
         if result.is_ok() {
-            self.shortage.end();
+            self.shortage.note_success(self.attempt.id());
         }
         if completion.is_done() {
             self.hold.ended();
@@ -216,11 +213,9 @@ impl TaskClaim {
             // A reader of a JSON log may round the number.
             tracing::warn!(queue, task, attempt, error = text, task_text = %task, "a worker has not done its task");
         }
-        if is_shortage {
-            let delay = self.shortage.note(self.hold.session().now());
-            if !self.is_single_attempt() {
-                retry = Retry::Postponed(milliseconds(delay));
-            }
+        if is_shortage && !self.is_single_attempt() {
+            let delay = self.shortage.note_failure(self.attempt.id(), self.hold.session().now());
+            retry = Retry::Postponed(milliseconds(delay));
         }
         Fail { request: self.attempt.0.request, error: text, retry }
     }

@@ -32,7 +32,7 @@ static FURTHER_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new()
 ///
 /// A full quota, disk or queue of Atomix is no fault of the task. `?` [postpones](Failure::postpone) the task for
 /// such an error, and for any error that has it as a source. While the shortage lasts, that delay grows from 1 s to
-/// 30 s, and the worker slows down. In a queue with a single attempt, the task is dead instead.
+/// 30 s. Other tasks go on. In a queue with a single attempt, the task is dead instead.
 ///
 /// ```
 /// use std::time::Duration;
@@ -60,8 +60,8 @@ impl Failure {
     /// Creates a failure from anything that has a text. Above 1,024 bytes, the queue keeps its beginning and
     /// its end, because a traceback has its cause in the last line.
     ///
-    /// This finds a shortage in Atomix's errors, also in boxed ones. For an error type of your own, use `?` or
-    /// `Failure::from`, which can follow its sources.
+    /// This finds a shortage in Atomix's errors, also in boxed ones. For `anyhow` or a type of your own, use `?`
+    /// or `Failure::from`, which can follow its sources.
     #[must_use]
     pub fn new(error: impl Display) -> Self {
         let is_shortage = Failure::of_known(&error).is_some_and(|known| known.is_shortage);

@@ -1,43 +1,48 @@
-//! The pace of a worker whose handlers meet backpressure from Atomix.
+//! The delay of tasks whose handlers meet backpressure from Atomix.
 //!
-//! Such attempts do not count. Without pauses, the worker would repeat their side effects as fast as it can.
+//! Such attempts do not count, so the queue's backoff would not grow. The worker itself never pauses, because its
+//! next task may not need what is full.
 
+use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use atomix_resource::LocalTime;
+use atomix_resource::{Index, LocalTime};
 
 const MIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30);
-/// A worker's pause between two tasks is this part of a task's delay.
-const PAUSES_PER_DELAY: u32 = 10;
+const MAX_REMEMBERED_TASKS: usize = 1024;
 
-/// The first and the last failure from backpressure since the last success. Clones share them.
+/// The shortage that a worker has met, if any. Clones share it.
 #[derive(Clone, Default)]
-pub(in crate::queue::handle) struct Shortage(Arc<Mutex<Option<(LocalTime, LocalTime)>>>);
+pub(in crate::queue::handle) struct Shortage(Arc<Mutex<Option<Failures>>>);
 
-fn delay((first, last): (LocalTime, LocalTime)) -> Duration {
-    last.since(first).clamp(MIN_DELAY, MAX_DELAY)
+struct Failures {
+    first: LocalTime,
+    last: LocalTime,
+    tasks: BTreeSet<Index>,
 }
 
 impl Shortage {
-    fn lock(&self) -> MutexGuard<'_, Option<(LocalTime, LocalTime)>> {
+    fn lock(&self) -> MutexGuard<'_, Option<Failures>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Notes a failure. Returns the delay of its task, which is as long as the shortage has lasted.
-    pub(super) fn note(&self, now: LocalTime) -> Duration {
-        let mut failures = self.lock();
-        let first = failures.map_or(now, |(first, _)| first);
-        delay(*failures.insert((first, now)))
+    /// Returns the delay of the task, which is as long as the shortage has lasted.
+    pub(super) fn note_failure(&self, task: Index, now: LocalTime) -> Duration {
+        let mut shortage = self.lock();
+        // Other workers may have done all tasks of an earlier shortage.
+        shortage.take_if(|failures| now.since(failures.last) > 2 * MAX_DELAY);
+        let failures = shortage.get_or_insert(Failures { first: now, last: now, tasks: BTreeSet::new() });
+        failures.last = now;
+        if failures.tasks.len() < MAX_REMEMBERED_TASKS {
+            failures.tasks.insert(task);
+        }
+        now.since(failures.first).clamp(MIN_DELAY, MAX_DELAY)
     }
 
-    pub(super) fn end(&self) {
-        *self.lock() = None;
-    }
-
-    /// Returns the time before which the worker requests no task.
-    pub(super) fn pause_end(&self) -> Option<LocalTime> {
-        self.lock().map(|(first, last)| last + delay((first, last)) / PAUSES_PER_DELAY)
+    /// Only a task that has met the shortage shows that it is over.
+    pub(super) fn note_success(&self, task: Index) {
+        self.lock().take_if(|failures| failures.tasks.contains(&task));
     }
 }
