@@ -9,9 +9,9 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// to 5 minutes.
 ///
 /// The queue stores its settings, and keeps them while it is empty. A program that opens it with the default
-/// settings, as a producer does, accepts all that concern workers, which is all but a capacity. One that opens it
-/// with others gets an error that names both, unless the queue has the default ones, or is empty and no client
-/// has it open. `atomix.get(path)` accepts any settings.
+/// settings, as a producer does, accepts any that have no capacity. Any other difference is an error that names
+/// both, unless the queue has the default settings, was configured, or is empty and no client has it open.
+/// `atomix.get(path)` accepts any settings.
 /// [`configure`](super::DistributedTaskQueue::configure) changes them at any time.
 ///
 /// ```

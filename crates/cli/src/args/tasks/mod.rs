@@ -49,6 +49,7 @@ command is ended, and `tasks run` exits with 5.
 
 At SIGTERM, the command may finish, and its result counts. A second signal, or --stop-timeout, ends it and gives the task back without using
 up an attempt. SIGINT, SIGHUP and SIGQUIT go to the command, and give the task back too. After any of these signals the exit code is 130.
+A task with a single attempt is dead instead of given back.
 All else is as with `atomix lock run`.")]
     Run {
         #[command(flatten)]
@@ -70,7 +71,7 @@ Each command runs as with `atomix tasks run`, but without standard input. The wo
 outage of the cluster, it connects again. If the command can't be started, it gives the task back and exits with 2.
 
 At SIGTERM, SIGINT, SIGHUP or SIGQUIT, the worker takes no new task, waits for its commands, and exits with 0. A second signal, or
---stop-timeout, ends them and gives their tasks back without using up an attempt.")]
+--stop-timeout, ends them and gives their tasks back without using up an attempt. A task with a single attempt is dead instead.")]
     Work {
         #[command(flatten)]
         at: At,

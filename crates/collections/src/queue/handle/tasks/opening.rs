@@ -30,7 +30,10 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
         return Ok(());
     }
     let path = handle.path().to_owned();
-    let wanted = brief(wanted);
+    let wanted = match own {
+        Some(_) => brief(wanted),
+        None => "the default one, which has no capacity (`atomix.get(path)` accepts any)".into(),
+    };
     let found = brief(found);
     if !status(handle).await?.overview.is_configured {
         return Err(ResourceError::OtherConfiguration { path, wanted, found });
