@@ -16,7 +16,7 @@ use super::{BYTES_PER_ENTRY, Queue, decide};
 use crate::queue::op::{Assignment, Given, Item, Reader, Retry, Returned, Ticket};
 use crate::queue::settings::Timing;
 
-/// Pause before the queue checks again whether a congested session can get items.
+/// Pause before the queue checks again whether a session is congested or awaits a trial.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often a task may be interrupted before that counts as an attempt. Otherwise a task that hangs would
@@ -84,6 +84,7 @@ impl Queue {
         let asks_once = matches!(wait, Wait::No | Wait::Milliseconds(0));
         if is_first
             && (asks_once || !self.is_resting(taker.session, cx.time()))
+            && (asks_once || !self.awaits_trial(taker.session, cx.time()))
             && self.is_open(cx.time())
             && !cx.is_expelled(taker.session)
             && let Some(item) = self.hand_out(cx, taker, claim)
@@ -117,6 +118,7 @@ impl Queue {
             let reader = self.extension.claims.get(taker).copied().unwrap_or(Reader::ANY);
             is_reachable(cx, taker)
                 && !self.is_resting(taker.session, cx.time())
+                && !self.awaits_trial(taker.session, cx.time())
                 && self.waiting.next(reader, cx.time()).is_some()
         })
     }
@@ -128,9 +130,12 @@ impl Queue {
         while self.has_task(cx) {
             let Some(taker) = self.next_taker(cx) else {
                 // An expelled session stays out of reach, so a later check would find the same.
-                let may_return = |taker: Caller| !is_reachable(cx, &taker) && !cx.is_expelled(taker.session);
-                let has_unreachable_taker = self.takers.commands().any(may_return);
-                if has_unreachable_taker && self.rest.is_none() {
+                let may_return = |taker: Caller| {
+                    (!is_reachable(cx, &taker) || self.awaits_trial(taker.session, cx.time()))
+                        && !cx.is_expelled(taker.session)
+                };
+                let needs_check = self.takers.commands().any(may_return);
+                if needs_check && self.rest.is_none() {
                     self.rest = Some(cx.set_timer_after(CONGESTION_PAUSE));
                 }
                 break;
@@ -295,7 +300,7 @@ impl Queue {
         };
         if let Some(mut task) = self.in_hand.remove(&id) {
             if cx.is_on(Feature::Evidence) {
-                self.health.note_failure(owner.session, id, cx.index());
+                self.note_failure(cx, owner.session, id, &task);
             } else {
                 self.note_legacy_failure(cx, owner.session, &task);
             }

@@ -2,6 +2,9 @@
 //!
 //! Each such task is a *proof*, and adds to the worker's penalty. Pauses use the penalty up, so they cease
 //! without new proofs. One success clears the worker.
+//!
+//! A worker that fails fast could use up all attempts before the first proof. So the last attempt of a task that it
+//! has failed is a *trial*, for which other workers have precedence.
 
 use std::time::Duration;
 
@@ -15,6 +18,8 @@ const MIN_PROOFS: u32 = 3;
 const PENALTY_FACTOR: u32 = 4;
 /// Each pause takes half of the penalty, so a repaired worker waits for half of this at most.
 const MAX_PENALTY: Duration = Duration::from_secs(10);
+/// Time for which a due trial waits for another worker.
+pub(super) const TRIAL_WAIT: Duration = Duration::from_secs(5);
 /// A queue does not hear of the end of a session that has closed its handle, so the oldest streak makes room.
 const MAX_STREAKS: usize = 128;
 
@@ -35,6 +40,8 @@ pub(super) struct Streak {
     pub(super) proofs: u32,
     /// Whether it has failed again after enough proofs. Otherwise a shared dependency may have recovered.
     is_sick: bool,
+    /// Whether it has failed a last attempt. That ends the trials, so bad tasks can't keep it waiting.
+    has_killed: bool,
     penalty: Duration,
     resumes_at: ClusterTime,
 }
@@ -42,6 +49,17 @@ pub(super) struct Streak {
 impl Health {
     pub(super) fn is_resting(&self, worker: SessionId, now: ClusterTime) -> bool {
         self.streaks.get(&worker).is_some_and(|streak| now < streak.resumes_at)
+    }
+
+    pub(super) fn has_streak(&self, worker: SessionId) -> bool {
+        self.streaks.contains_key(&worker)
+    }
+
+    /// Returns whether another worker's success at the task would be a proof that is worth a wait.
+    pub(super) fn needs_trial(&self, worker: SessionId, task: Index) -> bool {
+        let Some(&(other, entry)) = self.failures.get(&task) else { return false };
+        other == worker
+            && self.streaks.get(&worker).is_some_and(|streak| streak.since <= entry && !streak.has_killed)
     }
 
     pub(super) fn pause_ends(&self) -> impl Iterator<Item = ClusterTime> {
@@ -59,10 +77,11 @@ impl Health {
         }
     }
 
-    pub(super) fn note_failure(&mut self, worker: SessionId, task: Index, entry: Index) {
+    pub(super) fn note_failure(&mut self, worker: SessionId, task: Index, entry: Index, is_last: bool) {
         self.failures.insert(task, (worker, entry));
         let streak = self.streaks.entry(worker).or_insert(Streak { since: entry, ..Streak::default() });
         streak.is_sick = streak.proofs >= MIN_PROOFS;
+        streak.has_killed |= is_last;
         if self.streaks.len() > MAX_STREAKS
             && let Some((&oldest, _)) = self.streaks.iter().min_by_key(|(_, streak)| streak.since)
         {

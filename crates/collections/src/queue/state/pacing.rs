@@ -3,11 +3,14 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use atomix_resource::{ClusterTime, SessionId};
+use atomix_resource::{ClusterTime, Context, Index, SessionId};
 use serde::{Deserialize, Serialize};
 
 use super::Queue;
+use super::health::TRIAL_WAIT;
 use super::legacy::Streaks;
+use super::task::Task;
+use crate::queue::op::Reader;
 use crate::queue::settings::Rate;
 
 /// The rate limit remembers attempts in this many parts of its period.
@@ -62,6 +65,29 @@ impl Queue {
 
     pub(super) fn is_resting(&self, worker: SessionId, now: ClusterTime) -> bool {
         self.health.is_resting(worker, now) || self.pacing.legacy.is_resting(worker, now)
+    }
+
+    /// Returns whether a worker leaves the next task to the others for now, as a trial.
+    pub(super) fn awaits_trial(&self, worker: SessionId, now: ClusterTime) -> bool {
+        if !self.health.has_streak(worker) {
+            return false;
+        }
+        let Some(id) = self.waiting.next(Reader::ANY, now) else { return false };
+        let may_wait =
+            |task: &Task| self.attempts_left(task) == Some(1) && now < task.details.due.plus(TRIAL_WAIT);
+        let mut requests = self.extension.claims.keys().chain(self.grants.keys());
+        self.health.needs_trial(worker, id)
+            && self.waiting.tasks().get(&id).is_some_and(may_wait)
+            && requests.any(|request| !self.health.has_streak(request.session))
+    }
+
+    fn attempts_left(&self, task: &Task) -> Option<u32> {
+        self.settings.limits.attempts.map(|attempts| attempts.saturating_sub(task.item.attempts))
+    }
+
+    pub(super) fn note_failure(&mut self, cx: &Context<'_>, worker: SessionId, id: Index, task: &Task) {
+        let is_last = self.attempts_left(task) == Some(0);
+        self.health.note_failure(worker, id, cx.index(), is_last);
     }
 
     pub(super) fn note_attempt(&mut self, worker: SessionId, now: ClusterTime) {

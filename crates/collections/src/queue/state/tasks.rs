@@ -171,7 +171,7 @@ impl Apply<Fail> for Queue {
             Retry::AfterBackoff | Retry::After(_) if !cx.is_on(Feature::Evidence) => {
                 self.note_legacy_failure(cx, owner.session, &task);
             }
-            Retry::AfterBackoff => self.health.note_failure(owner.session, id, cx.index()),
+            Retry::AfterBackoff => self.note_failure(cx, owner.session, id, &task),
             // A handler that chooses the retry has judged its task, so the worker is not at fault.
             _ => {}
         }

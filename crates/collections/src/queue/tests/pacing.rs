@@ -181,6 +181,28 @@ fn l28_a_worker_slows_down_only_if_its_failed_tasks_succeed_elsewhere() {
 }
 
 #[test]
+fn a_last_attempt_waits_for_another_worker_but_only_briefly_and_once() {
+    let loopback = loopback();
+    let settings = defaults().attempts(2).backoff(Duration::ZERO, Duration::ZERO);
+    let [worker, other] = [(); 2].map(|()| numbers(&loopback, settings));
+    ready(worker.submit_all([0, 1])).unwrap();
+    let _busy = take(&other).unwrap();
+    let fail_next = || ready(ready(worker.take()).unwrap().fail("no")).unwrap();
+    fail_next();
+    let mut last = pin!(worker.take());
+    assert!(poll(&mut last).is_pending());
+    loopback.advance(4 * SECOND);
+    assert!(poll(&mut last).is_pending());
+    loopback.advance(2 * SECOND);
+    ready(ready(last).unwrap().fail("no")).unwrap();
+
+    ready(worker.submit(&2)).unwrap();
+    fail_next();
+    fail_next();
+    assert_eq!(ready(worker.counts()).unwrap().dead, 2);
+}
+
+#[test]
 fn the_pauses_of_a_worker_cease_without_new_proofs() {
     let loopback = loopback();
     let worker = worker_after(&loopback, "fDfDfDf");

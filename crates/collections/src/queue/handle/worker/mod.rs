@@ -83,7 +83,8 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// use one core together.
 ///
 /// If a worker keeps failing tasks that other workers then do, it pauses between tasks for up to 5 s, until it
-/// succeeds. So one broken instance does not use up the attempts of a backlog.
+/// succeeds. So one broken instance does not use up the attempts of a backlog, provided that a task's backoffs
+/// together outlast several runs of the handler.
 ///
 /// If a task was in progress at two crashes in a row, it may have caused them. Its worker then begins no
 /// other task until this one has ended, for 30 s at most. So a task that ends its process does not use up all
