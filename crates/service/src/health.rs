@@ -1,5 +1,6 @@
 //! The answers at `/metrics`, `/live` and `/ready`.
 
+use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use std::{io, thread};
@@ -111,16 +112,36 @@ impl Health {
             Some(Servers::Fixed(servers)) => servers,
             Some(Servers::Controlled(controls)) => &controls.statuses(),
         };
-        let reason = |server: &watch::Receiver<Status>| match &*server.borrow() {
-            status if status.is_ready() => None,
-            status if status.notice.is_empty() => Some("no leader is known".into()),
-            status => Some(status.notice.clone()),
-        };
+        let reason = |server: &watch::Receiver<Status>| obstacle(&server.borrow());
         let Some(mut reasons) = servers.iter().map(reason).collect::<Option<Vec<_>>>() else {
             return self.is_stopping.borrow().then(|| "the server stops".into());
         };
         Some(reasons.pop().unwrap_or_else(|| "no server runs".into()))
     }
+}
+
+/// Returns why a server is not ready.
+fn obstacle(status: &Status) -> Option<String> {
+    if status.is_ready() {
+        return None;
+    }
+    let notice = if status.notice.is_empty() { "no leader is known" } else { status.notice.as_str() };
+    // A wildcard works within one machine, so it keeps no server from being ready by itself.
+    Some(match wildcard_advice(status.address.as_str()) {
+        Some(advice) => format!("{notice}; {advice}"),
+        None => notice.into(),
+    })
+}
+
+/// Returns cause and remedy if a server advertises an address such as `0.0.0.0`.
+pub(crate) fn wildcard_advice(advertised: &str) -> Option<String> {
+    let address: SocketAddr = advertised.parse().ok()?;
+    address.ip().to_canonical().is_unspecified().then(|| {
+        format!(
+            "other machines can't reach this server at {advertised}: set `advertise` (ATOMIX_ADVERTISE) to this machine's address, as HOST:{}",
+            address.port()
+        )
+    })
 }
 
 #[cfg(test)]
@@ -133,6 +154,19 @@ mod tests {
         assert_eq!(health.answer(&Method::GET, "/live").status(), 200);
         let ready = health.answer(&Method::GET, "/ready");
         assert!(ready.status() == 503 && ready.body().contains("recovers"), "{ready:?}");
+    }
+
+    #[test]
+    fn a_server_that_waits_and_advertises_a_wildcard_names_the_setting() {
+        for (address, is_wildcard) in
+            [("0.0.0.0:8701", true), ("[::]:8701", true), ("127.0.0.1:8701", false), ("shop-0:8701", false)]
+        {
+            let waiting = Status { address: address.into(), ..Status::default() };
+            let reason = obstacle(&waiting).unwrap();
+            assert!(reason.starts_with("no leader is known"), "{reason}");
+            assert_eq!(reason.contains("ATOMIX_ADVERTISE"), is_wildcard, "{reason}");
+            assert_eq!(obstacle(&Status { leader: Some(atomix::ServerId(1)), ..waiting }), None);
+        }
     }
 
     #[tokio::test]

@@ -10,6 +10,7 @@ pub mod sources;
 pub mod values;
 pub mod variables;
 
+use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use self::check::ValidSettings;
@@ -20,14 +21,15 @@ use crate::ServiceError;
 /// The checked settings of a server. They have the names and the meanings of `atomix serve`, which
 /// `docs/operations/configuration.md` lists, and `atomix config check` checks them.
 ///
-/// A server needs `listen`, `data-dir` and `seeds`. Two groups belong to the command line: `log` has no effect,
-/// because your program has its own log, and those for etcd's API are refused.
+/// A server needs `listen`, `data-dir` and `seeds`. Two groups belong to the command line: `log` and
+/// `log-format` have no effect, because your program has its own log, and those for etcd's API are refused.
 #[derive(Debug)]
 pub struct Settings(pub(crate) Box<ValidSettings>);
 
 impl Settings {
     /// Reads the TOML file that `ATOMIX_CONFIG` names, if it is set, and then variables such as `ATOMIX_SEEDS`.
-    /// The log has a warning for each variable that looks like a setting and has no effect.
+    /// Each variable that looks like a setting and has no effect gets a warning: in the log, or on standard error
+    /// if no subscriber of `tracing` takes it.
     ///
     /// # Errors
     /// If a setting is missing, malformed, or contradicts another one.
@@ -50,15 +52,40 @@ impl Settings {
     }
 
     fn read(file: Option<PathBuf>) -> Result<Self, ServiceError> {
-        let warn = |warning| tracing::warn!("{warning}");
         variables::warnings(Reader::Server).into_iter().for_each(warn);
         let lacks_etcd = Some("this program does not serve etcd's API from its settings: remove the setting");
         let layers = Layers::read(Origin { file, line: None, lacks_etcd })?;
         variables::void(&layers).into_iter().for_each(warn);
-        if let Some((source, _)) = layers.find("log") {
-            warn(format!("{source}: `log` has no effect, because this program has its own log"));
-        }
+        warn_of_command_line_settings(&layers);
         Ok(layers.check()?.into())
+    }
+}
+
+/// Warns of the settings and variables that only the program `atomix` reads.
+fn warn_of_command_line_settings(layers: &Layers) {
+    for name in ["log", "log-format"] {
+        if let Some((source, _)) = layers.find(name) {
+            warn(format!(
+                "{source}: `{name}` has no effect, because this program has its own log: configure its subscriber of `tracing`"
+            ));
+        }
+    }
+    for (name, advice) in [
+        ("cluster", "it finds its cluster by ATOMIX_SEEDS and ATOMIX_CLUSTER_NAME"),
+        ("label", "call `ReplicaBuilder::label`"),
+    ] {
+        if sources::from_environment(name).is_some() {
+            warn(format!("{} has no effect on an embedded server: {advice}", sources::variable(name)));
+        }
+    }
+}
+
+/// Shows a warning also without a log. A user who sets `ATOMIX_LOG` often does so because there is none.
+fn warn(warning: String) {
+    if tracing::event_enabled!(tracing::Level::WARN) {
+        tracing::warn!("{warning}");
+    } else {
+        _ = writeln!(io::stderr(), "atomix: warning: {warning}");
     }
 }
 
