@@ -120,6 +120,11 @@ impl World {
         locked.journal.has_faults = true;
         locked.say(Some(machine), Source::World, "is asked to stop".into());
         locked.machines[machine].after_stop = Some(after);
+        if self.slots[machine].running.is_none() {
+            // No grace period begins, because its end would kill the machine's next process.
+            drop(locked);
+            return self.follow_stop(machine);
+        }
         let (pid, now, signal) = (locked.pid(machine), locked.now, locked.machines[machine].stop.clone());
         locked.at(now + GRACE_PERIOD, move |world| {
             if state().is_alive(pid) {
@@ -134,12 +139,8 @@ impl World {
             }
         });
         drop(locked);
-        if self.slots[machine].running.is_some() {
-            signal.send_replace(true);
-            self.run_process(machine);
-        } else {
-            self.follow_stop(machine);
-        }
+        signal.send_replace(true);
+        self.run_process(machine);
     }
 
     /// Restarts or removes a machine whose process has ended, if it was asked to stop.
