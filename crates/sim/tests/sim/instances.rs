@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use atomix::{ClusterId, MemberKind, Replica, Status};
+use atomix::{Atomix, ClusterId, MemberKind, Replica, Status};
 use atomix_sim::{Fault, Process, Result, Simulation, World};
 use parking_lot::Mutex;
 use tokio::time::sleep;
@@ -33,7 +33,7 @@ fn start(world: &mut World, count: usize, replace_after: Duration) {
             () = process.stopping() => {}
             error = replica.failed() => panic!("the server has stopped: {error}"),
             () = observe(&process, &replica) => {}
-            () = write(&process, &replica) => {}
+            () = write(&process, &replica, SECOND) => {}
         }
         Ok(replica.shutdown().await?)
     });
@@ -52,7 +52,7 @@ pub(crate) async fn observe(process: &Process, replica: &Replica) {
     }
 }
 
-pub(crate) async fn write(process: &Process, replica: &Replica) {
+pub(crate) async fn write(process: &Process, replica: &Replica, pause: Duration) {
     loop {
         let number = process.random(0..u64::MAX);
         let written: Result =
@@ -60,8 +60,12 @@ pub(crate) async fn write(process: &Process, replica: &Replica) {
         if written.is_ok() {
             RECORD.lock().acknowledged.insert(number);
         }
-        sleep(SECOND).await;
+        sleep(pause).await;
     }
+}
+
+pub(crate) fn acknowledged_writes() -> usize {
+    RECORD.lock().acknowledged.len()
 }
 
 /// Lets time pass until all instances are ready, and three of them are the voters.
@@ -82,26 +86,44 @@ pub(crate) fn settle(world: &mut World) {
             return;
         }
     }
-    let line = |(name, status): (&String, &Status)| {
-        let members =
-            Vec::from_iter(status.members.iter().map(|it| (it.id.0, it.peer_address.as_str(), it.kind)));
-        format!("{name}: {} {members:?} {}\n", status.role, status.notice)
-    };
-    let statuses: String = RECORD.lock().statuses.iter().map(line).collect();
+    let statuses = describe(&RECORD.lock().statuses);
     panic!("the voters have not returned:\n{statuses}");
 }
 
+/// Returns a line for each instance, with the members and roles that it knows.
+pub(crate) fn describe(statuses: &BTreeMap<String, Status>) -> String {
+    let line = |(name, status): (&String, &Status)| {
+        let Status { role, notice, .. } = status;
+        let members =
+            Vec::from_iter(status.members.iter().map(|it| (it.id.0, it.peer_address.as_str(), it.kind)));
+        let id = status.server.map_or("no id".into(), |id| format!("server {}", id.0));
+        let readiness = if status.is_ready() { "ready" } else { "not ready" };
+        let joint = if status.joint { "joint " } else { "" };
+        format!("{name}: {id}, {role}, {readiness}, {joint}{members:?} {notice}\n")
+    };
+    statuses.iter().map(line).collect()
+}
+
 pub(crate) fn check_writes(world: &mut World) {
+    let lost = lost_writes(world, async |process| process.atomix().await);
+    assert!(lost == 0, "{lost} acknowledged writes are lost");
+}
+
+/// Returns the number of acknowledged writes that a new client does not find.
+pub(crate) fn lost_writes(
+    world: &mut World,
+    connect: impl AsyncFnOnce(Process) -> Result<Atomix, atomix::Error> + 'static,
+) -> usize {
     let acknowledged = RECORD.lock().acknowledged.clone();
-    let stored: BTreeSet<u64> = world.complete("auditor", 60 * SECOND, async |process| {
-        let mut values = process.atomix().await?.set("/written").await?.range(..);
+    let stored: BTreeSet<u64> = world.complete("auditor", 60 * SECOND, async move |process| {
+        let mut values = connect(process).await?.set("/written").await?.range(..);
         let mut stored = BTreeSet::new();
         while let Some(value) = values.next().await {
             stored.insert(value?);
         }
         Ok(stored)
     });
-    assert!(acknowledged.is_subset(&stored), "acknowledged writes are lost");
+    acknowledged.difference(&stored).count()
 }
 
 #[test]
@@ -128,7 +150,7 @@ fn a_service_scales_is_replaced_and_loses_machines() {
         }
         world.instance_names().iter().for_each(|name| world.inject(name, Fault::Restart, 10 * SECOND));
         settle(world);
-        assert!(RECORD.lock().acknowledged.len() > 50);
+        assert!(acknowledged_writes() > 50);
         check_writes(world);
     });
 }
@@ -161,5 +183,23 @@ fn one_cluster_keeps_its_writes_and_its_voters_under_all_faults() {
         world.coarse_timers();
         settle(world);
         check_writes(world);
+    });
+}
+
+#[test]
+fn a_restart_of_an_instance_that_is_down_spares_its_next_process() {
+    static LAST_SEEN: Mutex<Duration> = Mutex::new(Duration::ZERO);
+    Simulation::seeds(0..1).tick(SECOND).check(|world| {
+        world.instances(1, async |_| {
+            loop {
+                *LAST_SEEN.lock() = atomix_sim::now();
+                sleep(SECOND).await;
+            }
+        });
+        world.coarse_timers();
+        world.run_for(SECOND);
+        world.inject("instance-1", Fault::Crash, SECOND);
+        world.inject("instance-1", Fault::Restart, SECOND);
+        world.run_until(60 * SECOND, || *LAST_SEEN.lock() > 40 * SECOND);
     });
 }

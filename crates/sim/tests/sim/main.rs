@@ -5,6 +5,7 @@ mod faults;
 mod instances;
 mod neighbours;
 mod network;
+mod platforms;
 mod replay;
 mod reports;
 mod wall_clocks;

@@ -37,7 +37,7 @@ async fn instance(process: Process) -> Result {
     tokio::select! {
         error = replica.failed() => panic!("the server has stopped: {error}"),
         () = observe(&process, &replica) => {}
-        () = write(&process, &replica) => {}
+        () = write(&process, &replica, SECOND) => {}
         () = check_server(&replica) => {}
         () = check_clients(&process, &replica) => {}
     }
@@ -72,17 +72,22 @@ async fn check_clients(process: &Process, replica: &Replica) {
     }
 }
 
-async fn check_client(client: &Atomix) {
+pub(crate) async fn check_client(client: &Atomix) {
     assert!(!matches!(client.exists(MARK).await, Ok(Some(_))), "a client has read the second cluster's data");
+}
+
+/// Creates the path by which [`check_client`] recognises a second cluster.
+pub(crate) async fn leave_mark(replica: &Replica) {
+    let mark = async || -> Result { Ok(replica.atomix().set::<u64>(MARK).await?.add(&0).await.map(drop)?) };
+    while mark().await.is_err() {
+        sleep(SECOND / 4).await;
+    }
 }
 
 async fn neighbour(process: Process) -> Result {
     let name = process.name();
     let replica = process.replica().standbys(3).start(process.seeds()).await?;
-    let mark = async || -> Result { Ok(replica.atomix().set::<u64>(MARK).await?.add(&0).await.map(drop)?) };
-    while mark().await.is_err() {
-        sleep(SECOND / 4).await;
-    }
+    leave_mark(&replica).await;
     while !LEAVING.lock().contains(&name) {
         STAGING.lock().insert(name.clone(), replica.status());
         sleep(SECOND / 4).await;
