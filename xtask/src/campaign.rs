@@ -140,7 +140,7 @@ fn simulations(first: u64, count: u64) -> Vec<Step> {
         programs("programs", "--package atomix-programs --test programs -- coordination:: data:: drivers::"),
         programs("measures", "--package atomix-programs --test programs -- measures::"),
         programs("gateways", "--package atomix-programs --test gateways"),
-        programs("instances", "--package atomix-sim --test sim -- instances:: neighbours::"),
+        programs("instances", "--package atomix-sim --test sim -- instances:: neighbours:: platforms::"),
     ]
 }
 

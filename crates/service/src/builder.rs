@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -16,7 +15,7 @@ use tokio::net::lookup_host;
 
 use crate::admin::Admin;
 use crate::error::Result;
-use crate::health::Health;
+use crate::health::{Health, wildcard_advice};
 use crate::http::{self, Certificates, Http};
 use crate::service::LOG_TARGET;
 use crate::settings::check::ValidSettings;
@@ -142,8 +141,8 @@ fn gateway(replica: &Replica, args: &Flags) -> Gateway {
 }
 
 fn warn_of_wildcard(advertised: &str) {
-    if advertised.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
-        tracing::warn!(target: LOG_TARGET, "other machines can't reach this server at {advertised}: use --advertise with its address");
+    if let Some(advice) = wildcard_advice(advertised) {
+        tracing::warn!(target: LOG_TARGET, "{advice}");
     }
 }
 

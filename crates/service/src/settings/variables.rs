@@ -126,6 +126,11 @@ pub fn void(layers: &Layers) -> Vec<String> {
             ));
         }
     }
+    if let (Some(priority), Some(_)) = (source("priority"), source("seeds")) {
+        warnings.push(format!(
+            "{priority}: `priority` has no effect on the servers that form a cluster: if this is one, use `atomix member add HOST:PORT --priority`"
+        ));
+    }
     if is_set("ATOMIX_TOKEN") && source("token-file") == Some("ATOMIX_TOKEN_FILE") {
         warnings.push("ATOMIX_TOKEN has no effect beside ATOMIX_TOKEN_FILE: remove one of them".into());
     }

@@ -50,9 +50,11 @@ pub(crate) fn command() -> Command {
 }
 
 impl Fleet {
-    pub(crate) fn new() -> Self {
+    /// Returns a fleet without instances. The settings are further lines of their file.
+    pub(crate) fn new(settings: &str) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        std::fs::write(folder.path().join("atomix.toml"), "replace-after = \"2s\"\n").unwrap();
+        let settings = format!("cluster-name = \"shop\"\n{settings}\n");
+        std::fs::write(folder.path().join("atomix.toml"), settings).unwrap();
         Fleet { folder, running: Vec::new(), targets: Targets::default() }
     }
 
@@ -92,15 +94,22 @@ impl Fleet {
 
     /// Sends a signal to these instances at once, and waits for their end.
     pub(crate) async fn end(&mut self, places: &[Place], signal: Signal) {
+        self.signal(places, signal).await;
+    }
+
+    /// Sends a signal to these instances at once. The future waits for their end.
+    pub(crate) fn signal(&mut self, places: &[Place], signal: Signal) -> impl Future<Output = ()> + use<> {
         let is_meant = |web: &String| places.iter().any(|place| place.web == *web);
         self.targets.lock().unwrap().retain(|web| !is_meant(web));
         let ending = Vec::from_iter(self.running.extract_if(.., |(place, _)| is_meant(&place.web)));
         for (_, process) in &ending {
             kill_process(Pid::from_raw(process.id().unwrap().cast_signed()).unwrap(), signal).unwrap();
         }
-        for (_, mut process) in ending {
-            let status = timeout(LIMIT, process.wait()).await.unwrap().unwrap();
-            assert!(status.success() || signal == Signal::KILL, "{status}");
+        async move {
+            for (_, mut process) in ending {
+                let status = timeout(LIMIT, process.wait()).await.unwrap().unwrap();
+                assert!(status.success() || signal == Signal::KILL, "{status}");
+            }
         }
     }
 
