@@ -139,7 +139,7 @@ impl Connections {
                     node.peers.met_forming(&address, cluster, node.now);
                     bootstrap::send_messages(node, id);
                 } else {
-                    forming.met_cluster = forming.met_cluster.or(cluster);
+                    forming.note_handshake(node, id, cluster);
                     probing::watch(node, id);
                 }
             }

@@ -87,21 +87,20 @@ pub(super) fn on_nameplate(
     None
 }
 
-/// Refuses a server without a name, unless a cluster id tells where it belongs. Returns whether it did.
+/// Keeps this empty server from one without a name, unless the cluster id vouches for it. Returns whether it refused.
 pub(super) fn refuse_unnamed(node: &mut Node, forming: &mut Forming, id: LinkId, hello: &Hello) -> bool {
     let (Some(name), Some(link)) = (node.options.cluster_name.clone(), node.links.link(id)) else {
         return false;
     };
-    // If both ends have a cluster, the rest of the handshake compares the ids.
-    let is_told_by_id = hello
-        .cluster
-        .is_some_and(|theirs| node.configuration().is_some() || forming.is_bound_for(node, theirs));
+    // A member compares the ids in the rest of the handshake, and lets an empty server without a name join.
+    let is_told_by_id = node.configuration().is_some()
+        || hello.cluster.is_some_and(|theirs| forming.is_bound_for(node, theirs));
     if hello.role != Role::Peer || link.naming.is_same || is_told_by_id {
         return false;
     }
     if let Some(address) = &link.dialed {
         let problem = format!(
-            "{address} has no cluster name: if it belongs to `{name}`, restart it with that `cluster-name` and its data directory"
+            "{address} has no cluster name: if it belongs to `{name}`, restart it with that `cluster-name` and its data directory, or let this server join without a name first"
         );
         report(node, id, problem);
     }

@@ -21,6 +21,10 @@ use crate::output::{Notice, Output};
 const ROUND: Duration = Duration::from_secs(1);
 /// Time between two questions to a seed that has shown no other cluster. Any answer counts for as long.
 const PAUSE: Duration = Duration::from_secs(4);
+/// Number of questions in a row that a seed may leave unanswered, before it counts as a server before 0.1.4.
+const UNANSWERED: u32 = 3;
+/// Time between two questions to such a server, which counts each as a refused frame.
+const LONG_PAUSE: Duration = Duration::from_secs(30);
 /// Time for which an outnumbered server stays ready. In it, the server learns whether the other cluster is
 /// outnumbered too.
 const GRACE: Duration = Duration::from_secs(3);
@@ -33,6 +37,8 @@ pub(crate) struct Survey {
     pub(crate) next_round: Option<LocalTime>,
     /// The last question to each seed, and the earliest time of the next one.
     questions: BTreeMap<Address, (LinkId, LocalTime)>,
+    /// The number of questions that have reached each seed since its last answer.
+    unanswered: BTreeMap<Address, u32>,
     /// The seeds that belong to other clusters, and when each has answered.
     foreign: BTreeMap<Address, (Nameplate, LocalTime)>,
     /// The other cluster that has most of the seeds, and since when.
@@ -79,6 +85,7 @@ pub(crate) fn on_time(node: &mut Node) {
     let unknown = node.options.join.iter().filter(|seed| !leads_into(node, seed, own));
     let unknown: BTreeSet<Address> = unknown.cloned().collect();
     node.survey.questions.retain(|seed, _| unknown.contains(seed));
+    node.survey.unanswered.retain(|seed, _| unknown.contains(seed));
     node.survey.foreign.retain(|seed, (_, at)| unknown.contains(seed) && now.since(*at) < PAUSE);
     judge(node, own);
     for seed in unknown {
@@ -105,6 +112,12 @@ fn leads_into(node: &Node, seed: &Address, own: ClusterId) -> bool {
 pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
     node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
     naming::send_nameplate(node, id);
+    let Some(seed) = node.links.link(id).and_then(|link| link.dialed.clone()) else { return };
+    let count = node.survey.unanswered.entry(seed.clone()).or_default();
+    *count += 1;
+    if *count >= UNANSWERED {
+        node.survey.questions.insert(seed, (id, node.now + LONG_PAUSE));
+    }
 }
 
 /// Takes the only frame of a seed.
@@ -115,7 +128,9 @@ pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
     let (Some(seed), Some(plate), Some(own)) = (seed, Nameplate::decode(bytes), own_cluster(node)) else {
         return;
     };
+    node.survey.unanswered.remove(&seed);
     if plate.cluster.is_some_and(|theirs| theirs != own || naming::differs(node, &plate)) {
+        node.survey.questions.insert(seed.clone(), (id, node.now));
         node.survey.foreign.insert(seed, (plate, node.now));
     } else {
         node.survey.foreign.remove(&seed);

@@ -24,9 +24,9 @@ pub(crate) struct Forming {
     absent_from: Index,
     /// The cluster that has removed this server, if it now joins again.
     pub(crate) former_cluster: Option<ClusterId>,
-    /// A cluster that has met this server while it was empty, also under an earlier identity.
-    pub(crate) met_cluster: Option<ClusterId>,
-    /// A cluster that has lately dialled this empty server without a complete handshake, and until when that counts.
+    /// A cluster of this server's name that has dialled it, or one that it has met under an earlier identity.
+    met_cluster: Option<ClusterId>,
+    /// A cluster that has lately dialled this empty server, and until when that counts.
     caller: Option<(ClusterId, LocalTime)>,
     /// When to send the next join request.
     next_join: Option<LocalTime>,

@@ -53,17 +53,15 @@ fn u6_a_new_service_forms_its_own_cluster_beside_another_name() {
 }
 
 #[test]
-fn u6_empty_servers_wait_while_only_one_side_has_a_name() {
-    for (old, new) in [(UNNAMED, PRODUCTION), (STAGING, UNNAMED)] {
-        let mut world = service(old);
-        start_three(&mut world, new, &[0, 3, 4, 5]);
-        world.run(3 * SECOND);
-        let status = world.status(3);
-        assert!(status.cluster.is_none() && status.notice.contains("cluster-name"), "{}", world.describe());
-        set_seeds(&mut world, 3..6, &[3, 4, 5]);
-        world.until_ready();
-        assert_ne!(world.status(0).cluster, world.status(3).cluster);
-    }
+fn u6_named_servers_wait_beside_a_cluster_without_a_name() {
+    let mut world = service(UNNAMED);
+    start_three(&mut world, PRODUCTION, &[0, 3, 4, 5]);
+    world.run(3 * SECOND);
+    let status = world.status(3);
+    assert!(status.cluster.is_none() && status.notice.contains("cluster-name"), "{}", world.describe());
+    set_seeds(&mut world, 3..6, &[3, 4, 5]);
+    world.until_ready();
+    assert_ne!(world.status(0).cluster, world.status(3).cluster);
 }
 
 #[test]
@@ -75,7 +73,10 @@ fn u6_a_cluster_gets_its_name_in_a_rolling_restart_and_grows_meanwhile() {
         world.start(server);
         world.scale_out(1);
     }
-    assert_eq!(world.status(5).cluster, world.status(0).cluster);
+    // A deployment that is taken back starts servers without the name.
+    world.options = UNNAMED;
+    world.scale_out(1);
+    assert!((1..7).all(|server| world.status(server).cluster == world.status(0).cluster));
 }
 
 #[test]
@@ -138,4 +139,20 @@ fn u1_empty_servers_that_a_member_has_dialled_form_no_cluster() {
         world.run(2 * SECOND);
         assert_eq!(world.status(3).cluster.is_some(), forms, "{}", world.describe());
     }
+}
+
+#[test]
+fn u1_a_neighbour_holds_empty_servers_back_only_while_it_knows_their_address() {
+    let mut world = service(UNNAMED);
+    (1..3).for_each(|server| world.crash(server));
+    for server in 3..6 {
+        world.instance(&[3, 4, 5]);
+        world.servers[server].alias = (server == 4).then(|| address(2));
+        world.start(server);
+        world.run(SECOND);
+    }
+    world.run(22 * SECOND);
+    assert!(world.status(3).cluster.is_none(), "{}", world.describe());
+    world.servers[4].alias = None;
+    world.until("a cluster", |world| world.status(3).is_ready());
 }

@@ -29,6 +29,8 @@ pub(super) struct Servers {
     pub(super) snapshot_log_bytes: &'static str,
     /// Whether a server holds upgrades after its next start. Versions before 0.1.3 ignore the variable.
     pub(super) holds_upgrades: bool,
+    /// Whether a server has a cluster name after its next start. Versions before 0.1.4 ignore the variable.
+    pub(super) is_named: bool,
     token_file: Option<PathBuf>,
 }
 
@@ -43,6 +45,7 @@ impl Servers {
             gateways,
             snapshot_log_bytes: "8KiB",
             holds_upgrades: false,
+            is_named: false,
             token_file: None,
         })
     }
@@ -67,6 +70,7 @@ impl Servers {
         // Copies that come from different versions, logs and snapshots must be equal.
         prefix.push("ATOMIX_COMPARE_INTERVAL=300ms".into());
         prefix.extend(self.holds_upgrades.then(|| "ATOMIX_HOLD_UPGRADES=manual".into()));
+        prefix.extend(self.is_named.then(|| "ATOMIX_CLUSTER_NAME=upgraded".into()));
         prefix.extend(self.gateways.http.get(server).map(|address| format!("ATOMIX_HTTP={address}")));
         prefix.extend(self.gateways.etcd.get(server).map(|address| format!("ATOMIX_ETCD_LISTEN={address}")));
         Ok(self.cluster.start_server_under(server, &Vec::from_iter(prefix.iter().map(String::as_str)))?)

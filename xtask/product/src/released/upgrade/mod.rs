@@ -130,6 +130,7 @@ async fn restart_each(
 ) -> Result<()> {
     let new = &writers[1].client;
     servers.cluster.set_executable(new.executable);
+    servers.is_named = true;
     for (server, leader) in [(0, 0), (1, 2), (2, 1)] {
         progress(writers).await?;
         if !release.knows(Kind::Transaction) {
