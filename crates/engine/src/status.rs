@@ -6,6 +6,7 @@ use atomix_protocol::status::{Counters, Status};
 use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKind, ServerId, limits};
 
 use crate::autopilot::arrival::{self, Arrival};
+use crate::autopilot::interim;
 use crate::connections::naming;
 use crate::forming::{Forming, bootstrap, discovery, joining};
 use crate::members::presence;
@@ -175,6 +176,7 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
                 notice_of_role(node, forming),
                 readiness::behind(node)
                     .filter(|_| !node.is_managed_reserve() && node.roster.arrival != Arrival::WithoutCopy),
+                interim::notice(node),
             ];
             notices.into_iter().flatten().collect::<Vec<_>>().join("; ")
         }

@@ -82,6 +82,9 @@ impl Status {
     /// First words of the part of [`Status::notice`] that reports corruption that a running server has found.
     #[doc(alias = "FILES_CORRUPT")]
     pub const FILES_DAMAGED: &str = "files are corrupt";
+    /// The part of [`Status::notice`] that reports a server with seeds that has kept up until the present election.
+    #[doc(hidden)]
+    pub const LEADER_CHANGES: &str = "the leader changes";
     /// Beginning of the notice of a server at which the code of a resource does not return.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
     /// First words of the part of [`Status::notice`] that reports a server that is not ready, because its seeds
@@ -102,6 +105,18 @@ impl Status {
             && has_its_vote
             && !self.reports(Self::CLIENT_HAS_ENDED)
             && !self.reports(Self::OUTNUMBERED)
+    }
+
+    /// Returns whether the server is [ready](Status::is_ready), apart from a brief change of the leader.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn passes_probe(&self) -> bool {
+        if !self.reports(Self::LEADER_CHANGES) {
+            return self.is_ready();
+        }
+        let rest: Vec<&str> =
+            self.notice.split("; ").filter(|it| !it.starts_with(Self::CATCHING_UP)).collect();
+        Status { leader: self.server, notice: rest.join("; "), ..self.clone() }.is_ready()
     }
 
     /// Returns whether the server is [ready](Status::is_ready), apart from its vote.

@@ -122,7 +122,7 @@ impl Health {
 
 /// Returns why a server is not ready.
 fn obstacle(status: &Status) -> Option<String> {
-    if status.is_ready() {
+    if status.passes_probe() {
         return None;
     }
     let notice = if status.notice.is_empty() { "no leader is known" } else { status.notice.as_str() };

@@ -93,7 +93,7 @@ pub(crate) fn obstacle(node: &Node) -> Option<String> {
         {
             let address = &voter.peer_address;
             return Some(format!(
-                "the voter at {address} stops or does not answer: this new server is ready when that vote has moved, or the voter is back"
+                "the voter at {address} stops or does not answer: this new server is ready when that voter is back or removed, or its vote has moved, which `replace-after` delays"
             ));
         }
     }

@@ -5,6 +5,7 @@
 pub(crate) mod arrival;
 pub(crate) mod crashes;
 pub(crate) mod departure;
+pub(crate) mod interim;
 pub(crate) mod policy;
 pub(crate) mod removal;
 pub(crate) mod standing;

@@ -214,6 +214,7 @@ impl Engine {
             self.settle();
             self.node.lag.observe(self.node.now, self.node.raft.as_ref());
             crate::autopilot::arrival::observe(&mut self.node);
+            crate::autopilot::interim::observe(&mut self.node);
             self.leader.iter_mut().for_each(Leader::end_turn);
         }
         self.node.take_outputs()

@@ -7,7 +7,7 @@ use atomix_protocol::autopilot::{Intent, Profile};
 use atomix_protocol::change::Change;
 use atomix_protocol::status::Status;
 use atomix_protocol::{
-    Address, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, ServerId,
+    Address, ClusterId, Configuration, Incarnation, Index, LinkId, LocalTime, Member, ServerId, Term,
 };
 
 use crate::autopilot::arrival::Arrival;
@@ -97,6 +97,8 @@ pub(crate) struct Roster {
     /// The latest process of each member that has started from seeds.
     pub(crate) processes: BTreeMap<ServerId, Process>,
     pub(crate) arrival: Arrival,
+    /// When this server has last kept up with a leader, if it has started from seeds and has been ready.
+    pub(crate) kept_up: Option<(Term, LocalTime)>,
     /// When this leader has last told a server that the list of members is full.
     pub(crate) turned_away: Option<LocalTime>,
     /// What this server is about to do.

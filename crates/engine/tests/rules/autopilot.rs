@@ -169,9 +169,11 @@ fn u3_all_stop_and_start_again() {
     for at_once in [true, false] {
         let mut world = World::service(6);
         write(&mut world);
+        let began = world.now;
         for servers in [0, 1, 2, 3, 4, 5].chunks(if at_once { 6 } else { 1 }) {
             world.stop(servers);
         }
+        assert!(world.now.since(began) < settings().hand_over_timeout, "a stop has waited for a successor");
         let warned =
             world.servers.iter().filter(|server| server.notices.contains(&Notice::StopTakesMajority));
         assert!((1..=3).contains(&warned.count()), "only voters warn");
@@ -275,6 +277,43 @@ fn u2_running_servers_stay_ready_while_a_vote_moves() {
         assert!(world.running().iter().all(|server| world.status(*server).is_ready()));
         world.with_role(Reserve) == [victim]
     });
+}
+
+#[test]
+fn u2_probes_outlast_an_election_but_not_the_majority() {
+    let mut world = World::service(6);
+    world.run(SECOND);
+    let passing =
+        |world: &World| world.running().iter().filter(|it| world.status(**it).passes_probe()).count();
+    let former = world.leader().expect("one");
+    world.crash(former);
+    world.until("all to follow the next leader", |world| {
+        assert_eq!(passing(world), 5, "{}", world.describe());
+        let Some(next) = world.leader().map(|leader| world.id(leader)) else { return false };
+        let mut statuses = world.running().into_iter().map(|server| world.status(server));
+        statuses.all(|status| status.leader == Some(next) && status.is_ready())
+    });
+    let next = world.leader().expect("one");
+    world.vanish(next);
+    world.until("failing probes", |world| passing(world) == 0);
+}
+
+#[test]
+fn u3_one_standby_keeps_the_majority_when_two_voters_go() {
+    for (first, second) in [(0, 1), (1, 2), (2, 0)] {
+        for is_first_killed in [false, true] {
+            let mut world = World::service(3);
+            world.scale_out(1);
+            if is_first_killed {
+                world.crash(first);
+                world.stop(&[second]);
+            } else {
+                world.stop(&[first, second]);
+            }
+            assert_eq!((write(&mut world), world.roles()[0]), ("1".into(), 3));
+            assert!(world.status(3).votes);
+        }
+    }
 }
 
 #[test]

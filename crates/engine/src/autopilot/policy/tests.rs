@@ -134,6 +134,8 @@ fn a_healthy_standby_replaces_a_full_or_crashing_voter() {
     check(3, "V V:full V:loop L L", "4V/2L 5V/3L");
     check(3, "V V:filled V:full:fixed L", "");
     check(3, "V V V:full L:filled L:loop L:new", "");
+    check(3, "V:full V:full V:full L:full L:full", "");
+    check(3, "V:loop V:loop V:loop L:loop L:loop R:loop", "");
     check(3, "V V V:full L:full R", "5L 5V/3L");
     check(3, "V V V:stop L:full L:new", "5V/3L");
     check(3, "V:a V:a V:b L:c:full L:a L:b", "");
