@@ -104,7 +104,7 @@ pub enum ResourceError {
     Fenced(FenceRefusal),
 }
 
-impl fmt::Display for ResourceError {
+impl Display for ResourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotDone(reason) => write!(f, "not done: {reason}"),
