@@ -159,7 +159,7 @@ async fn the_largest_tasks_outputs_and_data_end_no_session() -> Result {
     assert!(matches!(too_large, Err(atomix::GroupError::NoOutput(_))));
     let mut joined = caller.group::<String>("/large").await?.on_join().await?;
     let _member =
-        _ = cluster.client().await?.group::<String>("/large").await?.join_with(&"x".repeat(LARGE)).await?;
+        cluster.client().await?.group::<String>("/large").await?.join_with(&"x".repeat(LARGE)).await?;
     assert_eq!(joined.next().await?.data()?.len(), LARGE);
     Ok(())
 }

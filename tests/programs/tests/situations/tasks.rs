@@ -62,7 +62,7 @@ async fn a_full_queue_uses_an_attempt_only_if_that_is_the_single_one() -> Result
         let tasks = atomix.task_queue::<u32>(path, QueueSettings::default().attempts(attempts)).await?;
         tasks.submit(&7).await?;
         let work = tasks.work(async |task: u32| full.submit(&task).await.map_err(atomix::Error::from));
-        assert!(tokio::time::timeout(3 * SECOND, work).await.is_err());
+        assert!(timeout(3 * SECOND, work).await.is_err());
         assert_eq!(tasks.counts().await?.dead, dead, "{path}");
     }
     Ok(())

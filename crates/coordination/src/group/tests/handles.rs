@@ -50,7 +50,7 @@ fn a_dropped_join_does_not_take_back_a_pending_one() {
     let (first, second) = (open(&session), open(&session));
     let pending = first.join();
     drop(second.join());
-    ready(pending).unwrap();
+    _ = ready(pending).unwrap();
     assert_eq!(data_of(&first).len(), 1);
     ready(first.leave()).unwrap();
     drop((first.join(), second.join()));

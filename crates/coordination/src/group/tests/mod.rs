@@ -255,7 +255,7 @@ fn l19_a_member_whose_session_an_operator_has_ended_gets_no_task() {
 #[test]
 fn data_that_does_not_decode_is_an_error_of_that_member() {
     let loopback = loopback();
-    ready(
+    _ = ready(
         ready(DistributedMembershipGroup::<u64>::open(&loopback.session(), "group"))
             .unwrap()
             .join_as("1", &7),

@@ -55,13 +55,13 @@ pub(super) fn group() -> Table {
             calls leave: { _ = group.join().await?; group.leave().await?; group.left().await };
             calls remove: { _ = group.join_as(ID, &x.value()).await?; group.remove(ID).await? };
             waits left: { _ = group.join().await?; group.left().await };
-            calls on_join: { let mut joined = group.on_join().await?; group.leave().await?; group.join_with(&x.value()).await?; joined.next().await? };
-            calls on_leave: { let mut left = group.on_leave().await?; group.join().await?; group.leave().await?; left.next().await? };
+            calls on_join: { let mut joined = group.on_join().await?; group.leave().await?; _ = group.join_with(&x.value()).await?; joined.next().await? };
+            calls on_leave: { let mut left = group.on_leave().await?; _ = group.join().await?; group.leave().await?; left.next().await? };
             calls on_status: group.on_status().await?;
             waits serve: serve(x).await?;
         }
         MemberStream {
-            calls resubscribing: { let mut joined = group.on_join().await?.resubscribing(); group.leave().await?; group.join_with(&x.value()).await?; joined.next().await? };
+            calls resubscribing: { let mut joined = group.on_join().await?.resubscribing(); group.leave().await?; _ = group.join_with(&x.value()).await?; joined.next().await? };
             waits next: group.on_change().await?.next().await?;
         }
     })
