@@ -1,0 +1,197 @@
+"""A stream of server-sent events that outlasts its connections."""
+
+import asyncio
+import json
+import os
+from collections import deque
+from collections.abc import AsyncIterator, Mapping
+from typing import Any
+
+from .._errors import Closed, Unavailable
+from .._time import now
+from .loop import give_up, happens, log, post, spawn
+from .request import Reply, Request
+from .transport import ATTEMPT_TIME, BROKEN, Transport, backoff
+
+SILENCE = 20.0
+"""Seconds without a byte after which a connection counts as broken. A server sends one every 15 s."""
+SUSPENSION = 3.0
+"""Seconds for which a stream stays at a server without a leader. Moving costs a gap."""
+BACKLOG = 1024
+"""Unread items from which the feed stops reading. The server then keeps events, or reports a gap."""
+
+GAP: Any = object()
+
+
+class Feed:
+    """Delivers messages, and `GAP` where some may be missing. The consumer's thread pops `items`."""
+
+    def __init__(self, transport: Transport, route: str, query: Mapping[str, object] | None = None) -> None:
+        self.items: deque[Any] = deque()
+        self.is_connected = False
+        self._transport = transport
+        self._route = route
+        self._query = query
+        self._pid = os.getpid()
+        self._error: Exception | None = None
+        self._obstacle = "no answer"
+        self._last_id: str | None = None
+        self._silent_at: float | None = None
+        self._task: asyncio.Task[None] | None = None
+        self._opened = asyncio.Event()
+        self._filled = asyncio.Event()
+        self._drained = asyncio.Event()
+
+    @property
+    def is_stale(self) -> bool:
+        return not self.is_connected or self._pid != os.getpid() or self._is_silent()
+
+    def check(self) -> None:
+        """Raises the error that has ended the feed. Any thread may call it."""
+        if self._pid != os.getpid():
+            raise Closed(f"{self._route} was opened before a fork: open it again in this process", "forked")
+        if self._error:
+            raise self._error.with_traceback(None)
+
+    async def open(self) -> None:
+        self.check()
+        self._task = spawn(self._follow())
+        if not await happens(self._opened, self._transport.settings.timeout):
+            raise Unavailable(f"no server has opened {self._route} in time ({self._obstacle})")
+        self.check()
+
+    async def wait(self, timeout: float) -> bool:
+        """Waits for an item or the end. It takes nothing, so a cancellation loses nothing."""
+        if self.items or self._error:
+            return True
+        self._filled.clear()
+        self._drained.set()
+        return await happens(self._filled, timeout)
+
+    def close(self) -> None:
+        """Ends the feed from any thread."""
+        if self._pid == os.getpid():
+            self._error = Closed(f"{self._route} is closed")
+            self.items.clear()
+            post(self._end)
+
+    def _end(self) -> None:
+        self.is_connected = False
+        self._opened.set()
+        self._filled.set()
+        if self._task:
+            self._task.cancel()
+
+    def _push(self, item: Any) -> None:
+        self.items.append(item)
+        self._filled.set()
+
+    async def _begin(self, is_first: bool) -> None:
+        """Reacts to a position in the stream before which events are unknown."""
+        if not is_first:
+            self._push(GAP)
+
+    def _apply(self, name: str, data: Any) -> None:
+        if name == "message":
+            self._push(data)
+
+    def _is_silent(self) -> bool:
+        silent_at = self._silent_at
+        return silent_at is not None and now() > silent_at
+
+    async def _follow(self) -> None:
+        url = self._transport.url
+        pauses = backoff()
+        attempt_time = ATTEMPT_TIME
+        warn_at = now() + SILENCE
+        while True:
+            try:
+                await self._connect(url, attempt_time)
+            except (*BROKEN, Unavailable) as error:
+                self._obstacle = f"{url}: {str(error) or type(error).__name__}"
+            except Exception as error:
+                self._error = error
+                self._end()
+                return
+            # Only the same server can resume without a gap, so it gets one more chance.
+            if not self.is_connected or self._is_silent():
+                url = self._transport.avoid(url)
+            if self.is_connected:
+                pauses = backoff()
+                attempt_time = ATTEMPT_TIME
+                warn_at = now() + SILENCE
+            elif self._is_silent():
+                attempt_time = min(attempt_time * 1.5, SILENCE)
+            if now() > warn_at:
+                log.warning("still reconnecting %s (%s)", self._route, self._obstacle)
+                warn_at = now() + SILENCE
+            self.is_connected = False
+            await asyncio.sleep(next(pauses))
+
+    async def _connect(self, url: str, attempt_time: float) -> None:
+        self._silent_at = now() + attempt_time
+        reading = spawn(self._read(url))
+        try:
+            while not reading.done():
+                if self._is_silent():
+                    raise TimeoutError("the server is silent, or has no leader")
+                await asyncio.wait([reading], timeout=1)
+            reading.result()
+        finally:
+            give_up(reading)
+
+    async def _read(self, url: str) -> None:
+        request = Request(
+            "GET", self._route, self._query, headers={"Last-Event-ID": self._last_id} if self._last_id else {}
+        )
+        async with self._transport.exchange(url, request) as response:
+            if response.status_code != 200:
+                raise request.refusal(Reply(response.status_code, await response.aread()))
+            await self._parse(request, response.aiter_bytes())
+        raise ConnectionError("the stream has ended")
+
+    async def _parse(self, request: Request, chunks: AsyncIterator[bytes]) -> None:
+        rest = b""
+        async for chunk in chunks:
+            # Time that this side takes is no silence of the server.
+            self._silent_at = None
+            *events, rest = (rest + chunk).split(b"\n\n")
+            for event in events:
+                fields = dict(line.partition(": ")[::2] for line in event.decode().split("\n"))
+                if fields.get("event") == "end":
+                    raise request.refusal(
+                        Reply(json.loads(fields["data"])["status"], fields["data"].encode())
+                    )
+                if "event" in fields:
+                    await self._handle(fields["event"], json.loads(fields["data"]))
+                    self._last_id = fields.get("id", self._last_id)
+            if len(self.items) >= BACKLOG:
+                self._drained.clear()
+                await self._drained.wait()
+            self._silent_at = now() + (SILENCE if self.is_connected else SUSPENSION)
+
+    async def _handle(self, name: str, data: Any) -> None:
+        if name == "gap" or self._last_id is None:
+            self.is_connected = False
+            await self._begin(self._last_id is None)
+        if name in ("ready", "gap", "connected", "suspended"):
+            self.is_connected = name != "suspended"
+            self._opened.set()
+        else:
+            self._apply(name, data)
+
+
+class StateFeed(Feed):
+    """Delivers whole states. After a gap the server repeats the state, which counts only if it differs."""
+
+    _state: Any = GAP
+    _is_repeat = False
+
+    async def _begin(self, is_first: bool) -> None:
+        self._is_repeat = not is_first
+
+    def _apply(self, name: str, data: Any) -> None:
+        if not (self._is_repeat and data == self._state):
+            self._push(data)
+        self._state = data
+        self._is_repeat = False

@@ -1,0 +1,205 @@
+"""Waits for grants, and spreads them over sessions.
+
+The cluster takes two requests of one session for one lock as the same request. So a second thread asks in a
+second session, and the cluster excludes threads exactly as it excludes processes. Further waiters queue here.
+"""
+
+import asyncio
+import math
+import os
+import socket
+import sys
+from collections.abc import Mapping
+from typing import Any
+from weakref import WeakValueDictionary
+
+from .._errors import AtomixError, Closed, Lost, Unavailable, Unknown
+from .._time import milliseconds, now
+from .holding import Holding
+from .loop import log, post, spawn
+from .request import NO_BODY, Request
+from .session import CLOSING_TIME, Session
+from .transport import ATTEMPT_TIME, Transport
+
+POLL_TIME = 10.0
+"""Maximum seconds for which one request waits for a grant."""
+SESSION_GRANTS = 512
+"""Grants of one session, from which the client opens another. A server allows twice as many."""
+
+
+class Grants:
+    def __init__(self, transport: Transport) -> None:
+        self._transport = transport
+        self._sessions: list[Session] = []
+        self._opening: asyncio.Task[None] | None = None
+        self._gates: WeakValueDictionary[object, asyncio.Lock] = WeakValueDictionary()
+        self._waiting: set[Holding] = set()
+        self._is_closed = False
+
+    async def acquire(self, holding: Holding, timeout: float) -> bool:
+        """Returns whether the holding has got its grant in time. After an exception, call `abandon`."""
+        self._check_open()
+        if holding.is_ended:
+            return False
+        holding.asking = asking = spawn(self._queue(holding, timeout))
+        self._waiting.add(holding)
+        try:
+            await asyncio.wait([asking])
+        finally:
+            self._waiting.discard(holding)
+        self._check_open()
+        return not asking.cancelled() and asking.result()
+
+    def _check_open(self) -> None:
+        if self._is_closed:
+            raise Closed("the client is closed")
+
+    async def _queue(self, holding: Holding, timeout: float) -> bool:
+        assert holding.asking
+        until = now() + timeout
+        deadline = until + (ATTEMPT_TIME if timeout else self._transport.settings.timeout)
+        # A caller that only tries must not queue behind one that waits.
+        gate = self._gates.setdefault((holding.slot, timeout == 0), asyncio.Lock())
+        timer = None
+        if 0 < timeout < math.inf and gate.locked():
+            timer = asyncio.get_running_loop().call_later(timeout, holding.asking.cancel)
+        async with gate:
+            if timer:
+                timer.cancel()
+            try:
+                return await self._poll(holding, until, deadline)
+            finally:
+                if not holding.grant and (session := self._session_of(holding)):
+                    await asyncio.wait([session.give_back(holding)], timeout=1)
+
+    async def _poll(self, holding: Holding, until: float, deadline: float) -> bool:
+        while True:
+            try:
+                session = self._session_of(holding) or await self._place(holding, deadline)
+                wait = max(0, min(until - now(), session.validity, POLL_TIME))
+                request = session.asking(holding, wait)
+                reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
+            except AtomixError as error:
+                if isinstance(error, Unavailable) and now() < deadline:
+                    log.warning("still waiting for %s: %s", holding, error)
+                elif error.code != "session-ended":
+                    raise
+                continue
+            if reply.status == 200:
+                promised = reply.sent + reply.data["valid_for_ms"] / 1000
+                kept = max(promised, session.valid_until if holding.slot.take else 0)
+                # A delayed answer might not last until the next renewal. A repetition gets a new validity.
+                if kept - now() > session.validity / 2 and not session.is_ended:
+                    holding.confirm(reply.data, reply.sent, session.valid_until)
+                    holding.watch_clock()
+                    return True
+            elif reply.code == "refused" and "other parameters" in reply.detail:
+                # A delayed request of an earlier caller has the slot.
+                await session.release(holding)
+            elif reply.code == "refused" and "Idempotency-Key" not in reply.detail:
+                raise request.refusal(reply)
+            else:
+                if holding.slot.take:
+                    session.forget(holding)
+                    holding.slot = Holding("task", holding.slot.path).slot
+                if now() >= until:
+                    return False
+
+    def _session_of(self, holding: Holding) -> Session | None:
+        return next(
+            (it for it in self._sessions if not it.is_ended and it.holdings.get(holding.slot) is holding),
+            None,
+        )
+
+    async def _place(self, holding: Holding, deadline: float) -> Session:
+        while True:
+            self._sessions = [session for session in self._sessions if not session.is_ended]
+            for session in self._sessions:
+                if holding.slot not in session.holdings and len(session.holdings) < SESSION_GRANTS:
+                    session.holdings[holding.slot] = holding
+                    return session
+            if self._opening is None or self._opening.done():
+                self._opening = spawn(self._open(min(deadline, now() + POLL_TIME)))
+            opening = self._opening
+            await asyncio.wait([opening], timeout=min(deadline - now(), POLL_TIME) + 0.5)
+            if not opening.done():
+                raise Unavailable("no server has opened a session in time")
+            opening.result()
+
+    async def _open(self, deadline: float) -> None:
+        settings = self._transport.settings
+        body = {"ttl_ms": milliseconds(settings.session_timeout), "label": settings.label}
+        program = os.path.basename(sys.argv[0] if sys.argv else "").encode(errors="replace").decode()
+        process = {"program": program or "python", "host": socket.gethostname(), "pid": os.getpid()}
+        reply = await self._transport.send(Request("POST", "sessions", body=body | process), deadline)
+        self._sessions.append(Session(self._transport, reply))
+
+    def abandon(self, holding: Holding) -> None:
+        """Ends a wait or a grant from any thread, without waiting."""
+
+        def give_up() -> None:
+            if holding.asking:
+                holding.asking.cancel()
+            if holding.grant and (session := self._session_of(holding)):
+                session.give_back(holding)
+
+        if not holding.is_inherited:
+            holding.end()
+            post(give_up)
+
+    async def returned(self, holding: Holding) -> None:
+        """Waits briefly until the cluster has an abandoned grant back."""
+        if holding.returning:
+            await asyncio.wait([holding.returning], timeout=CLOSING_TIME)
+
+    def completed(self, holding: Holding) -> None:
+        """Notes from any thread that a transaction has ended a task."""
+
+        def forget() -> None:
+            if session := self._session_of(holding):
+                session.forget(holding)
+
+        holding.end()
+        post(forget)
+
+    async def report(self, holding: Holding, result: str, body: Any = NO_BODY) -> None:
+        """Ends a task. The cluster decides whether the result still counts."""
+        session = self._owner(holding)
+        holding.end()
+        query = {"grant": holding.grant["grant"]}
+        request = session.request("POST", f"tasks/{result}{holding.slot.path}", query, body, is_write=True)
+        reporting = session.give_back(holding, request)
+        await asyncio.wait([reporting], timeout=self._transport.settings.timeout)
+        if not reporting.done():
+            raise Unknown(
+                f"the cluster has not confirmed the result of {holding}; the client keeps sending it"
+            )
+        reporting.result()
+
+    async def amend(
+        self, holding: Holding, method: str, route: str, query: Mapping[str, object], body: Any = NO_BODY
+    ) -> None:
+        """Sends a request that changes a grant, and promises it again."""
+        session = self._owner(holding)
+        request = session.request(method, route + holding.slot.path, query, body, is_write=True)
+        reply = await session.send(request, now() + self._transport.settings.timeout)
+        if reply.data.get("member") != holding.grant.get("member"):
+            holding.lose("another client has removed the member")
+        holding.confirm(reply.data, reply.sent, session.valid_until)
+
+    def _owner(self, holding: Holding) -> Session:
+        session = None if holding.is_inherited or holding.is_ended else self._session_of(holding)
+        if session is None:
+            raise Lost(f"lost {holding}: {holding.loss() or 'it was given back'}")
+        return session
+
+    async def close(self) -> None:
+        self._is_closed = True
+        for holding in self._waiting:
+            self.abandon(holding)
+        sessions = [session for session in self._sessions if not session.is_ended]
+        # A result that is on its way would not count after the end of its session.
+        reports = [it.returning for session in sessions for it in session.holdings.values() if it.slot.take]
+        if pending := [task for task in (self._opening, *reports) if task]:
+            await asyncio.wait(pending, timeout=CLOSING_TIME)
+        await asyncio.gather(*(session.close() for session in self._sessions if not session.is_ended))

@@ -1,0 +1,108 @@
+"""One request for a grant, and then the grant with its validity."""
+
+import asyncio
+import os
+import threading
+import uuid
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from .._time import now
+from .loop import log, post
+from .request import NO_BODY
+
+ROUTES = {
+    "lock": "locks/holder",
+    "permits": "semaphores/holder",
+    "leadership": "elections/leader",
+    "membership": "groups/members",
+    "task": "tasks/take",
+}
+
+
+class Slot(NamedTuple):
+    """The name of a grant. A session has at most one grant with each name."""
+
+    kind: str
+    path: str
+    take: str | None
+
+
+class Holding:
+    """Any thread may read its validity, lose it or end it."""
+
+    def __init__(
+        self, kind: str, path: str, query: Mapping[str, object] | None = None, body: Any = NO_BODY
+    ) -> None:
+        self.slot = Slot(kind, path, uuid.uuid4().hex if kind == "task" else None)
+        self.query = dict(query or {})
+        self.body = body
+        self.grant: dict[str, Any] = {}
+        self.valid_until = 0.0
+        self.kept_until = 0.0
+        """The moment of its loss. Only a task outlasts its validity, because a late result may count."""
+        self.is_ended = False
+        self.is_completing = False
+        """Whether a transaction may have completed the task."""
+        self.obstacle: str | None = None
+        """The cause of the last failed renewal."""
+        self.on_loss: Callable[[], object] = lambda: None
+        self.over = asyncio.Event()
+        self.asking: asyncio.Task[bool] | None = None
+        self.returning: asyncio.Task[None] | None = None
+        self._loss: str | None = None
+        self._pid = os.getpid()
+        self._lock = threading.RLock()
+
+    def __str__(self) -> str:
+        return f"the {self.slot.kind} at {self.slot.path}"
+
+    @property
+    def is_inherited(self) -> bool:
+        return self._pid != os.getpid()
+
+    def loss(self) -> str | None:
+        """Returns why the grant is lost. It reads the clock, so it does not depend on another thread."""
+        if self.is_inherited:
+            return "it belongs to the process that has forked this one"
+        with self._lock:
+            if self.grant and (late := now() - self.kept_until) >= 0:
+                stall = "no server answered, the process was paused, or one call kept the GIL too long"
+                self.lose(f"its validity ended {late:.1f} s ago without a renewal: {self.obstacle or stall}")
+            return self._loss
+
+    def valid_for(self) -> float:
+        return 0.0 if self.loss() or self.is_ended else max(0.0, self.valid_until - now())
+
+    def confirm(self, grant: dict[str, Any], sent: float, session_until: float) -> None:
+        """Takes a promise of the cluster. A lost grant stays lost."""
+        with self._lock:
+            if self.loss() is None:
+                self.valid_until = max(self.valid_until, sent + grant["valid_for_ms"] / 1000)
+                self.kept_until = max(self.valid_until, session_until if self.slot.take else 0)
+                self.obstacle = None
+            self.grant = {**self.grant, **grant}
+
+    def lose(self, cause: str) -> None:
+        with self._lock:
+            if self._loss is None and not self.is_ended:
+                self._loss = cause
+                post(self._announce)
+
+    def end(self) -> None:
+        """Notes that the user relies on the grant no more."""
+        with self._lock:
+            self.loss()
+            self.is_ended = True
+        post(self.over.set)
+
+    def watch_clock(self) -> None:
+        if not self.is_ended and self.loss() is None:
+            # The loop's timers stand still while the machine sleeps.
+            asyncio.get_running_loop().call_later(min(1, self.kept_until - now()), self.watch_clock)
+
+    def _announce(self) -> None:
+        self.over.set()
+        self.on_loss()
+        if self.grant:
+            log.warning("lost %s: %s", self, self._loss)

@@ -1,0 +1,64 @@
+"""What a client has in each process. A forked child begins with nothing, and leaves the parent's alone."""
+
+import asyncio
+import atexit
+import os
+from concurrent.futures import wait
+from weakref import WeakSet
+
+from .._errors import Closed
+from .feed import Feed
+from .grants import Grants
+from .loop import spawn, submit
+from .session import CLOSING_TIME
+from .settings import Settings
+from .transport import Transport
+
+
+class Connection:
+    def __init__(self, settings: Settings) -> None:
+        self.pid = os.getpid()
+        self.transport = Transport(settings)
+        self.grants = Grants(self.transport)
+        self._feeds: WeakSet[Feed] = WeakSet()
+        self._closing: asyncio.Task[None] | None = None
+        _connections.add(self)
+
+    async def open(self, feed: Feed) -> None:
+        if self._closing:
+            raise Closed("the client is closed")
+        self._feeds.add(feed)
+        await feed.open()
+
+    async def close(self) -> None:
+        self._closing = self._closing or spawn(self._close())
+        await asyncio.shield(self._closing)
+
+    async def _close(self) -> None:
+        for feed in self._feeds:
+            feed.close()
+        await self.grants.close()
+        await self.transport.close()
+
+
+class Link:
+    """Shared by a client and its handles, in any thread."""
+
+    def __init__(self, settings: Settings) -> None:
+        self.settings = settings
+        self._by_process: dict[int, Connection] = {}
+
+    @property
+    def local(self) -> Connection:
+        pid = os.getpid()
+        return self._by_process.get(pid) or self._by_process.setdefault(pid, Connection(self.settings))
+
+
+_connections: WeakSet[Connection] = WeakSet()
+
+
+@atexit.register
+def _close_all() -> None:
+    """Spares the next holder the wait for the session's timeout."""
+    own = [it for it in _connections if it.pid == os.getpid() and not it.transport.is_closed]
+    wait([submit(connection.close()) for connection in own], timeout=2 * CLOSING_TIME)

@@ -1,0 +1,94 @@
+"""A copy of a map's entries. After a gap it reads them again, and delivers the differences as changes."""
+
+import json
+from collections import deque
+from collections.abc import Mapping
+from typing import Any, NamedTuple
+
+from .._codec import dumps
+from .feed import Feed
+from .request import Request
+from .transport import Transport
+
+PAGE = 1000
+
+
+class Entry(NamedTuple):
+    key: Any
+    value: Any
+    version: int
+    is_listed: bool
+    """Whether it comes from a read, which may be ahead of the stream."""
+
+    def includes(self, version: int) -> bool:
+        return self.is_listed and version <= self.version
+
+
+class MapFeed(Feed):
+    """Its items are pairs of the old and the new entry. For a view, it keeps only the last pair."""
+
+    def __init__(
+        self,
+        transport: Transport,
+        path: str,
+        query: Mapping[str, Any],
+        *,
+        current_first: bool = False,
+        is_view: bool = False,
+    ) -> None:
+        super().__init__(transport, f"maps/events{path}", query)
+        self.entries: dict[str, Entry] = {}
+        self._path = path
+        self._selection = query
+        self._current_first = current_first
+        if is_view:
+            self.items = deque(maxlen=1)
+
+    async def _begin(self, is_first: bool) -> None:
+        before = self.entries
+        self.entries = {dumps(entry.key): entry for entry in await self._list()}
+        if is_first and not self._current_first:
+            return
+        for name in before | self.entries:
+            old = before.get(name)
+            new = self.entries.get(name)
+            if not (old and new and (old.version, old.value) == (new.version, new.value)):
+                self._push((old, new))
+
+    async def _list(self) -> list[Entry]:
+        if "key" in self._selection:
+            request = Request("GET", f"maps/entry{self._path}", self._selection, accept=("not-found",))
+            reply = await self._transport.call(request)
+            return (
+                [Entry(json.loads(self._selection["key"]), reply.data, reply.version, True)]
+                if reply.is_ok
+                else []
+            )
+        entries: list[Entry] = []
+        query = {**self._selection, "limit": PAGE}
+        while True:
+            page = (await self._transport.call(Request("GET", f"maps/entries{self._path}", query))).data
+            entries += (Entry(it["key"], it["value"], it["version"], True) for it in page["entries"])
+            if page["next"] is None:
+                return entries
+            query["page"] = page["next"]
+
+    def _apply(self, name: str, data: Any) -> None:
+        if name == "cleared":
+            for key in list(self.entries):
+                self._remove(key, data["version"])
+        elif name == "removed":
+            self._remove(dumps(data["key"]), data["version"])
+        elif name in ("added", "updated"):
+            key = dumps(data["key"])
+            old = self.entries.get(key)
+            is_outdated = old.includes(data["version"]) if old else name == "updated"
+            if not is_outdated:
+                new = self.entries[key] = Entry(data["key"], data["value"], data["version"], False)
+                self._push((old, new))
+
+    def _remove(self, key: str, version: int) -> None:
+        old = self.entries.get(key)
+        if old and not old.includes(version):
+            del self.entries[key]
+            self._push((old, None))

@@ -1,0 +1,132 @@
+"""A call of the HTTP API with all its attempts, and the meaning of its answers."""
+
+import json
+import uuid
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from functools import cached_property
+from typing import Any
+from urllib.parse import quote, urlencode
+
+from .._codec import dumps
+from .._errors import AtomixError, Denied, Fenced, Lost, NotDone, ResultLost, Unavailable, Unknown
+from .._time import now
+from .settings import Identity
+
+NO_BODY: Any = object()
+
+_VERDICTS = {"not-found", "condition-failed", "refused", "fenced", "wrong-kind", "lost"}
+"""Refusals that the cluster has decided for all attempts of a write."""
+_TURNED_AWAY = {401, 403, 429, 501, 507}
+"""Statuses whose effect is `unknown` only because the server can't rule out an earlier attempt."""
+_ERRORS = {"unauthenticated": Denied, "forbidden": Denied, "fenced": Fenced, "lost": Lost}
+
+
+@dataclass
+class Reply:
+    status: int
+    content: bytes
+    etag: str = ""
+    sent: float = 0
+    """A moment before this attempt was sent."""
+
+    @cached_property
+    def data(self) -> Any:
+        return json.loads(self.content) if self.content else None
+
+    @cached_property
+    def problem(self) -> dict[str, Any]:
+        """The error of a server. It is empty for a success, and for the error of a proxy."""
+        try:
+            return (
+                self.data
+                if self.status >= 400 and isinstance(self.data, dict) and "effect" in self.data
+                else {}
+            )
+        except ValueError:
+            return {}
+
+    @property
+    def version(self) -> int:
+        # A proxy that compresses may add a prefix or a suffix.
+        return int(self.etag.removeprefix("W/").strip('"').partition("-")[0])
+
+    @property
+    def code(self) -> str | None:
+        return self.problem.get("code")
+
+    @property
+    def is_ok(self) -> bool:
+        return 200 <= self.status < 300
+
+    @property
+    def is_transient(self) -> bool:
+        return self.status in (408, 429, 503, 504) or (self.status >= 500 and not self.problem)
+
+    @property
+    def leaves_doubt(self) -> bool:
+        if not self.problem:
+            return self.status >= 500
+        return self.problem["effect"] != "not-done" and self.status not in _TURNED_AWAY
+
+    @property
+    def detail(self) -> str:
+        text = " ".join(self.content[:200].decode(errors="replace").split())
+        return str(self.problem.get("detail", f"status {self.status}: {text}"))
+
+
+class Request:
+    """`accept` has the codes of errors that are results. `wait` is how long a server may hold it."""
+
+    def __init__(
+        self,
+        method: str,
+        route: str,
+        query: Mapping[str, object] | None = None,
+        body: Any = NO_BODY,
+        *,
+        headers: Mapping[str, str] | None = None,
+        accept: tuple[str, ...] = (),
+        wait: float = 0,
+        is_write: bool = False,
+    ) -> None:
+        pairs = [
+            (name, it if isinstance(it, str) else dumps(it))
+            for name, it in (query or {}).items()
+            if it is not None
+        ]
+        self.method = method
+        self.route = route
+        self.target = f"/v1/{quote(route)}?{urlencode(pairs, quote_via=quote)}".removesuffix("?")
+        self.content = None if body is NO_BODY else dumps(body).encode()
+        self.headers = dict(headers or {})
+        self.accept = accept
+        self.wait = wait
+        self.is_write = is_write
+        self.created = now()
+        self.is_in_doubt = False
+        self.identity: Identity | None = None
+        self.parse: Callable[[Reply], Any] = lambda _: None
+
+    def keyed(self) -> "Request":
+        """Makes this a write that takes effect at most once."""
+        self.is_write = True
+        self.headers["Idempotency-Key"] = uuid.uuid4().hex
+        return self
+
+    def failure(self, kind: type[AtomixError], detail: str, code: str | None = None) -> AtomixError:
+        """Returns an error of this kind, unless an attempt may have taken effect."""
+        if self.is_write and self.is_in_doubt:
+            error = Unknown(f"{self.method} {self.route} may have taken effect: {detail}", code)
+            error._request = self
+            return error
+        detail = detail.removesuffix("; an earlier request with this key may have taken effect")
+        return kind(f"{self.method} {self.route}: {detail}", code)
+
+    def refusal(self, reply: Reply) -> AtomixError:
+        if reply.problem.get("effect") == "done":
+            return ResultLost(reply.detail, reply.code)
+        if reply.code in _VERDICTS and not reply.leaves_doubt:
+            self.is_in_doubt = False
+        kind = Unavailable if reply.is_transient else _ERRORS.get(reply.code or "", NotDone)
+        return self.failure(kind, reply.detail, reply.code)

@@ -1,0 +1,173 @@
+"""One session: its renewals, and the requests that get and return its grants."""
+
+import asyncio
+from collections.abc import Mapping
+from contextlib import suppress
+from typing import Any
+
+from .._errors import AtomixError, Denied
+from .._time import milliseconds, now
+from .holding import ROUTES, Holding, Slot
+from .loop import spawn
+from .request import NO_BODY, Reply, Request
+from .transport import ATTEMPT_TIME, Transport
+
+CLOSING_TIME = 3.0
+"""Maximum seconds for which a caller waits for a release, or for the end of a session."""
+
+
+class Session:
+    def __init__(self, transport: Transport, opened: Reply) -> None:
+        self._transport = transport
+        self._id: str = opened.data["session"]
+        self.validity: float = opened.data["valid_for_ms"] / 1000
+        self.valid_until = opened.sent + self.validity
+        self.is_ended = False
+        self.holdings: dict[Slot, Holding] = {}
+        """A holding keeps its slot until the cluster has taken it back, so the next one gets a new token."""
+        self._last_use = now()
+        spawn(self._keep_alive())
+
+    def request(
+        self,
+        method: str,
+        route: str,
+        query: Mapping[str, object] | None = None,
+        body: Any = NO_BODY,
+        **options: Any,
+    ) -> Request:
+        return Request(method, route, query, body, headers={"Atomix-Session": self._id}, **options)
+
+    async def send(self, request: Request, deadline: float) -> Reply:
+        try:
+            return await self._transport.send(request, deadline, min(ATTEMPT_TIME, self.validity / 5))
+        except AtomixError as error:
+            if error.code == "session-ended":
+                self._end("its session has expired, or an operator has ended it")
+            raise
+
+    def asking(self, holding: Holding, wait: float) -> Request:
+        """Returns the request for a grant. A repetition gets the same grant."""
+        kind, path, take = holding.slot
+        if kind == "membership":
+            wait = 0
+        query = {**holding.query, "wait_ms": milliseconds(wait) or None}
+        accept = ("held", "lost", "refused")
+        request = self.request(
+            "POST" if take else "PUT", ROUTES[kind] + path, query, holding.body, accept=accept, wait=wait
+        )
+        if take:
+            request.headers["Idempotency-Key"] = take
+        return request
+
+    def forget(self, holding: Holding) -> None:
+        if self.holdings.get(holding.slot) is holding:
+            del self.holdings[holding.slot]
+        self._last_use = now()
+
+    def give_back(self, holding: Holding, report: Request | None = None) -> asyncio.Task[None]:
+        """Ends a wait or a grant in the background, however long the cluster is away."""
+        if holding.returning is None:
+            holding.returning = spawn(self._give_back(holding, report))
+        return holding.returning
+
+    async def _give_back(self, holding: Holding, report: Request | None) -> None:
+        try:
+            if report:
+                await self._insist(report)
+            else:
+                await self.release(holding)
+        finally:
+            self.forget(holding)
+
+    async def release(self, holding: Holding) -> None:
+        kind, path, take = holding.slot
+        number = holding.grant.get("grant")
+        if take:
+            if number is None:
+                # The repetition ends the take, or reveals the task that it has got.
+                reply = await self._insist(self.asking(holding, 0))
+                if reply.status != 200:
+                    return
+                number = reply.data["grant"]
+            await self._insist(self.request("POST", f"tasks/release{path}", {"grant": number}))
+            return
+        while True:
+            request = self.request(
+                "DELETE", ROUTES[kind] + path, {"grant": number}, accept=("refused", "held")
+            )
+            # A delayed request may have got the grant, or given it a new number.
+            number = (await self._insist(request)).problem.get("grant")
+            if number is None:
+                return
+
+    async def _insist(self, request: Request) -> Reply:
+        while True:
+            request.identity = None
+            try:
+                return await self.send(request, now() + self.validity)
+            except AtomixError as error:
+                is_outage = error.code in (None, "unavailable", "outcome-unknown", "limit", "unauthenticated")
+                if self.is_ended or not is_outage:
+                    raise
+            await asyncio.sleep(0.2)
+
+    async def _keep_alive(self) -> None:
+        while not self.is_ended:
+            until_due = self.valid_until - self.validity * 2 / 3 - now()
+            if until_due > 0:
+                await asyncio.sleep(min(1, until_due))
+            elif not self.holdings and now() > self._last_use + self.validity:
+                await self.close()
+            else:
+                try:
+                    await self._renew()
+                except Exception as error:
+                    for holding in self.holdings.values():
+                        holding.obstacle = str(error)
+                    if isinstance(error, Denied) and now() > self.valid_until:
+                        self._end(str(error))
+                    await asyncio.sleep(0.2)
+
+    async def _renew(self) -> None:
+        # The answer says nothing about a grant that arrives while the renewal is on its way.
+        held = [holding for holding in self.holdings.values() if holding.grant]
+        known = set(self.holdings)
+        reply = await self.send(self.request("PUT", "sessions/current"), now() + self.validity / 2)
+        self.validity = reply.data["valid_for_ms"] / 1000
+        self.valid_until = reply.sent + self.validity
+        grants = {Slot(it["kind"], it["path"], it.get("idempotency_key")): it for it in reply.data["grants"]}
+        causes = {it["grant"]: it["cause"] for it in reply.data["lost"]}
+        for holding in held:
+            grant = grants.get(holding.slot)
+            cause = causes.get(holding.grant["grant"])
+            if (
+                grant
+                and not cause
+                and all(grant.get(it) == holding.grant.get(it) for it in ("token", "member"))
+            ):
+                holding.confirm(grant, reply.sent, self.valid_until)
+            elif cause or not holding.is_completing:
+                holding.lose(f"the cluster reports it as {cause or 'withdrawn'}")
+            # Until its validity has passed, a step of the user may still rely on a lost grant.
+            if holding.loss() and now() > holding.valid_until and not holding.slot.take:
+                self.give_back(holding)
+        for slot in grants.keys() - known - self.holdings.keys():
+            # A delayed request has got this grant after its caller had left.
+            stray = self.holdings[slot] = Holding(slot.kind, slot.path)
+            stray.slot = slot
+            stray.end()
+            stray.grant = grants[slot]
+            self.give_back(stray)
+
+    def _end(self, cause: str) -> None:
+        self.is_ended = True
+        for holding in self.holdings.values():
+            if holding.grant:
+                holding.lose(cause)
+
+    async def close(self) -> None:
+        """Gives everything back. Without an answer, the session expires by itself."""
+        self._end("its client was closed")
+        with suppress(AtomixError):
+            await self._transport.send(self.request("DELETE", "sessions/current"), now() + CLOSING_TIME, 1)

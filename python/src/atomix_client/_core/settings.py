@@ -1,0 +1,101 @@
+"""Addresses, paths and credentials, checked where the caller gives them."""
+
+import os
+import ssl
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import TypeAlias
+from urllib.parse import urlsplit
+
+from .loop import log
+
+File: TypeAlias = str | os.PathLike[str]
+
+
+def full_path(path: str) -> str:
+    if not isinstance(path, str):
+        raise TypeError(f"{path!r} is no path: give a text such as '/jobs/nightly'")
+    names = path.removeprefix("/").split("/")
+    if any(name in ("", ".", "..") for name in names):
+        raise ValueError(f"{path!r} is no path: give names between single slashes, as in '/jobs/nightly'")
+    return "/" + "/".join(names)
+
+
+def parse_urls(given: str | Iterable[str], has_tls: bool) -> list[str]:
+    urls = []
+    for word in (given if isinstance(given, str) else ",".join(given)).replace(",", " ").split():
+        parts = urlsplit(word if "://" in word else f"{'https' if has_tls else 'http'}://{word}")
+        if parts.username is not None:
+            raise ValueError("a URL must have no user or password: give `token` or `token_file`")
+        is_http = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0
+        if not is_http or parts.query or parts.fragment:
+            raise ValueError(f"{word!r} is no address of the HTTP API: write it as http://HOST:PORT")
+        urls.append(parts.geturl().rstrip("/"))
+    if not urls:
+        raise ValueError("no address: give the URLs of the servers' --http, or set ATOMIX_URL")
+    return urls
+
+
+@dataclass(frozen=True)
+class Identity:
+    """The credentials of one moment."""
+
+    token: str | None = field(repr=False)
+    tls: ssl.SSLContext | None
+
+
+class Credentials:
+    """Follows the files of a token and of certificates, so that a rotation needs no restart."""
+
+    def __init__(
+        self, token: str | None, token_file: File | None, tls: tuple[File | None, ...] | None
+    ) -> None:
+        self._token = token
+        self._files = [Path(it).expanduser().absolute() if it else None for it in (token_file, *(tls or ()))]
+        self._stamps = self._stamp()
+        self._identity = self._load()
+
+    def current(self) -> Identity:
+        try:
+            if (stamps := self._stamp()) != self._stamps:
+                self._stamps = stamps
+                self._identity = self._load()
+        except FileNotFoundError:
+            log.debug("a file of the credentials is missing, so the earlier ones stay in use")
+        except (OSError, ValueError) as error:
+            log.warning("the new credentials can't be read, so the earlier ones stay in use: %s", error)
+        return self._identity
+
+    def _stamp(self) -> list[tuple[int, int, int]]:
+        states = (file.stat() for file in self._files if file)
+        return [(state.st_ino, state.st_ctime_ns, state.st_size) for state in states]
+
+    def _load(self) -> Identity:
+        token_file, *tls = self._files
+        token = token_file.read_text("utf-8-sig") if token_file else self._token
+        if token is not None:
+            token = token.strip()
+            if not (token and token.isascii() and token.isprintable()):
+                raise ValueError(
+                    "the token is empty or malformed: give what `atomix permit token add` prints"
+                )
+        if not tls:
+            return Identity(token, None)
+        ca, cert, key = tls
+        try:
+            context = ssl.create_default_context(cafile=ca)
+            if cert:
+                context.load_cert_chain(cert, key, password="")
+        except ssl.SSLError as error:
+            raise ValueError(f"`ca`, `cert` and its unencrypted `key` must be PEM files: {error}") from error
+        return Identity(token, context)
+
+
+@dataclass(frozen=True)
+class Settings:
+    urls: list[str]
+    credentials: Credentials
+    timeout: float
+    session_timeout: float
+    label: str | None

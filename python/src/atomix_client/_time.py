@@ -1,0 +1,39 @@
+"""The clock of validities, and durations as callers give them."""
+
+import math
+import sys
+import time
+from datetime import timedelta
+from typing import TypeAlias
+
+Duration: TypeAlias = float | timedelta
+"""Seconds, or a `timedelta`."""
+
+
+def now() -> float:
+    """Reads a monotonic clock that goes on while the machine sleeps."""
+    if sys.platform == "linux":
+        return time.clock_gettime(time.CLOCK_BOOTTIME)
+    elif sys.platform == "win32":
+        return time.monotonic()
+    else:
+        return time.clock_gettime(time.CLOCK_MONOTONIC)
+
+
+def seconds(duration: Duration | None) -> float:
+    """Checks a duration. `None` is infinite."""
+    if duration is None:
+        return math.inf
+    number = duration.total_seconds() if isinstance(duration, timedelta) else duration
+    if isinstance(number, bool) or not isinstance(number, int | float):
+        raise TypeError(f"{duration!r} is no duration: give a number of seconds, or a timedelta")
+    if not number >= 0:
+        raise ValueError(f"{duration!r} is no duration: give zero or more seconds")
+    return number
+
+
+def milliseconds(duration: Duration | None) -> int | None:
+    """Rounds up, so that a short duration does not become zero."""
+    if duration is None:
+        return None
+    return math.ceil(min(round(seconds(duration) * 1000, 6), 2**53 - 1))

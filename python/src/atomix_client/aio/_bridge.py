@@ -1,0 +1,84 @@
+"""What asyncio does differently. Its twin in `_sync` is the only file there that is not generated."""
+
+import asyncio
+import inspect
+import sys
+from collections.abc import Awaitable, Callable, Coroutine
+from contextlib import suppress
+from typing import Any, TypeVar
+
+from .._core.holding import Holding
+from .._core.loop import submit
+from .._core.session import CLOSING_TIME
+
+T = TypeVar("T")
+
+sleep = asyncio.sleep
+
+
+async def run(work: Coroutine[Any, Any, T]) -> T:
+    """Waits for work of the I/O thread. A cancellation reaches it."""
+    return await asyncio.wrap_future(submit(work))
+
+
+def caller() -> object:
+    # A forked child leaves the blocks of its parent without a running loop.
+    with suppress(RuntimeError):
+        return asyncio.current_task()
+    return None
+
+
+def check_function(function: object) -> None:
+    if not callable(function):
+        raise TypeError(f"{function!r} is no function")
+
+
+async def result_of(result: Awaitable[T] | T) -> T:
+    """Finishes a call of the user's function."""
+    return await result if inspect.isawaitable(result) else result
+
+
+class Interruption:
+    """Cancels the present task when a grant is lost."""
+
+    def __init__(self, holding: Holding) -> None:
+        self._task = asyncio.current_task()
+        self._loop = asyncio.get_running_loop()
+        self._has_cancelled = False
+        if sys.version_info >= (3, 11):
+            self._earlier = self._task.cancelling() if self._task else 0
+        holding.on_loss = self._notify
+
+    def _notify(self) -> None:
+        # The user's loop may be closed.
+        with suppress(RuntimeError):
+            self._loop.call_soon_threadsafe(self._cancel)
+
+    def _cancel(self) -> None:
+        if self._task:
+            self._has_cancelled = self._task.cancel()
+
+    def end(self, error: BaseException | None) -> bool:
+        """Returns whether only the loss has caused this error."""
+        task = self._task
+        self._task = None
+        if not (task and self._has_cancelled):
+            return False
+        if sys.version_info >= (3, 11) and task.uncancel() > self._earlier:
+            return False
+        return isinstance(error, asyncio.CancelledError)
+
+
+class Lanes:
+    """Runs a function several times at once, as tasks."""
+
+    def __init__(self, count: int, function: Callable[[], Coroutine[Any, Any, None]]) -> None:
+        self._tasks = [asyncio.create_task(function(), name="atomix-worker") for _ in range(count)]
+
+    async def join(self, timeout: float) -> bool:
+        _, pending = await asyncio.wait(self._tasks, timeout=timeout)
+        return not pending
+
+    async def unwind(self) -> None:
+        """Gives interrupted handlers the time to clean up."""
+        await self.join(CLOSING_TIME)
