@@ -1,0 +1,42 @@
+# Generated from aio/__init__.py by tools/generate.py. Don't edit.
+"""The client and the handles of one face. Errors and plain results are in `atomix_client`."""
+
+from ._attempt import Attempt, AttemptWithin
+from ._client import Client
+from ._coordination import Election, Group, Lock, Membership, Semaphore
+from ._grant import Claim, Grant, Guard
+from ._map import Map, MapWithin
+from ._tasks import TaskQueue, TaskQueueWithin
+from ._topic import Topic, TopicWithin
+from ._transaction import Transaction
+from ._variables import Number, NumberWithin, Value, ValueWithin
+from ._watch import View, Watch
+from ._worker import Worker
+
+__all__ = [
+    "Attempt",
+    "AttemptWithin",
+    "Claim",
+    "Client",
+    "Election",
+    "Grant",
+    "Group",
+    "Guard",
+    "Lock",
+    "Map",
+    "MapWithin",
+    "Membership",
+    "Number",
+    "NumberWithin",
+    "Semaphore",
+    "TaskQueue",
+    "TaskQueueWithin",
+    "Topic",
+    "TopicWithin",
+    "Transaction",
+    "Value",
+    "ValueWithin",
+    "View",
+    "Watch",
+    "Worker",
+]

@@ -1,0 +1,48 @@
+# Generated from aio/_handle.py by tools/generate.py. Don't edit.
+"""What all handles share."""
+
+from collections.abc import Callable
+from typing import Any, TypeVar
+
+from .._core.link import Link
+from .._core.request import Reply, Request
+from .._core.settings import full_path
+from . import _bridge
+
+T = TypeVar("T")
+
+
+def read(link: Link, request: Request) -> Reply:
+    return _bridge.run(link.local.transport.call(request))
+
+
+def write(link: Link, request: Request, parse: Callable[[Reply], T]) -> T:
+    """Sends a write under one idempotency key. The request keeps `parse` for `Client.retry`."""
+    request.parse = parse
+    return parse(read(link, request.keyed()))
+
+
+def is_ok(reply: Reply) -> bool:
+    return reply.is_ok
+
+
+def nothing(_: object) -> None:
+    return None
+
+
+class Handle:
+    """Names a resource. Making one sends nothing."""
+
+    def __init__(self, link: Link, path: str) -> None:
+        self._link = link
+        self.path = full_path(path)
+
+    def __repr__(self) -> str:
+        return f"<{type(self).__name__} {self.path}>"
+
+    def _get(self, route: str, **query: object) -> Any:
+        return (read(self._link, Request("GET", route + self.path, query))).data
+
+    def _find(self, route: str, **query: object) -> Any:
+        reply = read(self._link, Request("GET", route + self.path, query, accept=("not-found",)))
+        return reply.data if reply.is_ok else None

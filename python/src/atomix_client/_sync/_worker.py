@@ -1,0 +1,117 @@
+# Generated from aio/_worker.py by tools/generate.py. Don't edit.
+"""Runs a handler for each task of a queue."""
+
+import math
+from collections.abc import Callable
+from typing import Generic
+
+from .._codec import V
+from .._core.loop import log, post
+from .._errors import Lost, NotDone
+from .._records import Dead, Retry
+from .._time import Duration, now, seconds
+from . import _bridge
+from ._attempt import Attempt
+
+_PASSING = ("full", "unreadable")
+"""Refusals of a take after which a later one may succeed."""
+
+
+class Worker(Generic[V]):
+    """Takes tasks only while a handler is free, and outlasts failovers and lost sessions."""
+
+    def __init__(
+        self,
+        make: Callable[[], Attempt[V]],
+        handler: Callable[[Attempt[V]], object],
+        concurrency: int,
+        grace: Duration | None,
+    ) -> None:
+        _bridge.check_function(handler)
+        if not isinstance(concurrency, int) or concurrency < 1:
+            raise ValueError(f"`concurrency` is {concurrency!r}: give a whole number from 1")
+        self._make = make
+        self._handler = handler
+        self._concurrency = concurrency
+        self._grace = seconds(grace)
+        self._attempts: set[Attempt[V]] = set()
+        self._is_stopping = False
+        self._deadline = math.inf
+        self._error: BaseException | None = None
+
+    def run(self) -> None:
+        """Works until `stop`. Raises an error that no retry can cure, such as `Denied`."""
+        lanes = _bridge.Lanes(self._concurrency, self._serve)
+        try:
+            while now() < self._deadline and not lanes.join(0.2):
+                pass
+        finally:
+            self.stop()
+            for attempt in self._attempts.copy():
+                attempt._holding.lose("its worker has stopped")
+            lanes.unwind()
+        if self._error:
+            raise self._error
+
+    def stop(self) -> None:
+        """Takes no further task, and lets `run` return after the handlers. Any thread may call it."""
+        self._deadline = min(self._deadline, now() + self._grace)
+        self._is_stopping = True
+        post(self._end_waits)
+
+    def _end_waits(self) -> None:
+        # This runs in the I/O thread, so no task can arrive between the check and the withdrawal.
+        for attempt in self._attempts.copy():
+            attempt.is_stopping = True
+            if not attempt._holding.grant:
+                attempt._grants.abandon(attempt._holding)
+
+    def _serve(self) -> None:
+        try:
+            while not self._is_stopping:
+                attempt = self._make()
+                self._attempts.add(attempt)
+                if self._take(attempt):
+                    self._handle(attempt)
+                self._attempts.discard(attempt)
+                if attempt._holding.is_inherited:
+                    return
+        except BaseException as error:
+            # A child that a handler has forked must end, and has no worker to stop.
+            if not attempt._holding.is_inherited:
+                if not self._is_stopping:
+                    # A program that runs the worker in the background may never look at its result.
+                    log.error("the worker of %s stops: %r", attempt.path, error)
+                self._error = self._error or error
+                self.stop()
+
+    def _take(self, attempt: Attempt[V]) -> bool:
+        try:
+            return not self._is_stopping and attempt._acquire(None)
+        except NotDone as error:
+            if error.code not in _PASSING:
+                raise
+            log.warning("the worker of %s gets no task, and tries again: %s", attempt.path, error)
+        _bridge.sleep(1)
+        return False
+
+    def _handle(self, attempt: Attempt[V]) -> None:
+        if self._is_stopping:
+            attempt.release()
+            return
+        try:
+            with attempt:
+                # A task that does not decode fails before the handler has any effect.
+                _ = attempt.data
+                result: object = self._handler(attempt)
+                _bridge.result_of(result)
+        except Exception as error:
+            is_unexpected = not isinstance(error, Retry | Dead | Lost)
+            log.warning(
+                "attempt %d of task %d at %s: %r",
+                attempt.number,
+                attempt.id,
+                attempt.path,
+                error,
+                exc_info=is_unexpected,
+            )
