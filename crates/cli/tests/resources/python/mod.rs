@@ -21,9 +21,7 @@ use self::history::History;
 use crate::support::run::{WAIT, executable, program};
 use crate::support::servers::socket_threads;
 
-const LOCK: &str = include_str!("../../../../../docs/guide/http/lock.py");
 const CALLER: &str = include_str!("caller.py");
-const GUIDE: &str = include_str!("../../../../../docs/guide/http-holding.md");
 const OPERATIONS: &str = include_str!("../../../../../docs/operations/http.md");
 /// The number of the Rust client. The Python programs that lock have the lower ones.
 const RUST: usize = 2;
@@ -62,7 +60,6 @@ impl Trial {
         let cluster = Cluster::prepare(&executable(), 3, &[socket_threads()]).expect("a cluster");
         let mut http = free_addresses(4).expect("addresses");
         let (own, folder) = (http.pop().expect("four"), tempfile::tempdir().expect("a folder"));
-        std::fs::write(folder.path().join("lock.py"), LOCK).expect("a file");
         let nginx = start_nginx(folder.path(), &own, &http);
         let url = format!("http://{own}");
         let mut trial =
@@ -206,10 +203,4 @@ async fn callers_behind_nginx_keep_what_they_hold_through_restarts() {
 #[ignore = "takes minutes"]
 async fn callers_behind_nginx_keep_what_they_hold_for_ten_minutes() {
     trial(Duration::from_mins(10)).await;
-}
-
-#[test]
-fn the_manual_shows_the_lock_in_30_lines() {
-    assert!(GUIDE.contains(&format!("```python\n{LOCK}```\n")), "copy docs/guide/http/lock.py into its page");
-    assert!(LOCK.lines().count() <= 30);
 }
