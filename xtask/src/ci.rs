@@ -41,6 +41,7 @@ const FOREGROUND: &[(&str, &str)] = &[
     ("ignored", "xtask ignored"),
     ("examples", "xtask examples"),
     ("manual", "xtask manual"),
+    ("pytest", "xtask python --tests"),
     ("schema", "xtask schema --seed 1"),
     ("old data", "xtask released data"),
     ("old users", "xtask released programs"),

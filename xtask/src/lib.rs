@@ -72,8 +72,12 @@ enum Task {
     },
     /// Build a tarball and a Debian package of the binary (needs cargo-deb)
     Dist(dist::Arguments),
-    /// Check the Python scripts (needs ruff and mypy)
-    Python,
+    /// Check the Python scripts and the package (needs ruff and mypy)
+    Python {
+        /// Run the package's tests against real servers instead
+        #[arg(long)]
+        tests: bool,
+    },
     /// Fuzz the decoders of frames, values, keys, snapshots and backups (needs a C++ compiler)
     Fuzz(fuzz::Arguments),
     /// Print exit codes and messages of the real binary for bad input
@@ -127,7 +131,8 @@ fn run(task: Task) -> Result<End> {
         Task::Licences => licences::run(),
         Task::Packages { verify } => packages::run(verify),
         Task::Dist(arguments) => dist::run(&arguments),
-        Task::Python => python::run(),
+        Task::Python { tests: false } => python::run(),
+        Task::Python { tests: true } => python::check_package("test"),
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::BadInput => bad_input(),
         Task::Instructions { arguments } => instructions::run(&arguments),

@@ -1,14 +1,14 @@
-//! `cargo xtask python`: checks the repository's Python with ruff and mypy.
+//! `cargo xtask python`: checks the repository's Python with ruff and mypy, or runs the package's tests.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use crate::command::pass;
-use crate::copy;
+use crate::command::{cargo, pass};
 use crate::metadata::Metadata;
 use crate::task::{End, Result, root};
+use crate::{copy, product};
 
-/// Folders that may contain Python.
+/// Folders that may contain scripts. The package in `python` has its own settings.
 const FOLDERS: [&str; 4] = ["crates", "docs", "tests", "xtask"];
 
 pub(crate) fn run() -> Result<End> {
@@ -31,6 +31,23 @@ pub(crate) fn run() -> Result<End> {
     }
     let mut check = Command::new(mypy);
     pass(check.arg("--strict").arg("--cache-dir").arg(target.join("mypy")).args(&files).current_dir(root()))?;
+    check_package("lint")
+}
+
+/// Runs an action of `python/check`, which installs its own tools.
+pub(crate) fn check_package(action: &str) -> Result<End> {
+    let probe = ["-c", "import ensurepip, sys; sys.exit(sys.version_info < (3, 10))"];
+    if !Command::new("python3").args(probe).output().is_ok_and(|output| output.status.success()) {
+        return Ok(End::Skipped("needs Python 3.10 or later, with venv".into()));
+    }
+    let target = Metadata::load()?.target_directory;
+    let mut check = Command::new(root().join("python/check"));
+    if action == "test" {
+        let build = ["build", "--quiet", "--locked", "--bin", "atomix"];
+        pass(cargo(&build).args(["--package", "atomix-cli", "--package", product::PACKAGE]))?;
+        check.env("ATOMIX", target.join("debug/atomix"));
+    }
+    pass(check.arg(action).env("CARGO_TARGET_DIR", target))?;
     Ok(End::Passed)
 }
 

@@ -1,0 +1,157 @@
+import pytest
+
+from atomix_client import Dead, Lost, NotDone, QueueSettings, Retry, Submitted, TaskCounts, Unmet
+from atomix_client.aio import Attempt, Client
+from tests.support.relay import Relay
+from tests.support.servers import SHORT, WAIT, Dev
+from tests.support.tasks import sleep, together, until
+
+EMPTY = TaskCounts(0, 0, 0, 0, False)
+
+
+async def test_tasks_can_be_managed(atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, str)
+    settings = QueueSettings(attempts=3, patience=100, rate_limit=(100, 1))
+    await jobs.configure(settings)
+    assert await jobs.settings() == settings
+    await jobs.pause()
+    job = await jobs.submit("a", key="k", group="g", priority=3, headers={"trace": "1"})
+    assert await jobs.submit("b", key="k") == Submitted(job.id, False)
+    assert await jobs.take(0) is None
+    await jobs.resume()
+    attempt = await jobs.take(WAIT)
+    assert attempt and (attempt.data, attempt.key, attempt.group, attempt.headers) == (
+        "a",
+        "k",
+        "g",
+        {"trace": "1"},
+    )
+    await attempt.extend(200)
+    await attempt.fail(Dead("no address"))
+    assert [task.error async for task in jobs.list("dead")] == ["no address"]
+    assert await jobs.revive(job.id) and not await jobs.discard(job.id)
+    assert await jobs.get_by_key("k") and await jobs.cancel_by_key("k") and not await jobs.get(job.id)
+
+
+async def test_a_worker_reports_each_result(atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, str)
+    await jobs.configure(QueueSettings(attempts=2, backoff=(0.01, 0.01)))
+    for task in ("fine", "retry", "dead", "bug", 7):
+        await atomix.task_queue(path).submit(task)
+    runs = []
+
+    async def handle(attempt: Attempt[str]) -> None:
+        runs.append(attempt.data)
+        errors = {"retry": Retry(after=0.01), "dead": Dead(), "bug": KeyError("\udc80")}
+        if attempt.data in errors and not attempt.is_last:
+            raise errors[attempt.data]
+
+    async def finish() -> None:
+        while await jobs.counts() != TaskCounts(0, 0, 0, 2, False):
+            await sleep(0.05)
+        worker.stop()
+
+    worker = jobs.worker(handle, concurrency=3)
+    await together(worker.run, finish)
+    assert sorted(runs) == ["bug", "bug", "dead", "fine", "retry", "retry"]
+    await atomix.number(f"{path}/n").add()
+    with pytest.raises(NotDone):
+        await atomix.task_queue(f"{path}/n", str).work(handle)
+
+
+async def test_a_long_task_runs_once(dev: Dev, path: str) -> None:
+    runs = []
+
+    async def handle(attempt: Attempt[int]) -> None:
+        runs.append(attempt.number)
+        await sleep(SHORT + 1)
+        worker.stop()
+
+    async with Client(dev.url, session_timeout=SHORT) as atomix:
+        jobs = atomix.task_queue(path, int)
+        await jobs.submit(1)
+        worker = jobs.worker(handle, concurrency=2)
+        await worker.run()
+        assert runs == [1] and await jobs.counts() == EMPTY
+
+
+async def test_a_result_counts_after_the_patience_until_the_task_passes_on(atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    await jobs.configure(QueueSettings(patience=0.1, backoff=(0.01, 0.01)))
+    await jobs.submit(1)
+    first = await jobs.take(WAIT)
+    second = await jobs.take(WAIT)
+    assert first and second and not first.is_valid
+    with pytest.raises(Lost):
+        await first.done()
+    async with second:
+        await sleep(0.3)
+    assert await jobs.counts() == EMPTY
+
+
+async def test_a_worker_goes_on_after_its_session_has_expired(
+    atomix: Client, relay: Relay, path: str
+) -> None:
+    jobs = atomix.task_queue(path, int)
+    await jobs.submit(1)
+    runs = []
+
+    async def handle(attempt: Attempt[int]) -> None:
+        runs.append(attempt.number)
+        if attempt.number == 1:
+            relay.cut()
+        else:
+            worker.stop()
+
+    async def heal() -> None:
+        await until(lambda: runs)
+        while (await jobs.counts()).in_hand:
+            await sleep(0.2)
+        relay.heal()
+
+    async with Client(relay.url, session_timeout=SHORT) as far:
+        worker = far.task_queue(path, int).worker(handle, concurrency=2)
+        await together(worker.run, heal)
+    assert runs == [1, 2] and await jobs.counts() == EMPTY
+
+
+async def test_a_task_returns_after_the_grace_without_using_an_attempt(atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    await jobs.submit(1)
+
+    async def handle(attempt: Attempt[int]) -> None:
+        worker.stop()
+        await attempt.lost()
+        attempt.check()
+
+    worker = jobs.worker(handle, grace=0.1)
+    await worker.run()
+    again = await jobs.take(WAIT)
+    assert again and again.number == 1
+
+
+async def test_a_transaction_completes_a_task_exactly_once(relay: Relay, path: str) -> None:
+    async with Client(relay.url) as atomix:
+        jobs = atomix.task_queue(path, int)
+        total = atomix.number(f"{path}/total")
+        await jobs.submit(5)
+
+        async def book(attempt: Attempt[int], expected: int) -> None:
+            async with atomix.transaction() as txn:
+                total.within(txn).require_value(expected)
+                total.within(txn).add(attempt.data)
+                attempt.within(txn).done()
+
+        first = await jobs.take(WAIT)
+        assert first
+        await first.release()
+        second = await jobs.take(WAIT)
+        assert second
+        with pytest.raises(Lost):
+            await book(first, 0)
+        async with second:
+            with pytest.raises(Unmet):
+                await book(second, 1)
+            relay.answers_to_lose = 1
+            await book(second, 0)
+        assert await total.get() == 5 and await jobs.counts() == EMPTY

@@ -1,0 +1,84 @@
+import signal
+from contextlib import ExitStack
+from pathlib import Path
+
+import pytest
+
+from atomix_client import Denied, NotDone, Unavailable, Unknown
+from atomix_client.aio import Client
+from tests.support.relay import Relay
+from tests.support.servers import WAIT, Cluster, cli, reserve_address
+from tests.support.tasks import until
+
+
+async def test_a_write_whose_answers_are_lost_counts_once(atomix: Client, relay: Relay, path: str) -> None:
+    relay.answers_to_lose = 2
+    async with Client(relay.url) as far:
+        assert await far.number(path).add() == 1
+    relay.answers_to_lose = 1000
+    async with Client(relay.url, timeout=2) as far:
+        with pytest.raises(Unknown) as unknown:
+            await far.number(path).add()
+    assert await atomix.retry(unknown.value) == await atomix.number(path).get() == 2
+
+
+async def test_a_write_that_was_never_sent_is_not_done(stack: ExitStack) -> None:
+    address = reserve_address(stack)
+    async with Client(address, timeout=0.5) as atomix:
+        with pytest.raises(Unavailable, match=address):
+            await atomix.number("/n").add()
+        with pytest.raises(Unavailable):
+            await atomix.lock("/l").try_acquire()
+        with pytest.raises(Unavailable):
+            await atomix.map("/m").view().open()
+
+
+async def test_calls_locks_and_views_fail_over(
+    stack: ExitStack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("atomix_client._core.feed.SILENCE", 5)
+    cluster = Cluster(stack, tmp_path, 3)
+    for number in range(3):
+        cluster.start(number)
+    async with Client(cluster.http, timeout=WAIT) as atomix:
+
+        def in_use() -> int:
+            return cluster.http.index(atomix._link.local.transport.url.removeprefix("http://"))
+
+        async with atomix.lock("/lock") as guard, atomix.map("/map", int).view() as view:
+            count = atomix.number("/count").fenced(guard)
+            cluster.kill(killed := in_use())
+            await atomix.map("/map", int).put("a", await count.add())
+            await until(lambda: view == {"a": 1})
+            cluster.start(killed)
+            cluster.servers[in_use()].send_signal(signal.SIGSTOP)
+            await atomix.map("/map", int).put("a", await count.add())
+            await until(lambda: view == {"a": 2})
+
+
+async def test_tls_certificates_and_tokens(stack: ExitStack, tmp_path: Path) -> None:
+    cluster = Cluster(stack, tmp_path, 1)
+    for line in ("init test", f"server {cluster.members[0]} --out server", "client operator"):
+        cli(f"cert {line}", tmp_path)
+    cluster.start(0, "--tls-ca ca.pem --tls-cert server.pem --tls-key server.key")
+    flags = f"--cluster {cluster.members[0]} --timeout 1m --tls-ca ca.pem --tls-cert operator.pem"
+    flags += " --tls-key operator.key"
+    cli(f"permit add operator manage / --and shop write /shop --and shop own /shop {flags}", tmp_path)
+    ca = tmp_path / "ca.pem"
+    async with Client(
+        cluster.http, ca=ca, cert=tmp_path / "operator.pem", key=tmp_path / "operator.key"
+    ) as operator:
+        assert await operator.number("/shop/n").add() == 1
+    token = tmp_path / "token"
+    token.write_text("atx_wrong")
+    async with Client(cluster.http, ca=ca, token_file=token) as shop:
+        with pytest.raises(Denied):
+            await shop.number("/shop/n").add()
+        token.write_text(cli(f"permit token add shop {flags}", tmp_path) + "\r\n", "utf-8-sig")
+        async with shop.lock("/shop/lock"), shop.number("/shop/n").watch() as numbers:
+            assert await numbers.next(WAIT) == 1
+        with pytest.raises(Denied):
+            await shop.lock("/bank/lock").acquire()
+    async with Client(f"https://{cluster.http[0]}") as stranger:
+        with pytest.raises(NotDone, match="check `ca`"):
+            await stranger.lock("/shop/lock").acquire()

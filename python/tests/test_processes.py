@@ -1,0 +1,143 @@
+"""Forks, signals and the GIL, in programs of their own."""
+
+import os
+import signal
+import subprocess
+import sys
+from collections.abc import Callable
+from contextlib import ExitStack
+
+import pytest
+
+from atomix_client import Client
+from tests.support.relay import Relay
+from tests.support.servers import ROOT, SHORT, WAIT, read_line, running, until
+from tools.generate import synchronous
+
+Start = Callable[[str], subprocess.Popen[str]]
+
+PROGRAM = """
+import asyncio, ctypes, multiprocessing, os, signal, sys, threading, time
+from atomix_client import *
+signal.signal(signal.SIGINT, signal.default_int_handler)
+URL, PATH = sys.argv[1:]
+connect, sleep = {face}
+atomix = connect(URL, session_timeout=3600)
+async def main():
+{body}
+"""
+
+
+@pytest.fixture(params=["sync", "asyncio"])
+def start(request: pytest.FixtureRequest, stack: ExitStack, relay: Relay, path: str) -> Start:
+    def start(body: str) -> subprocess.Popen[str]:
+        if request.param == "sync":
+            code = synchronous(PROGRAM.format(face="Client, time.sleep", body=body)) + "main()"
+        else:
+            code = PROGRAM.format(face="AsyncClient, asyncio.sleep", body=body) + "asyncio.run(main())"
+        environment = {**os.environ, "PYTHONPATH": str(ROOT / "python/src")}
+        line = [sys.executable, "-uc", code, relay.url.replace("127.0.0.1", "localhost"), path]
+        return stack.enter_context(running(*line, env=environment, stdout=subprocess.PIPE))
+
+    return start
+
+
+def test_a_forked_child_works_and_leaves_the_lock_to_its_parent(
+    start: Start, atomix: Client, path: str
+) -> None:
+    parent = start("""
+        def child():
+            assert not guard.is_valid and view.is_stale
+            result = atomix.lock(PATH).try_acquire()
+            assert (asyncio.run(result) if connect is AsyncClient else result) is None
+        async with atomix.lock(PATH) as guard, atomix.map(PATH + "/m").view() as view:
+            process = multiprocessing.get_context("fork").Process(target=child)
+            process.start()
+            process.join()
+            if os.fork() == 0:
+                sys.exit()
+            os.wait()
+            print(process.exitcode, guard.is_valid)
+            while not view:
+                time.sleep(0.05)
+            print(view["a"])
+            time.sleep(600)
+    """)
+    assert read_line(parent) == "0 True"
+    assert atomix.lock(path).try_acquire() is None
+    atomix.map(f"{path}/m").put("a", 1)
+    assert read_line(parent) == "1"
+
+
+def test_ctrl_c_ends_a_waiter_and_a_holder_without_servers(
+    start: Start, atomix: Client, relay: Relay, path: str
+) -> None:
+    body = """
+        async with atomix.lock(PATH):
+            print("holds")
+            while True:
+                await sleep(0.1)
+    """
+    holder = start(body)
+    assert read_line(holder) == "holds"
+    waiter = start(body)
+    until(atomix.lock(path).waiters)
+    waiter.send_signal(signal.SIGINT)
+    assert waiter.wait(WAIT) == -signal.SIGINT
+    until(lambda: not atomix.lock(path).waiters())
+    relay.cut()
+    holder.send_signal(signal.SIGINT)
+    assert holder.wait(WAIT) == -signal.SIGINT
+
+
+def test_the_end_of_a_program_releases(start: Start, atomix: Client, path: str) -> None:
+    assert start("    await atomix.lock(PATH).acquire()").wait(WAIT) == 0
+    atomix.lock(path).acquire(timeout=WAIT)
+
+
+def test_sigterm_lets_handlers_finish_and_takes_no_more(start: Start, atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    jobs.submit(1)
+    jobs.submit(2)
+    worker = start("""
+        async def handle(attempt):
+            print("runs")
+            while not attempt.is_stopping:
+                await sleep(0.05)
+            await sleep(0.5)
+        await atomix.task_queue(PATH).work(handle)
+        assert signal.getsignal(signal.SIGTERM) == signal.SIG_DFL
+    """)
+    assert read_line(worker) == "runs"
+    worker.terminate()
+    assert worker.wait(WAIT) == 0
+    assert [(task.data, task.attempts) for task in jobs.list("waiting")] == [(2, 0)]
+    assert jobs.counts().in_hand == 0
+
+
+def test_ctrl_c_returns_a_task_without_using_an_attempt(start: Start, atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    jobs.submit(1)
+    worker = start("""
+        async def handle(attempt):
+            print("runs")
+            await sleep(600)
+        await atomix.task_queue(PATH).work(handle, concurrency=2)
+    """)
+    assert read_line(worker) == "runs"
+    worker.send_signal(signal.SIGINT)
+    assert worker.wait(WAIT) == -signal.SIGINT
+    again = jobs.take(WAIT)
+    assert again and again.number == 1
+
+
+def test_a_call_that_keeps_the_gil_too_long_is_named(start: Start) -> None:
+    program = start(f"""
+        guard = await connect(URL, session_timeout={SHORT}).lock(PATH).acquire()
+        ctypes.PyDLL(None).sleep({SHORT + 1})
+        try:
+            guard.check()
+        except Lost as error:
+            print(error)
+    """)
+    assert "GIL" in read_line(program)
