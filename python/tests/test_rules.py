@@ -94,7 +94,7 @@ def test_handles_get_their_types() -> None:
 
 
 def test_addresses_are_read_as_people_write_them() -> None:
-    assert parse_urls(" a:1, HTTP://b:2/api/ [::1]:3,\n", False) == [
+    assert parse_urls(" a:1, a:1/ HTTP://b:2/api/ [::1]:3,\n", False) == [
         "http://a:1",
         "http://b:2/api",
         "http://[::1]:3",
@@ -107,6 +107,8 @@ def test_addresses_are_read_as_people_write_them() -> None:
         {"urls": ""},
         {"urls": "tcp://a:1"},
         {"urls": "a:x"},
+        {"urls": "8700"},
+        {"urls": "a..b:1"},
         {"token": " "},
         {"timeout": -1},
         {"timeout": "5s"},
@@ -124,6 +126,11 @@ def test_a_worker_of_threads_refuses_a_coroutine() -> None:
 
     with pytest.raises(TypeError, match="AsyncClient"):
         Client(UNUSED).task_queue("/q").worker(handle)
+
+
+def test_a_worker_refuses_a_generator() -> None:
+    with pytest.raises(TypeError, match="yield"):
+        Client(UNUSED).task_queue("/q").worker(lambda _: (yield))
 
 
 @pytest.mark.parametrize(

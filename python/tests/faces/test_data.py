@@ -159,3 +159,13 @@ async def test_transactions_read_one_state_and_retry(atomix: Client, path: str) 
     assert [pair async for pair in bank.items()] == [("a", -4), ("b", 4)]
     with pytest.raises(Conflict):
         await outdated.get("b")
+
+
+async def test_a_forgotten_client_and_its_watch_close_their_sockets(relay: Relay, path: str) -> None:
+    number = Client(relay.url).number(path)
+    watch = await number.watch().open()
+    await number.get()
+    feed = watch._opened()
+    transport = number._link.local.transport
+    del number, watch
+    await until(lambda: feed.is_stale and not transport._idle)

@@ -1,3 +1,6 @@
+import sys
+from asyncio import CancelledError
+
 import pytest
 
 from atomix_client import Dead, Lost, NotDone, QueueSettings, Retry, Submitted, TaskCounts, Unmet
@@ -36,24 +39,29 @@ async def test_tasks_can_be_managed(atomix: Client, path: str) -> None:
 async def test_a_worker_reports_each_result(atomix: Client, path: str) -> None:
     jobs = atomix.task_queue(path, str)
     await jobs.configure(QueueSettings(attempts=2, backoff=(0.01, 0.01)))
-    for task in ("fine", "retry", "dead", "bug", 7):
+    for task in ("fine", "retry", "dead", "bug", "stray"):
         await atomix.task_queue(path).submit(task)
     runs = []
 
     async def handle(attempt: Attempt[str]) -> None:
         runs.append(attempt.data)
-        errors = {"retry": Retry(after=0.01), "dead": Dead(), "bug": KeyError("\udc80")}
+        errors = {
+            "retry": Retry(after=0.01),
+            "dead": Dead(),
+            "bug": KeyError("\udc80"),
+            "stray": CancelledError(),
+        }
         if attempt.data in errors and not attempt.is_last:
             raise errors[attempt.data]
 
     async def finish() -> None:
-        while await jobs.counts() != TaskCounts(0, 0, 0, 2, False):
+        while await jobs.counts() != TaskCounts(0, 0, 0, 1, False):
             await sleep(0.05)
         worker.stop()
 
     worker = jobs.worker(handle, concurrency=3)
     await together(worker.run, finish)
-    assert sorted(runs) == ["bug", "bug", "dead", "fine", "retry", "retry"]
+    assert sorted(runs) == ["bug", "bug", "dead", "fine", "retry", "retry", "stray", "stray"]
     await atomix.number(f"{path}/n").add()
     with pytest.raises(NotDone):
         await atomix.task_queue(f"{path}/n", str).work(handle)
@@ -155,3 +163,54 @@ async def test_a_transaction_completes_a_task_exactly_once(relay: Relay, path: s
             relay.answers_to_lose = 1
             await book(second, 0)
         assert await total.get() == 5 and await jobs.counts() == EMPTY
+
+
+async def test_a_handler_that_exits_uses_an_attempt(atomix: Client, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    await jobs.submit(1)
+    with pytest.raises(SystemExit):
+        await jobs.worker(lambda _: sys.exit(3)).run()
+    again = await jobs.take(WAIT)
+    assert again and again.number == 2
+
+
+async def test_a_single_attempt_runs_again_only_if_it_asks(atomix: Client, dev: Dev, path: str) -> None:
+    jobs = atomix.task_queue(path, int)
+    await jobs.configure(QueueSettings(attempts=1))
+    await jobs.submit(1)
+    async with Client(dev.url) as other:
+        attempt = await other.task_queue(path).take(WAIT)
+        assert attempt
+        await attempt.release()
+        assert await other.task_queue(path).take(WAIT)
+
+    async def handle(attempt: Attempt[int]) -> None:
+        worker.stop()
+        await attempt.lost()
+        attempt.check()
+
+    async def are_dead() -> bool:
+        return await jobs.counts() == TaskCounts(0, 0, 0, 2, False)
+
+    await jobs.submit(2)
+    worker = jobs.worker(handle, grace=0)
+    await worker.run()
+    await until(are_dead)
+
+
+@pytest.mark.parametrize("task", ["meets a full queue", 7])
+async def test_no_task_dies_of_a_shortage_or_of_its_type(
+    atomix: Client, path: str, task: object, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(sys.modules[Attempt.__module__], "_POSTPONEMENT", 0.05)
+    jobs = atomix.task_queue(path)
+    await jobs.configure(QueueSettings(attempts=2, capacity=1, backoff=(0.01, 0.01)))
+    await jobs.submit(task)
+
+    async def finish() -> None:
+        await until(lambda: caplog.text.count("attempt 2 of") > 1)
+        worker.stop()
+
+    worker = atomix.task_queue(path, str).worker(lambda _: jobs.submit("more"))
+    await together(worker.run, finish)
+    assert await jobs.take(WAIT)

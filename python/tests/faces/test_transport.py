@@ -1,3 +1,4 @@
+import json
 import signal
 from contextlib import ExitStack
 from pathlib import Path
@@ -8,7 +9,7 @@ from atomix_client import Denied, NotDone, Unavailable, Unknown
 from atomix_client.aio import Client
 from tests.support.relay import Relay
 from tests.support.servers import WAIT, Cluster, cli, reserve_address
-from tests.support.tasks import until
+from tests.support.tasks import together, until
 
 
 async def test_a_write_whose_answers_are_lost_counts_once(atomix: Client, relay: Relay, path: str) -> None:
@@ -56,7 +57,10 @@ async def test_calls_locks_and_views_fail_over(
             await until(lambda: view == {"a": 2})
 
 
-async def test_tls_certificates_and_tokens(stack: ExitStack, tmp_path: Path) -> None:
+async def test_tls_certificates_and_tokens(
+    stack: ExitStack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("atomix_client._core.grants.POLL_TIME", 2)
     cluster = Cluster(stack, tmp_path, 1)
     for line in ("init test", f"server {cluster.members[0]} --out server", "client operator"):
         cli(f"cert {line}", tmp_path)
@@ -77,6 +81,22 @@ async def test_tls_certificates_and_tokens(stack: ExitStack, tmp_path: Path) -> 
         token.write_text(cli(f"permit token add shop {flags}", tmp_path) + "\r\n", "utf-8-sig")
         async with shop.lock("/shop/lock"), shop.number("/shop/n").watch() as numbers:
             assert await numbers.next(WAIT) == 1
+            jobs = shop.task_queue("/shop/jobs", int)
+
+            async def rotate() -> None:
+                old = json.loads(cli(f"permit list --json {flags}", tmp_path))["tokens"][0]["id"]
+                await jobs.counts()
+                token.write_text(cli(f"permit token add shop {flags}", tmp_path))
+                cli(f"permit token remove {old} {flags}", tmp_path)
+                assert await shop.number("/shop/n").add() == await numbers.next(WAIT) == 2
+                await jobs.submit(1)
+
+            async def take() -> None:
+                attempt = await jobs.take(WAIT)
+                assert attempt and attempt.number == 1
+                await attempt.done()
+
+            await together(take, rotate)
         with pytest.raises(Denied):
             await shop.lock("/bank/lock").acquire()
     async with Client(f"https://{cluster.http[0]}") as stranger:

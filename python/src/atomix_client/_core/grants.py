@@ -141,7 +141,10 @@ class Grants:
             if holding.asking:
                 holding.asking.cancel()
             if holding.grant and (session := self._session_of(holding)):
-                session.give_back(holding)
+                if holding.return_delay:
+                    asyncio.get_running_loop().call_later(holding.return_delay, session.give_back, holding)
+                else:
+                    session.give_back(holding)
 
         if not holding.is_inherited:
             holding.end()
@@ -198,6 +201,11 @@ class Grants:
         for holding in self._waiting:
             self.abandon(holding)
         sessions = [session for session in self._sessions if not session.is_ended]
+        for session in sessions:
+            for holding in session.holdings.values():
+                if holding.is_spent:
+                    holding.lose("its client was closed")
+                    session.give_back(holding)
         # A result that is on its way would not count after the end of its session.
         reports = [it.returning for session in sessions for it in session.holdings.values() if it.slot.take]
         if pending := [task for task in (self._opening, *reports) if task]:

@@ -44,6 +44,10 @@ class Holding:
         self.is_ended = False
         self.is_completing = False
         """Whether a transaction may have completed the task."""
+        self.is_spent = False
+        """Whether the only attempt of a task has begun. Giving it back then fails it."""
+        self.return_delay = 0.0
+        """Seconds for which the session keeps an abandoned task from its next run."""
         self.obstacle: str | None = None
         """The cause of the last failed renewal."""
         self.on_loss: Callable[[], object] = lambda: None

@@ -4,12 +4,12 @@ import asyncio
 import atexit
 import os
 from concurrent.futures import wait
-from weakref import WeakSet
+from weakref import WeakSet, finalize
 
 from .._errors import Closed
 from .feed import Feed
 from .grants import Grants
-from .loop import spawn, submit
+from .loop import post, spawn, submit
 from .session import CLOSING_TIME
 from .settings import Settings
 from .transport import Transport
@@ -47,11 +47,18 @@ class Link:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
         self._by_process: dict[int, Connection] = {}
+        finalize(self, _hang_up, self._by_process).atexit = False
 
     @property
     def local(self) -> Connection:
         pid = os.getpid()
         return self._by_process.get(pid) or self._by_process.setdefault(pid, Connection(self.settings))
+
+
+def _hang_up(by_process: dict[int, Connection]) -> None:
+    """Keeps a program that makes a client for each call from running out of sockets. Grants stay."""
+    if connection := by_process.get(os.getpid()):
+        post(connection.transport.discard_idle)
 
 
 _connections: WeakSet[Connection] = WeakSet()

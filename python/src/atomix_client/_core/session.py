@@ -83,6 +83,10 @@ class Session:
     async def release(self, holding: Holding) -> None:
         kind, path, take = holding.slot
         number = holding.grant.get("grant")
+        if holding.is_spent:
+            body = {"error": "its only attempt was interrupted"}
+            await self._insist(self.request("POST", f"tasks/fail{path}", {"grant": number}, body))
+            return
         if take:
             if number is None:
                 # The repetition ends the take, or reveals the task that it has got.
@@ -103,7 +107,6 @@ class Session:
 
     async def _insist(self, request: Request) -> Reply:
         while True:
-            request.identity = None
             try:
                 return await self.send(request, now() + self.validity)
             except AtomixError as error:

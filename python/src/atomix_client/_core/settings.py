@@ -22,19 +22,29 @@ def full_path(path: str) -> str:
     return "/" + "/".join(names)
 
 
+def _is_address(url: str) -> bool:
+    try:
+        parts = urlsplit(url)
+        host = (parts.hostname or "").encode("idna")
+        has_host = bool(host) and not host.isdigit() and parts.port != 0
+    except ValueError:
+        return False
+    return has_host and parts.scheme in ("http", "https") and not (parts.query or parts.fragment)
+
+
 def parse_urls(given: str | Iterable[str], has_tls: bool) -> list[str]:
     urls = []
     for word in (given if isinstance(given, str) else ",".join(given)).replace(",", " ").split():
-        parts = urlsplit(word if "://" in word else f"{'https' if has_tls else 'http'}://{word}")
-        if parts.username is not None:
+        if "@" in word:
             raise ValueError("a URL must have no user or password: give `token` or `token_file`")
-        is_http = parts.scheme in ("http", "https") and parts.hostname and parts.port != 0
-        if not is_http or parts.query or parts.fragment:
+        url = word if "://" in word else f"{'https' if has_tls else 'http'}://{word}"
+        if not _is_address(url):
             raise ValueError(f"{word!r} is no address of the HTTP API: write it as http://HOST:PORT")
-        urls.append(parts.geturl().rstrip("/"))
+        urls.append(urlsplit(url).geturl().rstrip("/"))
     if not urls:
         raise ValueError("no address: give the URLs of the servers' --http, or set ATOMIX_URL")
-    return urls
+    # Failover would never get past an address that is given twice in a row.
+    return list(dict.fromkeys(urls))
 
 
 @dataclass(frozen=True)

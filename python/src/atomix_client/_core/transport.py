@@ -117,8 +117,7 @@ class Transport:
     @asynccontextmanager
     async def exchange(self, url: str, request: Request) -> AsyncIterator[httpx2.Response]:
         """Sends one attempt, and lends its response."""
-        # An idempotency key belongs to the credentials, so all attempts need the same ones.
-        identity = request.identity = request.identity or self.settings.credentials.current()
+        identity = request.identity = self._identity(request)
         headers = {"User-Agent": "atomix-client", "X-Requested-With": "atomix-client", **request.headers}
         if identity.token:
             headers["Authorization"] = f"Bearer {identity.token}"
@@ -156,6 +155,12 @@ class Transport:
             else:
                 spawn(connection.aclose())
 
+    def _identity(self, request: Request) -> Identity:
+        # The idempotency key of a write belongs to the credentials, so all attempts need the same ones.
+        if request.identity and request.is_write and "Idempotency-Key" in request.headers:
+            return request.identity
+        return self.settings.credentials.current()
+
     def _connection(self, url: str, identity: Identity) -> httpx2.AsyncHTTPTransport:
         for connection, (its_url, its_identity, expiry) in reversed(self._idle.items()):
             if (its_url, its_identity) == (url, identity):
@@ -171,6 +176,9 @@ class Transport:
         expiry.cancel()
         return spawn(connection.aclose())
 
+    def discard_idle(self) -> list[asyncio.Task[None]]:
+        return [self._discard(connection) for connection in list(self._idle)]
+
     async def close(self) -> None:
         self.is_closed = True
-        await asyncio.gather(*map(self._discard, list(self._idle)), return_exceptions=True)
+        await asyncio.gather(*self.discard_idle(), return_exceptions=True)

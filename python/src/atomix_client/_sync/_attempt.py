@@ -8,7 +8,7 @@ from typing import Any, Generic
 from .._codec import Codec, V
 from .._core.holding import Holding
 from .._core.loop import log
-from .._errors import AtomixError
+from .._errors import AtomixError, NotDone
 from .._records import Dead, Retry
 from .._time import Duration, milliseconds
 from . import _bridge
@@ -17,10 +17,19 @@ from ._handle import Handle
 from ._transaction import Transaction, Within
 
 _ERROR_CHARACTERS = 4096
+_POSTPONEMENT = 5.0
+
+
+def _is_shortage(error: BaseException) -> bool:
+    """Returns whether a quota, a disk or a queue of the cluster is full."""
+    return any(
+        isinstance(it, NotDone) and (it.code == "full" or "not done: the queue is full" in str(it))
+        for it in (error, error.__cause__)
+    ) and not isinstance(error, Retry | Dead)
 
 
 class Attempt(Guard, Generic[V]):
-    """One run of a task. `release` returns the task without using an attempt.
+    """One run of a task.
 
     As a context manager, it reports the task as done at the end of the block, or as failed if that raises.
     """
@@ -29,6 +38,7 @@ class Attempt(Guard, Generic[V]):
         super().__init__(queue._link, Holding("task", queue.path))
         self._queue = queue
         self._codec = codec
+        self._has_begun = False
         self.is_stopping = False
         """Whether the worker waits for this handler in order to stop."""
 
@@ -79,7 +89,7 @@ class Attempt(Guard, Generic[V]):
         """
         if self._holding.is_completing:
             # A release has no effect after a commit, and otherwise prevents one.
-            self.release()
+            super().release()
         else:
             _bridge.run(self._grants.report(self._holding, "done"))
 
@@ -93,6 +103,12 @@ class Attempt(Guard, Generic[V]):
             body["retry_after_ms"] = error._after_ms
         _bridge.run(self._grants.report(self._holding, "fail", body))
 
+    def release(self) -> None:
+        """Returns the task without using an attempt."""
+        if not (self._holding.is_ended or self._holding.loss()):
+            self._holding.is_spent = False
+        super().release()
+
     def within(self, transaction: Transaction) -> "AttemptWithin":
         """Joins a transaction."""
         return AttemptWithin(transaction, self)
@@ -102,13 +118,26 @@ class Attempt(Guard, Generic[V]):
             return
         if error is None:
             self.done()
-        elif isinstance(error, Exception) and not self._holding.loss():
+        elif self._holding.loss() or not isinstance(error, Exception):
+            super().release()
+        elif self._is_spared(error):
+            # The HTTP API can't postpone a task, and a released one is due at once.
+            self._holding.return_delay = min(_POSTPONEMENT, self.valid_for / 2)
+            super().release()
+        else:
             try:
                 self.fail(error)
             except AtomixError as obstacle:
                 log.warning("the failure of task %d at %s is not recorded: %s", self.id, self.path, obstacle)
-        else:
-            self.release()
+
+    def _begin(self) -> None:
+        """Notes that the user's code gets the task."""
+        self._has_begun = True
+        self._holding.is_spent = self.is_last and self.number == 1
+
+    def _is_spared(self, error: BaseException) -> bool:
+        """Returns whether the task would die of a failure that is not its own."""
+        return self.is_last and not self._holding.is_spent and (not self._has_begun or _is_shortage(error))
 
 
 class AttemptWithin(Within):

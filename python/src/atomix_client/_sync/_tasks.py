@@ -87,7 +87,10 @@ class TaskQueue(Handle, Generic[V]):
     def take(self, timeout: Duration | None = None) -> Attempt[V] | None:
         """Waits for one task, which the caller must end. Returns `None` if none was due in time."""
         attempt = Attempt(self, self._codec)
-        return attempt if attempt._acquire(timeout) else None
+        if not attempt._acquire(timeout):
+            return None
+        attempt._begin()
+        return attempt
 
     def get(self, id: int) -> Task[V] | None:
         """Returns a task, unless it is done."""

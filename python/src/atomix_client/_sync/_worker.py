@@ -1,7 +1,9 @@
 # Generated from aio/_worker.py by tools/generate.py. Don't edit.
 """Runs a handler for each task of a queue."""
 
+import inspect
 import math
+from asyncio import CancelledError
 from collections.abc import Callable
 from typing import Generic
 
@@ -13,6 +15,7 @@ from .._time import Duration, now, seconds
 from . import _bridge
 from ._attempt import Attempt
 
+_GENERATOR = "the handler is a generator, so a call runs none of its code: remove its `yield`"
 _PASSING = ("full", "unreadable")
 """Refusals of a take after which a later one may succeed."""
 
@@ -28,6 +31,8 @@ class Worker(Generic[V]):
         grace: Duration | None,
     ) -> None:
         _bridge.check_function(handler)
+        if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
+            raise TypeError(_GENERATOR)
         if not isinstance(concurrency, int) or concurrency < 1:
             raise ValueError(f"`concurrency` is {concurrency!r}: give a whole number from 1")
         self._make = make
@@ -103,8 +108,7 @@ class Worker(Generic[V]):
             with attempt:
                 # A task that does not decode fails before the handler has any effect.
                 _ = attempt.data
-                result: object = self._handler(attempt)
-                _bridge.result_of(result)
+                self._call(attempt)
         except Exception as error:
             is_unexpected = not isinstance(error, Retry | Dead | Lost)
             log.warning(
@@ -115,3 +119,23 @@ class Worker(Generic[V]):
                 error,
                 exc_info=is_unexpected,
             )
+
+    def _call(self, attempt: Attempt[V]) -> None:
+        attempt._begin()
+        try:
+            result: object = self._handler(attempt)
+            if inspect.isgenerator(result) or inspect.isasyncgen(result):
+                raise TypeError(_GENERATOR)
+            _bridge.result_of(result)
+        except (SystemExit, CancelledError) as error:
+            if attempt._holding.loss():
+                raise
+            # A loop that shuts down cancels `run` too, which then stops the worker.
+            _bridge.sleep(0)
+            if self._is_stopping:
+                raise
+            if isinstance(error, SystemExit):
+                self._error = error
+                self.stop()
+            # Unless this counts as a failure, the task goes on to end one worker after another.
+            raise RuntimeError(f"the handler has raised {error!r}") from error

@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, ItemsView, Iterator, Mapping, ValuesView
 from typing import Any, Generic, TypeVar
+from weakref import finalize
 
 from .._codec import Codec, K, V, dumps
 from .._core.feed import GAP, Feed, StateFeed
@@ -39,6 +40,7 @@ class Subscription:
                 feed.close()
                 self._feed = None
                 raise
+            finalize(self, feed.close).atexit = False
         return self
 
     def close(self) -> None:
