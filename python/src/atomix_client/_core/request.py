@@ -120,7 +120,7 @@ class Request:
             error = Unknown(f"{self.method} {self.route} may have taken effect: {detail}", code)
             error._request = self
             return error
-        detail = detail.removesuffix("; an earlier request with this key may have taken effect")
+        detail = detail.partition("; an earlier request with this key may have taken effect")[0]
         return kind(f"{self.method} {self.route}: {detail}", code)
 
     def refusal(self, reply: Reply) -> AtomixError:
