@@ -3,8 +3,7 @@
 //! A client can't just leave the check to the leader, which accepts a little more than `max-command-bytes`. An import
 //! needs that room for the largest value.
 
-use std::sync::OnceLock;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 
 use atomix::resource::encoding::{Any, encode_value};
 use atomix::resource::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN};
@@ -15,14 +14,10 @@ use tokio::time::timeout;
 
 use crate::args::Cluster;
 use crate::exit::Result;
+use crate::exit::too_large::{INPUT, LIMIT};
 
 /// Maximum size of an input that fits into a command of any cluster, also with the longest key.
 const SMALL_INPUT: usize = COMMAND_BYTES_MIN / 2;
-
-/// Encoded bytes of the largest input of this process. It is global, because any failure may need it.
-static INPUT: AtomicUsize = AtomicUsize::new(0);
-/// The servers' `max-command-bytes`, once one has told it.
-static LIMIT: OnceLock<usize> = OnceLock::new();
 
 /// Records an input that the command will send. Call it before the command connects.
 pub(crate) fn note_input(input: &Any) {
@@ -53,17 +48,4 @@ pub(super) async fn allow_input(builder: AtomixBuilder, cluster: &Cluster) -> Re
     }
     // Servers before 0.1.4 don't tell their limit, so the leader decides.
     Ok(builder.command_bytes(COMMAND_BYTES_MAX))
-}
-
-/// Returns size, limit and remedy for a command that is too large.
-pub(crate) fn advice() -> String {
-    let size = match INPUT.load(Ordering::Relaxed) {
-        0 => String::new(),
-        bytes => format!("the input has {bytes} bytes, and "),
-    };
-    let limit = LIMIT.get().map_or_else(|| "1 MiB by default".to_owned(), |limit| format!("{limit} bytes"));
-    format!(
-        "{size}a command may have {limit}, including its key, value or message: \
-        send less at once, or raise max-command-bytes on all servers"
-    )
 }

@@ -2,6 +2,7 @@
 
 pub(crate) mod changes;
 pub(crate) mod denial;
+pub(crate) mod too_large;
 
 use std::fmt;
 use std::io::{self, Write};
@@ -201,7 +202,7 @@ impl From<Error> for Failure {
                 (DataDirectory, "remove the cause, then start the server again")
             }
             Error::Resource(ResourceError::NotDone(NotDone::TooLarge)) => {
-                return Failure::new(Exit::Refused, format!("{error}; {}", crate::client::sizes::advice()));
+                return Failure::new(Refused, format!("{error}; {}", too_large::advice()));
             }
             Error::Resource(error) => resource(error),
             Error::Lost(_) => (LockLost, "another client may hold it now"),

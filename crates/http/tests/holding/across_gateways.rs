@@ -142,7 +142,7 @@ async fn many_sessions_that_expire_together_free_all_their_grants() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     // The clean-up of each takes several entries.
     let paths = |caller| (0..80).map(move |lock| format!("/{caller}/{lock}"));
-    let holders = futures_util::future::join_all((0..3).map(async |caller| {
+    let holders = join_all((0..3).map(async |caller| {
         let holder = session(&http, SHORT).await;
         for path in paths(caller) {
             holder.put(&format!("/v1/locks/holder{path}"), "").await.ok();
@@ -150,7 +150,7 @@ async fn many_sessions_that_expire_together_free_all_their_grants() {
         holder
     }))
     .await;
-    futures_util::future::join_all(holders.iter().map(async |holder| holder.put(CURRENT, "").await)).await;
+    join_all(holders.iter().map(async |holder| holder.put(CURRENT, "").await)).await;
     for path in (0..3).flat_map(paths) {
         drop(eventually(atomix.lock(&path).await.unwrap().lock()).await.unwrap());
     }

@@ -53,6 +53,10 @@ const EXEMPT: &[(&str, &str)] = &[
     ("is a part of the row of `ShardMember::run_until`", "Shard::stopping Shard::lost"),
     ("is a part of each row of transactions", "Transaction::new *::within"),
     ("only sets a field, for a gateway", "Transaction::set_key"),
+    (
+        "needs the caller of a gateway, so the simulation of gateways has it",
+        "TaskQueueWithin::done_for_caller",
+    ),
     ("only reads or converts the result of a commit", "Deferred::is_ready Deferred::and_then"),
     ("is a part of the row of `Worker::run_until`", "Attempt::stopping"),
     ("begins or ends the client, which each line does for each row", "Atomix::connect Atomix::close"),

@@ -97,7 +97,7 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
     let (bytes, number) = check_lines(args, &lines)?;
     session::with(&at.cluster, async |atomix| {
         if bytes > atomix.session().await?.command_bytes() {
-            let advice = sizes::advice();
+            let advice = crate::exit::too_large::advice();
             bail!("not done: line {number} is too long; {advice}");
         }
         let tasks = settings::open(atomix, &at.path, &args.settings).await?;
