@@ -26,6 +26,7 @@ async fn only_the_given_settings_are_compared_or_changed() {
 
     shell.out("tasks submit /opened sets --attempts 3").await;
     shell.run("tasks submit /opened differs --attempts 4").await.check(1, &["atomix tasks configure"]);
+    shell.run("tasks submit /opened resets --attempts none").await.check(1, &["atomix tasks configure"]);
 }
 
 #[tokio::test]

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use atomix::collections::queue::QueueSettings;
-use atomix::{Atomix, Error, ResourceError};
+use atomix::queue::Queue;
+use atomix::queue::op::Status;
+use atomix::resource::{Handle, Sharing};
+use atomix::{Atomix, Consistency, Error, ResourceError};
 use atomix_http::json::MAX_EXACT;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -38,7 +41,7 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
         let attempts = given.attempts.or(Some(None));
         let patience = given.patience.or(Some(None));
         let wanted = changed(found, &TaskSettings { attempts, patience, ..*given });
-        match atomix.task_queue(path, wanted).await {
+        match Box::pin(open_with(atomix, path, wanted)).await {
             Err(Error::Resource(error @ ResourceError::OtherConfiguration { .. })) => match pauses.next() {
                 Some(pause) => sleep(pause).await,
                 None => {
@@ -59,6 +62,28 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
             }
         }
     }
+}
+
+/// Opens a queue with the settings of flags. To the library, the default settings mean that the caller has no wish.
+/// A flag such as `--attempts none` is one, so it conflicts with the settings of a queue in use.
+async fn open_with(atomix: &Atomix, path: &str, wanted: QueueSettings) -> Result<AnyTasks, Error> {
+    if wanted != QueueSettings::default() {
+        return atomix.task_queue(path, wanted).await;
+    }
+    let tasks: AnyTasks = atomix.get(path).await?;
+    let session = atomix.session().await?;
+    let queue = Handle::<Queue>::open(&session, path, &None, Sharing::Shared).await?;
+    let status = match queue.query(&Status {}, Consistency::Linearizable).await {
+        // Earlier servers can't tell whether a client insists on the settings.
+        Err(ResourceError::NotUnderstood { .. }) => return Ok(tasks),
+        answer => answer?.1,
+    };
+    let found = QueueSettings::from(status.settings);
+    if found == wanted || status.overview.is_configured || !status.overview.is_timing_declared {
+        return Ok(tasks);
+    }
+    let (wanted, found) = (wanted.to_string(), found.to_string());
+    Err(Error::Resource(ResourceError::OtherConfiguration { path: path.to_owned(), wanted, found }))
 }
 
 /// Runs `atomix tasks configure`.
