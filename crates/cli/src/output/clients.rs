@@ -41,6 +41,7 @@ pub(crate) fn elapsed(elapsed: Elapsed) -> String {
 pub(crate) fn activity(participant: &Participant) -> String {
     let Participant { role, detail, is_revoked, .. } = participant;
     let verb = match role {
+        _ if detail.starts_with(atomix::resource::FAILING) => "is",
         Role::Holder => "holds",
         Role::Waiter if detail.is_empty() => "waits",
         Role::Waiter => "waits for",

@@ -164,10 +164,12 @@ fn judge(node: &mut Node, own: ClusterId) {
     let finding =
         if has_lasted && !is_mutual { Status::OUTNUMBERED } else { "the seeds name another cluster" };
     let notice = (!survey.foreign.is_empty()).then(|| {
-        format!(
-            "{finding}: {}. This server's cluster is {own}: correct the seeds, or stop the cluster that should not run",
-            clusters_in_words(survey)
-        )
+        let remedy = if survey.plates().all(|plate| plate.cluster == Some(own)) {
+            "only the names differ, so correct the setting `cluster-name`, or the seeds"
+        } else {
+            "correct the seeds, or stop the cluster that should not run"
+        };
+        format!("{finding}: {}. This server's cluster is {own}: {remedy}", clusters_in_words(survey))
     });
     if notice != node.survey.notice {
         node.survey.notice.clone_from(&notice);

@@ -168,7 +168,7 @@ pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
         ),
         Err(Obstacle::Missing(missing)) => {
             let is_seed = |address: &&str| node.options.join.iter().any(|seed| seed.as_str() == *address);
-            let remedy = if missing.iter().any(is_seed) {
+            let remedy = if missing.iter().all(is_seed) {
                 "take it out of the seeds of all servers"
             } else {
                 "restart all waiting servers, in any order, once the seeds of none name it: they remember it, because it may have formed a cluster"
