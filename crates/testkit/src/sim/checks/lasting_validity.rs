@@ -76,6 +76,10 @@ impl World {
         let Some(term) = self.leader().and_then(|leader| self.servers[leader].raft()).map(Raft::term) else {
             return Ok(());
         };
+        // A fault has left a higher term at a server, which will depose the leader when the two meet.
+        if self.servers.iter().filter_map(Server::raft).any(|raft| raft.term() > term) {
+            return Ok(());
+        }
         let timeout = self.settings.session_timeout.1.min(self.settings.longest_granted);
         let end = self.now + TIMEOUTS * timeout;
         let heartbeat = self.settings.heartbeat.as_micros() as Time;
