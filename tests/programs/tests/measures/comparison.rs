@@ -41,17 +41,13 @@ pub(super) enum Violation {
 /// Runs the situation of each seed at the level of 0.1.2, and with these rules.
 pub(super) fn compare(rules: Rules, seeds: Range<u64>, draw: fn(u64) -> Situation) -> Vec<Comparison> {
     let level = if seeds.end - seeds.start == 1 { Level::INFO } else { Level::ERROR };
-    // Both runs are in one simulation, because each process of a second one would receive all runs of the first.
-    let simulation = Simulation::seeds(2 * seeds.start..2 * seeds.end).tick(25 * MS).level(level);
-    let runs = simulation.run(move |world| {
-        let situation = draw(world.seed() / 2);
-        let rules = if world.seed().is_multiple_of(2) { Rules::V0_1_2 } else { rules };
-        play(world, rules, &situation);
+    let [baselines, candidates] = [Rules::V0_1_2, rules].map(|rules| {
+        let simulation = Simulation::seeds(seeds.clone()).tick(25 * MS).level(level);
+        simulation.run(move |world| play(world, rules, &draw(world.seed())))
     });
-    let mut runs = runs.into_iter();
-    let mut next = || runs.next().expect("each seed has two runs");
     seeds
-        .map(|seed| Comparison { seed, situation: draw(seed), baseline: next(), candidate: next() })
+        .zip(baselines.into_iter().zip(candidates))
+        .map(|(seed, (baseline, candidate))| Comparison { seed, situation: draw(seed), baseline, candidate })
         .collect()
 }
 
