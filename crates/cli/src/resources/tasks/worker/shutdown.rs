@@ -105,8 +105,6 @@ async fn second_signal(signals: &mut Signals) {
             () = &mut echo => break,
         }
     }
-    stderr::tell(
-        "stopping when no command runs any more; a second signal ends each command, and gives its task back",
-    );
+    stderr::tell("stopping when no command runs any more; a second signal ends each command");
     signals.next().await;
 }
