@@ -1,5 +1,6 @@
 //! Generates `docs/reference/commands.md`.
 
+use std::collections::BTreeMap;
 use std::{env, fs};
 
 use clap::{Arg, Args, Command};
@@ -10,6 +11,8 @@ const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/reference/co
 const UPDATE: &str = "UPDATE=1 cargo test -p atomix-cli --lib the_page";
 /// Columns of the manual's prose.
 const WIDTH: usize = 110;
+/// Number of commands from which on the page describes their common argument only once.
+const MIN_SHARED_USES: usize = 3;
 
 const INTRODUCTION: &str = "\
 This page has the text of `--help` for every command. [The command line](../operations/command-line.md)
@@ -17,8 +20,19 @@ explains what the commands have in common.
 
 ## Global options
 
-Each command that connects to a cluster takes these options, before or after its name.
+Each command that connects to a cluster takes these options, before or after its name. Such a command needs
+`--cluster` or its variable, so the usage lines and examples below assume `export ATOMIX_CLUSTER=127.0.0.1:8701`.
 ";
+
+const SHARED_INTRODUCTION: &str = "
+## Shared arguments
+
+These arguments mean the same in several commands. Each command names the shared options that it takes. If an
+argument has another meaning in a command, the table of that command describes it.
+";
+
+/// The table rows of the arguments that several commands share, by the name of the argument.
+type SharedRows = BTreeMap<String, String>;
 
 #[test]
 fn the_page_lists_every_command() {
@@ -40,13 +54,16 @@ fn page() -> String {
 
     let mut page =
         format!("# Commands\n\n<!-- Generated from crates/cli/src/args: {UPDATE} -->\n\n{INTRODUCTION}");
-    page += &table(client.get_arguments());
+    page += &table(client.get_arguments().filter_map(row));
     page += "\n## All commands\n\n| command | purpose |\n|---|---|\n";
     for command in visible(&atomix) {
         page += &format!("| [`{0}`](#atomix-{0}) | {1} |\n", command.get_name(), about(command));
     }
+    let shared = shared_rows(&atomix, &client);
+    page += SHARED_INTRODUCTION;
+    page += &table(shared.values().cloned());
     for command in visible(&atomix) {
-        page += &section(command, "##", &client);
+        page += &section(command, "##", &client, &shared);
     }
     page
 }
@@ -59,39 +76,108 @@ fn about(command: &Command) -> String {
     command.get_about().map(ToString::to_string).unwrap_or_default()
 }
 
-/// Describes a command and those below it. It leaves out the options of `client` and the settings of a server.
-fn section(command: &Command, heading: &str, client: &Command) -> String {
+fn has_argument(command: &Command, id: &str) -> bool {
+    command.get_arguments().any(|arg| arg.get_id() == id)
+}
+
+/// Returns the arguments of a command, without the options of `client` and the settings of a server.
+fn own_arguments<'a>(command: &'a Command, client: &Command) -> Vec<&'a Arg> {
+    let is_client = has_argument(command, "cluster");
+    let is_server = has_argument(command, "config");
+    Vec::from_iter(command.get_arguments().filter(|arg| {
+        let id = arg.get_id().as_str();
+        let is_global = is_client && has_argument(client, id);
+        let is_setting = is_server && !["config", "file", "json", "output"].contains(&id);
+        !is_global && !is_setting
+    }))
+}
+
+/// Returns the commands at or below `command` that have no subcommands.
+fn leaves(command: &Command) -> Vec<&Command> {
+    if command.has_subcommands() { visible(command).flat_map(leaves).collect() } else { vec![command] }
+}
+
+fn name_of(arg: &Arg) -> String {
+    arg.get_long().map_or_else(|| arg.to_string(), |long| format!("--{long}"))
+}
+
+/// Finds the rows that repeat. A name with several meanings, such as `--json`, shares only the most frequent.
+fn shared_rows(atomix: &Command, client: &Command) -> SharedRows {
+    let mut uses = BTreeMap::<String, BTreeMap<String, usize>>::new();
+    for arg in leaves(atomix).into_iter().flat_map(|command| own_arguments(command, client)) {
+        if let Some(row) = row(arg) {
+            *uses.entry(name_of(arg)).or_default().entry(row).or_default() += 1;
+        }
+    }
+    SharedRows::from_iter(uses.into_iter().filter_map(|(name, rows)| {
+        let (row, count) = rows.into_iter().max_by_key(|(_, count)| *count)?;
+        (count >= MIN_SHARED_USES).then_some((name, row))
+    }))
+}
+
+/// Describes a command and those below it.
+fn section(command: &Command, heading: &str, client: &Command, shared: &SharedRows) -> String {
     let name = command.get_bin_name().expect("the command is built");
     let mut text = format!("\n{heading} {name}\n\n{}", wrapped(&format!("{}.", about(command))));
     if !command.has_subcommands() {
         let usage = command.clone().render_usage().to_string();
-        let lines = Vec::from_iter(usage.trim_start_matches("Usage:").lines().map(str::trim));
-        text += &format!("\n```text\n{}\n```\n", lines.join("\n"));
-        let has = |command: &Command, id: &str| command.get_arguments().any(|arg| arg.get_id() == id);
-        let (is_client, is_server) = (has(command, "cluster"), has(command, "config"));
-        text += &table(command.get_arguments().filter(|arg| {
-            let id = arg.get_id().as_str();
-            let is_global = is_client && has(client, id);
-            let is_setting = is_server && !["config", "file", "json", "output"].contains(&id);
-            !is_global && !is_setting
-        }));
-        if is_server {
-            text += "\nEach [setting of a server](../operations/configuration.md) is an option too.\n";
-        }
+        text += &code_block(usage.trim_start_matches("Usage:").lines().map(str::trim));
+        text += &arguments(command, client, shared);
     }
+    let below = String::from_iter(visible(command).map(|command| section(command, "###", client, shared)));
+    let is_below = |example: &str| below.contains(&format!("\n{}\n", without_cluster(example)));
     let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
     for paragraph in notes.split("\n\n").filter(|paragraph| !paragraph.is_empty()) {
-        // Indented lines are examples or tables.
-        let is_preformatted = paragraph.lines().any(|line| line.starts_with(' '));
-        text.push('\n');
-        text += &if is_preformatted { format!("```text\n{paragraph}\n```\n") } else { wrapped(paragraph) };
+        // Indented lines are examples or tables. Many commands only repeat the examples of their subcommands.
+        let indented = Vec::from_iter(paragraph.lines().filter(|line| line.starts_with(' ')));
+        if indented.is_empty() {
+            text += &format!("\n{}", wrapped(paragraph));
+        } else if !indented.iter().copied().all(is_below) {
+            text += &code_block(paragraph.lines());
+        }
     }
-    text.extend(visible(command).map(|command| section(command, "###", client)));
+    text + &below
+}
+
+/// Describes the arguments of a command, but only names the shared options.
+fn arguments(command: &Command, client: &Command, shared: &SharedRows) -> String {
+    let mut rows = Vec::new();
+    let mut shared_options = Vec::new();
+    for arg in own_arguments(command, client) {
+        let Some(row) = row(arg) else { continue };
+        let name = name_of(arg);
+        if shared.get(&name) != Some(&row) {
+            rows.push(row);
+        } else if !arg.is_positional() {
+            shared_options.push(name);
+        }
+    }
+    let mut text = table(rows);
+    if !shared_options.is_empty() {
+        text.push('\n');
+        text += &wrapped(&format!("[Shared options](#shared-arguments): {}.", shared_options.join(", ")));
+    }
+    if has_argument(command, "config") {
+        text += "\nEach [setting of a server](../operations/configuration.md) is an option too.\n";
+    }
     text
 }
 
-fn table<'a>(arguments: impl Iterator<Item = &'a Arg>) -> String {
-    let rows = String::from_iter(arguments.filter_map(row));
+fn code_block<'a>(lines: impl Iterator<Item = &'a str>) -> String {
+    format!("\n```text\n{}\n```\n", Vec::from_iter(lines.map(without_cluster)).join("\n"))
+}
+
+/// Removes the `--cluster` that the introduction states for all commands. A list of several servers stays.
+fn without_cluster(line: &str) -> String {
+    format!("{line} ")
+        .replace(" --cluster <HOST:PORT,...> ", " ")
+        .replace(" --cluster 127.0.0.1:8701 ", " ")
+        .trim_end()
+        .to_owned()
+}
+
+fn table(rows: impl IntoIterator<Item = String>) -> String {
+    let rows = String::from_iter(rows);
     if rows.is_empty() { rows } else { format!("\n| argument | meaning |\n|---|---|\n{rows}") }
 }
 
