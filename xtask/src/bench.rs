@@ -15,26 +15,15 @@ use crate::task::{End, Result, usage};
 pub(crate) use benchmark::Benchmark;
 
 pub(crate) fn run(benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
-    let has_options = matches!(
-        benchmark,
-        Benchmark::Peers
-            | Benchmark::Scaling
-            | Benchmark::Consensus
-            | Benchmark::Http
-            | Benchmark::HttpReaders
-            | Benchmark::Beside
-            | Benchmark::Quota
-    );
+    let has_options =
+        matches!(benchmark, Benchmark::Peers | Benchmark::Http | Benchmark::HttpReaders | Benchmark::Quota);
     if !has_options && !arguments.is_empty() {
-        return Err(usage(
-            "only peers, scaling, consensus, http, http-readers, beside and quota take arguments",
-        ));
+        return Err(usage("only peers, http, http-readers and quota take arguments"));
     }
     // The benchmarks find the server's binary beside their own.
     let mut build = cargo(&words("build --release --locked --package bench --package atomix-cli"));
     match benchmark {
         Benchmark::Peers => _ = build.arg("--features=bench/others,atomix-cli/etcd"),
-        Benchmark::Consensus => _ = build.arg("--features=bench/openraft"),
         Benchmark::Operations => _ = build.arg("--features=bench/etcd"),
         Benchmark::Expensive => _ = build.arg("--features=atomix-cli/etcd"),
         _ => {}

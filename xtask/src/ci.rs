@@ -70,10 +70,9 @@ const BACKGROUND: &[(&str, &str)] = &[
 
 /// Clippy also checks the benchmarks' code for other systems, which the tests do not build.
 const CLIPPY: &str = "clippy --workspace --all-targets --locked \
-    --features bench/etcd,bench/others,bench/openraft -- -D warnings";
+    --features bench/etcd,bench/others -- -D warnings";
 /// The features are the same, so that cargo reuses the dependencies that it has checked for clippy.
-pub(crate) const DOCS: &str =
-    "doc --no-deps --workspace --locked --features bench/etcd,bench/others,bench/openraft";
+pub(crate) const DOCS: &str = "doc --no-deps --workspace --locked --features bench/etcd,bench/others";
 
 pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     let read = |file: &PathBuf| fs::read_to_string(file).context(file.display());

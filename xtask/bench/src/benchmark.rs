@@ -4,42 +4,26 @@
 pub(crate) enum Benchmark {
     /// Atomix beside etcd, ZooKeeper, and three durable copies without consensus
     Peers,
-    /// Cost per write against members, sessions, keys, watchers and value size
-    Scaling,
-    /// Consensus alone, in memory, beside openraft
-    Consensus,
     /// The HTTP API beside etcd's JSON gateway
     Http,
     /// Memory of a server whose readers of events stand still
     HttpReaders,
     /// Pause of writes when the leader dies or freezes
     Failover,
-    /// Durable writes, beside the disk alone
-    Write,
     /// One lock, handed from one client to the next
     Lock,
     /// Requests over a message bus, beside bare requests
     Bus,
     /// A map with a million keys
     Keys,
-    /// Writes while members are added and removed
-    Members,
-    /// Servers that join a cluster with much state
-    CatchUp,
     /// Appends to the log, beside a raw loop of writes
     Log,
-    /// Recovery of a log, beside `cat`
-    Recovery,
     /// Memory of a server during ten million writes
     Memory,
     /// Memory of servers at their quota, with the most wasteful data of each kind
     Quota,
     /// Writes while the leader has idle connections and slow writers
     Crowd,
-    /// Durable writes with TLS, beside those without
-    Tls,
-    /// Durable writes, beside those of another build of the server
-    Beside,
     /// Cost of each built-in operation on a state of the usual size, and of ten times that
     Operations,
     /// Cost of a task with a group among 1,000 tasks, and among 1,000,000

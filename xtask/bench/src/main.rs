@@ -5,7 +5,6 @@
 extern crate harness;
 
 mod benchmark;
-mod consensus;
 mod measure;
 mod operations;
 mod peers;
@@ -39,19 +38,10 @@ struct Arguments {
 enum Command {
     /// Atomix beside etcd, ZooKeeper, and three durable copies without consensus (the floor)
     Peers(peers::comparison::Options),
-    /// Cost per write against members, sessions, keys, watchers and value size
-    Scaling(peers::scaling::Options),
-    /// Consensus alone, in memory, beside openraft
-    Consensus(consensus::Options),
     /// The HTTP API beside etcd's JSON gateway
     Http(peers::http::rates::Options),
     /// Memory of a server whose readers of events stand still
     HttpReaders(peers::http::readers::Options),
-    /// Durable writes, beside those of another build of the server
-    Beside {
-        /// The other binary `atomix`
-        other: PathBuf,
-    },
     /// Memory of servers at their quota, with the most wasteful data of each kind
     Quota(standalone::quota::Options),
     /// One member of the floor
@@ -60,14 +50,6 @@ enum Command {
     /// The time of a sync
     #[command(hide = true)]
     Syncs { file: PathBuf },
-    /// One recovery of a log
-    #[command(hide = true)]
-    Recover {
-        data: PathBuf,
-        /// Keep all entries in memory
-        #[arg(long)]
-        keep: bool,
-    },
 }
 
 fn main() -> ExitCode {
@@ -92,15 +74,11 @@ fn run(arguments: Arguments) -> Result<End> {
     };
     match command {
         Command::Peers(options) => peers::drive(peers::comparison::run(&options))?,
-        Command::Scaling(options) => peers::drive(peers::scaling::run(&options))?,
-        Command::Consensus(options) => consensus::run(&options)?,
         Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
-        Command::Beside { other } => return harness::server::run(standalone::beside::run(&other)),
         Command::Quota(options) => return harness::server::run(standalone::quota::run(&options)),
         Command::Floor(options) => peers::floor::run(&options)?,
         Command::Syncs { file } => peers::slow::disk::probe(&file)?,
-        Command::Recover { data, keep } => return standalone::recovery::child(&data, keep),
     }
     Ok(End::Passed)
 }

@@ -28,7 +28,9 @@ fn stream_through(mut disturb: impl FnMut(&mut World)) -> World {
 
 #[test]
 fn s3_commands_are_done_once_and_in_order() {
-    stream_through(|_| ());
+    let world = stream_through(|_| ());
+    let counters = world.status(world.leader().expect("one")).counters;
+    assert!(counters.largest_in_flight > 1, "the leader does not pipeline its appends");
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Durable writes of this machine's disk, and processor time, context switches and memory of processes.
+//! Durable writes of this machine's disk, and processor time and memory of processes.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;
@@ -74,15 +74,6 @@ pub(crate) fn cpu_micros(pids: &[u32]) -> Result<f64> {
     pids.iter().map(|pid| of_stat(fs::read_to_string(format!("/proc/{pid}/stat"))?)).sum()
 }
 
-/// Returns the voluntary and involuntary context switches of all threads of these processes.
-pub(crate) fn switches(pids: &[u32]) -> f64 {
-    let threads = pids.iter().flat_map(|pid| fs::read_dir(format!("/proc/{pid}/task"))).flatten().flatten();
-    let names = ["voluntary_ctxt_switches", "nonvoluntary_ctxt_switches"];
-    // A thread may end at any moment.
-    let counts = threads.flat_map(|thread| names.map(|name| counter(thread.path().join("status"), name)));
-    counts.flatten().sum::<u64>() as f64
-}
-
 /// Returns the number in a line `name: number` of a file in `/proc`.
 pub(crate) fn counter(file: impl AsRef<Path>, name: &str) -> Result<u64> {
     Ok(sum(after(&fs::read_to_string(file)?, &format!("{name}:"))?, &[0])? as u64)
@@ -116,6 +107,5 @@ mod tests {
         while cpu_micros(&me).expect("counted") - before < 20_000.0 {
             assert!(begin.elapsed() < Duration::from_secs(20), "no processor time is seen");
         }
-        assert!(switches(&me) > 0.0);
     }
 }

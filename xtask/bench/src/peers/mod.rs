@@ -1,6 +1,5 @@
-//! Measures Atomix beside etcd, ZooKeeper and the floor, and how its cost per write scales.
+//! Measures Atomix beside etcd, ZooKeeper and the floor.
 
-mod chart;
 mod client;
 mod cluster;
 pub(crate) mod comparison;
@@ -11,7 +10,6 @@ mod large;
 mod load;
 mod machine;
 mod outage;
-pub(crate) mod scaling;
 mod security;
 pub(crate) mod slow;
 mod system;

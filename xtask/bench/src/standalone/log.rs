@@ -31,7 +31,7 @@ const CASES: [Case; 3] = [
     Case { entries: 64, batches: 4_000, rolls: true },
 ];
 /// Length of an entry's payload.
-pub(super) const ENTRY_BYTES: usize = 256;
+const ENTRY_BYTES: usize = 256;
 /// Upper bounds for an entry in the log, and for a batch without its entries.
 const RECORD_BYTES: usize = ENTRY_BYTES + 80;
 const BATCH_BYTES: usize = 200;
@@ -111,14 +111,14 @@ fn measure(Case { entries, batches, rolls }: Case, rows: &mut Vec<Row>) -> Resul
 }
 
 /// A log, and its last index.
-pub(super) struct LogFile {
+struct LogFile {
     storage: FileStorage,
     last: Index,
 }
 
 impl LogFile {
     /// Creates a log with one entry.
-    pub(super) fn create(directory: &Path, segment_bytes: u64) -> Result<LogFile> {
+    fn create(directory: &Path, segment_bytes: u64) -> Result<LogFile> {
         let disk = Box::new(FolderDisk::open(directory)?);
         let mut storage = FileStorage::open(disk, FileOptions { segment_bytes })?;
         storage.recover(&mut |_| {})?;
@@ -131,7 +131,7 @@ impl LogFile {
     }
 
     /// Appends batches, and returns how long that took.
-    pub(super) fn append(&mut self, entries: usize, batches: usize) -> Result<Duration> {
+    fn append(&mut self, entries: usize, batches: usize) -> Result<Duration> {
         let payload = Bytes::from(vec![0x5a; ENTRY_BYTES]);
         let mut entry = || {
             self.last = self.last.next();

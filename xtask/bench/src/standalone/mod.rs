@@ -1,24 +1,16 @@
 //! Benchmarks of Atomix without another system, most of them with real server processes. Each also checks its
 //! results.
 
-pub(crate) mod beside;
 mod bus;
-mod catch_up;
 mod crowd;
 mod expensive;
 mod failover;
 mod keys;
 mod lock;
 mod log;
-mod members;
 mod memory;
 pub(crate) mod quota;
-pub(crate) mod recovery;
 pub(crate) mod table;
-mod tls;
-mod write;
-
-use std::path::Path;
 
 use atomix_cli::cluster::Cluster;
 use harness::load::WAIT;
@@ -30,7 +22,6 @@ use crate::benchmark::Benchmark;
 pub(crate) fn run(benchmark: Benchmark) -> Result<End> {
     match benchmark {
         Benchmark::Log => Ok(log::run()?.into()),
-        Benchmark::Recovery => Ok(recovery::run()?.into()),
         Benchmark::Operations => Ok(crate::operations::run()?.into()),
         Benchmark::Groups => Ok(crate::operations::groups::run().into()),
         _ => server::run(with_servers(benchmark)),
@@ -46,13 +37,13 @@ async fn with_servers(benchmark: Benchmark) -> Result<End> {
     let mut cluster = Cluster::prepare(&executable, servers, &[])?;
     let measured = match benchmark {
         Benchmark::Expensive => expensive::run(&mut cluster).await,
-        _ => measure_on(&mut cluster, benchmark, &executable).await,
+        _ => measure_on(&mut cluster, benchmark).await,
     };
     Ok(server::stop(cluster, measured).await?.into())
 }
 
 /// Starts the servers, waits for a leader, and runs a benchmark. Returns whether its checks held.
-async fn measure_on(cluster: &mut Cluster, benchmark: Benchmark, executable: &Path) -> Result<bool> {
+async fn measure_on(cluster: &mut Cluster, benchmark: Benchmark) -> Result<bool> {
     (0..cluster.size()).try_for_each(|server| cluster.start_server(server))?;
     cluster.leader(WAIT).await?;
     match benchmark {
@@ -60,12 +51,8 @@ async fn measure_on(cluster: &mut Cluster, benchmark: Benchmark, executable: &Pa
         Benchmark::Lock => lock::run(cluster).await,
         Benchmark::Bus => bus::run(cluster).await,
         Benchmark::Keys => keys::run(cluster).await,
-        Benchmark::Members => members::run(cluster, executable).await,
         Benchmark::Memory => memory::run(cluster).await,
         Benchmark::Crowd => crowd::run(cluster).await,
-        Benchmark::Tls => tls::run(cluster, executable).await,
-        Benchmark::CatchUp => catch_up::run(cluster, executable).await,
-        Benchmark::Write => write::run(cluster).await,
         other => unreachable!("{other:?} does not run on this cluster"),
     }
 }

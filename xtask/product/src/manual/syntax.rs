@@ -90,7 +90,7 @@ mod tests {
 
     #[test]
     fn a_wrong_call_in_a_skipped_block_is_found() {
-        let text = "<!-- manual: not run: slow -->\n```sh\ncargo xtask bench write\nA=1 cargo xtask \\\n  bench rite\n\
+        let text = "<!-- manual: not run: slow -->\n```sh\ncargo xtask bench lock\nA=1 cargo xtask \\\n  bench rite\n\
                     useradd atomix\nkubectl exec pod -- atomix statu\n```\n";
         let problems = check(&Page::parse("a.md", text).expect("a page"));
         let [xtask, atomix] = &problems[..] else { panic!("{problems:?}") };
