@@ -2,7 +2,7 @@
 
 use std::future::{pending, poll_fn};
 use std::pin::pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::Poll;
 
 use atomix_resource::grant::Requests;
@@ -10,6 +10,7 @@ use atomix_resource::{
     Bytes, Call, Handle, Index, PerSession, Renewal, Renewing, ResourceError, Session, Subscription,
     keep_trying,
 };
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::watch;
 
 use super::members::SharedView;
@@ -138,8 +139,7 @@ impl GroupClient {
     }
 
     fn lock_order(&self) -> MutexGuard<'_, Option<Rejoin>> {
-        // No code of the program runs while the lock is held.
-        self.rejoin.lock().unwrap_or_else(PoisonError::into_inner)
+        self.rejoin.lock()
     }
 
     /// Takes the lock for a command about the membership. If the client is a member in an earlier session

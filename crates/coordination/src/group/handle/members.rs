@@ -4,7 +4,7 @@ use std::fmt;
 use std::future::poll_fn;
 use std::marker::PhantomData;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use atomix_resource::stream::{Stream, StreamEnd};
 use atomix_resource::{
     Handle, LocalTime, ResourceError, Resubscribing, Subscription, View, ViewChange, ViewChanges,
 };
+use parking_lot::{Mutex, MutexGuard};
 
 use super::inner::GroupInner;
 use super::member::GroupMember;
@@ -75,8 +76,7 @@ impl SharedView {
     }
 
     fn lock(&self) -> MutexGuard<'_, Copies> {
-        // No code of the program runs while the lock is held.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock()
     }
 }
 
