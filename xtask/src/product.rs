@@ -22,7 +22,7 @@ pub const FULL_SIZE: [(&str, &str); 2] = [("TEST_SIZE", "full"), ("PROPTEST_CASE
 
 /// Name and description of each task of that package.
 pub const TASKS: [(&str, &str); 12] = [
-    ("spec", "Check that each rule has its code, test and mutant"),
+    ("spec", "Check that each rule and each threat has a test"),
     ("sim", "Simulate clusters, one for each seed"),
     ("mutants", "Search for deliberate bugs, each of which a checker must find"),
     ("powercut", "Cut the power of a file system under real servers (needs root, a loop device and ext4)"),

@@ -37,6 +37,7 @@ async fn commands_complete_in_the_order_of_calls() {
     assert_eq!(client.retries(), 0);
 }
 
+// Rule: S2
 #[tokio::test]
 async fn a_full_window_is_busy_at_once() {
     let network = MemoryNetwork::new();

@@ -4,6 +4,7 @@ use crate::support::World;
 
 const VALUE: &str = "/v1/values/value/v";
 
+// Threat: A web page uses the HTTP API through a browser.
 #[tokio::test]
 async fn a_page_of_another_origin_can_do_nothing() {
     let world = World::new(1).await;
@@ -32,6 +33,7 @@ async fn a_page_of_another_origin_can_do_nothing() {
     }
 }
 
+// Threat: A web page uses the HTTP API through a browser.
 #[tokio::test]
 async fn a_name_that_was_bound_to_the_address_is_refused() {
     let world = World::with(1, |gateway| gateway.host("https://Atomix.example:443/")).await;

@@ -49,6 +49,7 @@ fn paths_of(router: &axum::Router) -> BTreeSet<String> {
     texts.filter(|text| text.starts_with('/') && !text.contains("__private")).map(String::from).collect()
 }
 
+// Threat: A caller of the HTTP API uses the rights of the server.
 #[tokio::test]
 async fn a_caller_without_rights_is_refused_on_every_route() {
     let ruled = Ruled::new().await;
@@ -80,6 +81,7 @@ async fn a_caller_without_rights_is_refused_on_every_route() {
     println!("{} paths are refused; {} are files of the dashboard", api.len(), files.len());
 }
 
+// Threat: A caller of the HTTP API uses the rights of the server.
 #[tokio::test]
 async fn rights_at_another_prefix_open_no_resource() {
     let ruled = Ruled::new().await;
@@ -146,6 +148,7 @@ async fn a_removed_token_ends_streams_and_opens_nothing() {
     assert_eq!(caller.get("/v1/maps/events/m").await.problem(), (401, "unauthenticated"));
 }
 
+// Threat: A caller of the HTTP API uses the rights of the server.
 #[tokio::test]
 async fn a_token_inside_the_programs_transport_is_not_lent() {
     let ruled = Ruled::new().await;

@@ -125,6 +125,7 @@ async fn a_head_that_cannot_be_read_gets_a_problem() {
     }
 }
 
+// Threat: Callers of the HTTP API use up connections or memory.
 #[tokio::test]
 async fn a_head_that_trickles_ends_in_time_and_so_does_silence() {
     let server = builder(|limits| limits.head_time = SHORT).start(routes()).unwrap();
@@ -153,6 +154,7 @@ async fn an_idle_connection_ends_without_a_response_but_a_quiet_stream_stays() {
     assert_eq!(quiet.try_read(&mut [0]).unwrap_err().kind(), io::ErrorKind::WouldBlock);
 }
 
+// Threat: Callers of the HTTP API use up connections or memory.
 #[tokio::test]
 async fn connections_without_a_request_give_way_and_streams_keep_no_probe_out() {
     let server = builder(|limits| limits.connections = 8).start(routes()).unwrap();
@@ -184,6 +186,7 @@ async fn connections_without_a_request_give_way_and_streams_keep_no_probe_out() 
     assert!(ask(&mut send(server.address(), "").await, "/").await.contains("200 OK"));
 }
 
+// Threat: Callers of the HTTP API use up connections or memory.
 #[tokio::test]
 async fn a_caller_that_does_not_read_holds_few_bytes_and_is_closed() {
     let (router, produced, mut ended) = with_flood(routes());
@@ -307,6 +310,7 @@ async fn dial(connector: &TlsConnector, server: &Server) -> TlsStream<TcpStream>
     connector.connect(server.address().ip().into(), send(server.address(), "").await).await.unwrap()
 }
 
+// Threat: Callers of the HTTP API use up connections or memory.
 #[tokio::test]
 async fn stalled_handshakes_give_way_and_end_in_time() {
     let (ca, own) = authority();
@@ -341,6 +345,7 @@ async fn a_stream_ends_when_the_callers_certificate_expires() {
     panic!("no stream has begun");
 }
 
+// Threat: A caller of the HTTP API uses the rights of the server.
 #[tokio::test]
 async fn the_gateway_of_a_cluster_with_tls_is_never_served_in_the_clear() {
     let (ca, own) = authority();

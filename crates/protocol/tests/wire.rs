@@ -469,6 +469,7 @@ fn golden_text() -> String {
     text
 }
 
+// Rule: I4
 #[test]
 fn golden_bytes_do_not_change() {
     let path = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/wire.golden.txt");
@@ -483,6 +484,7 @@ fn golden_bytes_do_not_change() {
     assert_eq!(text.lines().count(), golden.lines().count());
 }
 
+// Rule: I4
 #[test]
 fn every_frame_is_read_back() {
     for (name, frame) in frames() {
@@ -517,6 +519,7 @@ fn left_over_bytes_are_refused() {
     assert_eq!(Frame::decode(&Bytes::from(bytes)), Err(DecodeError::Malformed));
 }
 
+// Rule: I6
 #[test]
 fn another_group_is_refused() {
     let bytes = Frame::Ping(5).encode(GroupId(1));

@@ -74,6 +74,7 @@ mod tests {
         Log::new(EntryId::ZERO, ClusterTime::ZERO, Configuration::default(), Vec::new())
     }
 
+    // Rule: T1
     #[test]
     fn cluster_time_runs_only_under_a_leader_and_never_back() {
         let mut clock = Clock::default();

@@ -162,6 +162,7 @@ mod tests {
         Lease::new(&Config { promise: Duration::from_millis(210), drift_ppm: 50_000, ..Config::default() })
     }
 
+    // Rule: R3
     #[test]
     fn a_lease_lasts_from_the_sending_and_is_shortened_for_drift() {
         let mut lease = lease();

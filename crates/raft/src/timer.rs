@@ -130,6 +130,7 @@ mod tests {
         assert!(seen.len() > 180);
     }
 
+    // Rule: R4
     #[test]
     fn fast_pre_votes_are_few_and_end_within_100_ms() {
         let mut rng = Xoshiro256PlusPlus::seed_from_u64(1);

@@ -247,6 +247,7 @@ fn add(sum: &mut Stats, more: &Stats) {
     sum.match_went_back += more.match_went_back;
 }
 
+// Rule: D4
 #[test]
 fn random_histories_are_safe_and_end_in_agreement() {
     let mut stats = Stats::default();

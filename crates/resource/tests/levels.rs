@@ -88,6 +88,7 @@ fn a_kind_without_a_level_is_never_opened() {
     }
 }
 
+// Rule: M3
 #[test]
 fn all_binaries_refuse_operations_above_the_level() {
     let mut old = Replica::new(3, 3);
@@ -122,6 +123,7 @@ fn a_binary_that_lacks_a_committed_query_refuses_it() {
     assert_eq!(replica.ask(32), OperationStatus::UnknownOperation);
 }
 
+// Rule: M2
 #[test]
 #[should_panic(expected = "index 2: operation 4 of a test/desk of level 5, but this binary knows level 3")]
 fn a_binary_that_lacks_a_committed_operation_stops() {

@@ -400,6 +400,7 @@ mod tests {
         }
     }
 
+    // Rule: D2
     #[test]
     fn any_flipped_bit_of_a_header_is_noticed() {
         let (segment, (record, _)) = (segment_header().encode(), record(Kind::Entry).encode(5));
@@ -422,6 +423,7 @@ mod tests {
         assert_eq!(Kind::from_number(0), None);
     }
 
+    // Rule: I6
     #[test]
     fn other_versions_and_other_algorithms_and_groups_are_foreign() {
         for (at, value) in [(8, 3), (8, 1), (10, 2), (12, 1)] {

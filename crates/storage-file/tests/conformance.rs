@@ -24,11 +24,13 @@ fn check_in_memory(segment_bytes: u64) {
     });
 }
 
+// Rule: D1
 #[test]
 fn segments_that_hold_one_batch() {
     check_in_memory(512);
 }
 
+// Rule: D1
 #[test]
 fn the_storage_conforms_with_a_single_segment() {
     check_in_memory(1 << 20);

@@ -71,6 +71,7 @@ fn goes_on(disk: &CrashDisk, model: &mut Model, text: &str) {
 }
 
 /// Tears one batch at every byte, and into every pair of sector sets.
+// Rule: D3
 #[test]
 fn a_batch_torn_anywhere() {
     let ran = ran(&[identify(), append(entries(1, 1..=2, 60)), append(entries(1, 3..=3, 200))]);
@@ -158,6 +159,7 @@ fn a_segment_without_a_header() {
 }
 
 /// The order of disk operations is part of the contract: one write, one sync and the mark per batch.
+// Rule: D1
 #[test]
 fn operations_per_batch() {
     let ran = ran(&[
@@ -197,6 +199,7 @@ fn operations_per_batch() {
 }
 
 /// After an error in any operation nothing is written, and a restart finds everything acknowledged.
+// Rule: D5
 #[test]
 fn failures_are_final() {
     let steps = [
@@ -245,6 +248,7 @@ fn keeps_its_vote_without_the_first_copy(disk: &CrashDisk, text: &str) {
 
 /// The sync of the manifest's second copy fails. The next process finds that copy in the system's cache,
 /// which treats it as written.
+// Rule: D1
 #[test]
 fn a_second_copy_whose_sync_failed_is_written_again() {
     let disk = CrashDisk::new(Image::default());
@@ -274,6 +278,7 @@ fn a_second_copy_whose_sync_failed_is_written_again() {
 
 /// The process dies between any two operations of a vote. Afterwards both copies contain what the next
 /// process has found, whatever the system had written until then.
+// Rule: D1
 #[test]
 fn a_second_copy_that_was_never_synced_is_written_again() {
     let disk = ran(&[identify(), vote(term(3))]).disk;
@@ -291,6 +296,7 @@ fn a_second_copy_that_was_never_synced_is_written_again() {
 
 /// Without room for a new segment, the reserve is used. Then a batch is refused. Nothing is lost, and the
 /// storage continues when there is room.
+// Rule: D5
 #[test]
 fn a_full_disk_is_not_final() {
     let disk = CrashDisk::new(Image::default());
@@ -350,6 +356,7 @@ fn a_full_disk_takes_the_older_snapshot() {
 
 /// A start on a full disk succeeds, and continues when there is room. This also holds with corruption, a lost
 /// copy of the manifest, a shortened mark, or a log that ends before the snapshot.
+// Rule: D5
 #[test]
 fn a_start_on_a_full_disk() {
     let installed = [identify(), append(entries(1, 1..=3, 100)), Step::Publish(id(term(2), index(9)))];

@@ -204,6 +204,7 @@ impl Tally {
 }
 
 /// Flips each bit of the log in turn. All corruption in the middle is detected and repaired.
+// Rule: D3
 #[test]
 fn flipped_bits_in_the_log() {
     let written = written(&log());
@@ -306,6 +307,7 @@ fn recovery_renews_the_mark() {
 
 /// One valid copy of the manifest is enough, and is copied again. Without a valid copy, identity and vote are
 /// lost.
+// Rule: D1
 #[test]
 fn damaged_manifests() {
     let written = written(&log());
@@ -356,6 +358,7 @@ fn the_only_copy_of_the_manifest_is_missed() {
     assert_eq!(find(written.image.clone(), &written, "none"), Found::Refused);
 }
 
+// Rule: D3
 #[test]
 fn lost_segments() {
     let written = written(&log());
@@ -381,6 +384,7 @@ fn lost_segments() {
     assert!(found.recovered.abstention.is_some(), "the last segment and the mark");
 }
 
+// Rule: D3
 #[test]
 fn exchanged_segments() {
     let written = written(&log());
@@ -398,6 +402,7 @@ fn exchanged_segments() {
 
 /// A sector of one segment is written to another, or to a wrong place in its own. Or a sector keeps its old
 /// content.
+// Rule: D2
 #[test]
 fn misdirected_and_lost_writes() {
     let written = written(&log());
@@ -528,6 +533,7 @@ fn snapshots_without_a_log() {
 }
 
 /// More corruption comes during a repair, to valid data and to repaired data.
+// Rule: D3
 #[test]
 fn damage_during_a_repair() {
     let written = written(&log());

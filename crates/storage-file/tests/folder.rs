@@ -27,6 +27,7 @@ fn contents(disk: &mut FolderDisk, name: &str) -> Vec<u8> {
     buffer
 }
 
+// Threat: Another user reads the data directory.
 #[test]
 fn a_folder_stores_files() {
     let folder = tempfile::tempdir().unwrap();
@@ -55,6 +56,7 @@ fn a_folder_stores_files() {
 
 /// An existing directory is also restricted to its owner, unless it contains other files, which may be meant
 /// for other users.
+// Threat: Another user reads the data directory.
 #[test]
 fn a_folder_that_was_there_is_tightened() {
     for (names, from, to) in [

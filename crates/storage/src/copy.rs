@@ -109,6 +109,7 @@ mod tests {
         may_be_a_copy(&file.expect("the file opens"))
     }
 
+    // Rule: S13
     #[test]
     fn a_copy_is_told_from_what_stayed_in_place() {
         let directory = tempfile::tempdir().expect("a temporary directory");

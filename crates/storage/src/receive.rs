@@ -64,6 +64,7 @@ mod tests {
         }
     }
 
+    // Threat: A log or a snapshot fills the disk.
     #[test]
     fn chunks_are_put_together_or_refused() {
         type Chunk = (u64, &'static [u8], bool, Received);

@@ -3,6 +3,7 @@
 use atomix_storage::{MemoryStorage, Storage};
 use atomix_testkit::conformance::storage;
 
+// Rule: D1
 #[test]
 fn the_storage_in_memory_conforms() {
     storage::suite(&mut || {

@@ -99,6 +99,7 @@ mod tests {
         }
     }
 
+    // Threat: A member lies.
     #[test]
     fn what_is_no_frame_is_refused() {
         let bad = |bytes: &[u8], why: &str| match check(bytes) {

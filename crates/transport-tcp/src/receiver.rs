@@ -185,6 +185,7 @@ mod tests {
         received
     }
 
+    // Threat: A client sends or reads slowly.
     #[tokio::test(start_paused = true)]
     async fn a_trickled_frame_runs_out_of_time() {
         let mut pair = pair().await;

@@ -147,6 +147,7 @@ async fn many_connect_at_once_before_one_is_accepted() {
     }
 }
 
+// Threat: A client uses up memory.
 #[tokio::test]
 async fn incomplete_frames_of_one_host_share_a_limit() {
     let tcp = Arc::new(TcpTransport::default());

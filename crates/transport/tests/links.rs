@@ -280,6 +280,7 @@ async fn busy_links_take_turns_with_short_events() {
     }
 }
 
+// Threat: A client uses up memory.
 #[tokio::test(start_paused = true)]
 async fn above_the_budget_the_link_with_most_waiting_bytes_is_closed() {
     let (mut links, _far, _) = adopted(10).await;
@@ -303,6 +304,7 @@ async fn above_the_budget_the_link_with_most_waiting_bytes_is_closed() {
     assert_eq!(closed(&mut links), [1]);
 }
 
+// Threat: A client sends or reads slowly.
 #[tokio::test(start_paused = true)]
 async fn a_stalled_write_closes_an_ordinary_link_under_a_budget() {
     let (mut links, _far, _) = adopted(1_000).await;

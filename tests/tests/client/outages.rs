@@ -199,6 +199,7 @@ impl Outage {
     }
 }
 
+// Rule: S14
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_service_goes_through_outages() {
     if let Ok(servers) = env::var(SERVERS) {
@@ -301,6 +302,7 @@ fn check_news(said: &[String]) {
     }
 }
 
+// Rule: S14
 #[tokio::test(start_paused = true)]
 async fn many_clients_recover_once_each() {
     many_clients_recover().await;

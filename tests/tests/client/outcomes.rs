@@ -34,6 +34,7 @@ async fn commands_end_unknown_and_queries_not_done() {
     assert_eq!(late, ResourceError::NotDone(NotDone::SessionEnded).into());
 }
 
+// Rule: S5
 #[tokio::test(start_paused = true)]
 async fn an_unknown_command_takes_effect_once_at_most() {
     let mut cluster = Cluster::dev(1).await.expect("the cluster starts");

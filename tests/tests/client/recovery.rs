@@ -23,6 +23,7 @@ async fn connected_after(client: &Atomix, before: Option<SessionId>) -> SessionI
     }
 }
 
+// Rule: S14
 #[tokio::test(start_paused = true)]
 async fn handles_go_on_after_the_network_was_gone() {
     let cluster = Cluster::dev(3).await.expect("the cluster starts");

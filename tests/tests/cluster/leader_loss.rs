@@ -57,6 +57,7 @@ async fn a_map_survives_its_leader() {
     assert!(matches!(Error::from(after.clone()), Error::Resource(error) if error.is_not_done()), "{after}");
 }
 
+// Rule: S2
 #[tokio::test(start_paused = true)]
 async fn commands_take_effect_in_the_order_of_calls() {
     let cluster = Cluster::dev(3).await.expect("the cluster starts");

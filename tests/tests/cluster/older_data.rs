@@ -20,6 +20,7 @@ async fn restarted(cluster: &mut Cluster) {
     cluster.start_stopped().await;
 }
 
+// Rule: S12 S13
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_have_seen_more_learn_it_and_no_lock_has_two_holders() {
     let folder = tempfile::tempdir().expect("a directory");

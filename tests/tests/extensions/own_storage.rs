@@ -113,6 +113,7 @@ async fn within<T>(future: impl Future<Output = T>) -> T {
     tokio::time::timeout(Duration::from_secs(30), future).await.expect("in time")
 }
 
+// Rule: D5
 #[tokio::test(start_paused = true)]
 async fn a_failed_write_ends_its_server_and_no_other() {
     let (mut cluster, hands, map) = start(3).await;
@@ -174,6 +175,7 @@ async fn one_full_disk_is_no_trouble_to_the_others() {
     assert!(status.notice.is_empty(), "{status:?}");
 }
 
+// Rule: D5
 #[tokio::test(start_paused = true)]
 async fn full_disks_refuse_commands_and_answer_queries_and_come_back_by_themselves() {
     let (cluster, hands, map) = start(1).await;

@@ -109,6 +109,7 @@ async fn call(client: Atomix, tally: Arc<Tally>, count: u64) {
 }
 
 /// `ATOMIX_EXECUTIONS` sets their number.
+// Rule: L8
 #[tokio::test(start_paused = true)]
 async fn each_execution_ends_once_and_no_task_runs_twice() {
     let count = env::var("ATOMIX_EXECUTIONS").map_or(2_000, |count| count.parse().expect("a number"));

@@ -203,6 +203,7 @@ fn lock(session: &Arc<dyn Session>) -> LockGuard {
     ready(opened::<DistributedLock>(session, "/lock").lock()).expect("it is free")
 }
 
+// Rule: L16
 #[test]
 fn a_lock_refuses_earlier_and_forged_tokens() {
     check_grantor(lock);
@@ -305,6 +306,7 @@ fn a_grantor_that_does_not_tell_is_checked_by_the_guarded_resource() {
     assert_eq!(of_any(visits.fenced(&second).add()), Err(FenceRefusal::LockDoesNotTell));
 }
 
+// Rule: L16
 #[test]
 fn clients_of_both_versions_exclude_each_other() {
     let session = Loopback::new(registry()).session();
@@ -327,6 +329,7 @@ fn clients_of_both_versions_exclude_each_other() {
     assert_eq!(new_client(second), Ok(()));
 }
 
+// Rule: L16
 #[test]
 fn before_all_servers_can_ask_locks_the_released_operations_decide() {
     let loopback = Loopback::new(earlier_registry());

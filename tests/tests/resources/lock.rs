@@ -47,6 +47,7 @@ async fn fenced_writes_of_an_earlier_holder_are_refused() {
     assert_eq!(map.get("a").await.unwrap(), Some(2));
 }
 
+// Rule: S10
 #[tokio::test(start_paused = true)]
 async fn a_client_that_comes_back_takes_the_lock_from_its_ghost() {
     let cluster = Cluster::dev(3).await.expect("the cluster starts");
@@ -73,6 +74,7 @@ async fn work_ends_when_the_guard_is_lost() {
     assert!(ended.is_err() && closed.is_ok());
 }
 
+// Rule: L3
 #[tokio::test(start_paused = true)]
 async fn a_lock_that_is_held_is_deleted_only_by_force_and_in_two_steps() {
     let cluster = Cluster::dev(3).await.expect("the cluster starts");

@@ -29,7 +29,7 @@ use task::{End, Result};
 #[command(bin_name = "cargo xtask")]
 enum Task {
     Spec {
-        /// Rules to print in full
+        /// Rules whose code, tests and planted bugs to print, such as R2
         rules: Vec<String>,
     },
     Sim(sim::Asked),

@@ -78,6 +78,7 @@ impl Containers {
     }
 }
 
+// Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
 #[tokio::test]
 #[ignore = "needs namespaces"]
 async fn s17_all_commands_work_through_one_follower_with_the_clients_own_rights() {

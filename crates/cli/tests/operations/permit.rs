@@ -28,6 +28,7 @@ async fn managed(options: &str) -> (Shell, String, Process) {
     (shell, address, server)
 }
 
+// Threat: Errors or logs reveal data.
 #[tokio::test]
 async fn denials_exit_with_1() {
     let (mut shell, _, _server) = managed("--superuser rescue").await;

@@ -113,6 +113,7 @@ async fn a_server_checks_hosts_except_for_probes_and_ends_streams_when_it_stops(
     server.ended().await.check(0, &[]);
 }
 
+// Threat: Callers of the HTTP API use up connections or memory.
 #[tokio::test]
 #[ignore = "needs curl"]
 async fn callers_take_no_descriptor_that_consensus_needs() {

@@ -86,6 +86,7 @@ impl Secured {
     }
 }
 
+// Threat: A caller of the HTTP API uses the rights of the server.
 #[tokio::test]
 #[ignore = "needs curl"]
 async fn callers_have_their_own_rights_at_each_server_and_after_a_change_of_the_leader() {

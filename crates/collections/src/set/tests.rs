@@ -12,6 +12,7 @@ use crate::register::loopback;
 use crate::{DistributedMap, DistributedMultiMap, DistributedSet, SetChange};
 
 proptest! {
+    // Rule: L12
     #[test]
     fn a_set_does_what_one_of_the_standard_library_does(steps in proptest::collection::vec((0u8..4, 0u16..4), 1..40)) {
         let loopback = loopback();
@@ -50,6 +51,7 @@ proptest! {
         loopback.assert_undone();
     }
 
+    // Rule: L12
     #[test]
     fn a_multimap_is_a_set_of_pairs(steps in proptest::collection::vec((0u8..6, 0usize..4, 0u16..3), 1..40)) {
         let keys = ["", "a", "a\0", "ab"];

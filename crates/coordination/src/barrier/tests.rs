@@ -39,6 +39,7 @@ fn open(
     (handle, events)
 }
 
+// Rule: L7
 #[test]
 fn a_barrier_does_what_its_model_does() {
     let weights = [("Arrive", 8), ("Leave", 2), ("Advance", 2), ("EndSession", 1)];

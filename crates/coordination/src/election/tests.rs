@@ -114,6 +114,7 @@ impl Model {
     }
 }
 
+// Rule: L4
 #[test]
 fn an_election_does_what_its_model_does() {
     let weights = [("Stand", 3), ("StandWith", 4), ("Leave", 6), ("Watch", 2), ("EndSession", 1)];

@@ -11,6 +11,7 @@ use super::op::*;
 use super::*;
 use crate::register::{bulk_loopback, loopback};
 
+// Rule: L7
 #[test]
 fn a_latch_does_what_its_model_does() {
     let weights = [("CountDown", 4), ("Await", 8), ("Leave", 2), ("Advance", 2), ("EndSession", 1)];
@@ -74,6 +75,7 @@ fn a_latch_does_what_its_model_does() {
     });
 }
 
+// Rule: L7
 #[test]
 fn a_latch_stays_open_when_no_client_has_it_open() {
     let loopback = loopback();

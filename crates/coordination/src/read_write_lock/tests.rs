@@ -28,6 +28,7 @@ impl Subject for Lock {
     }
 }
 
+// Rule: L6
 #[test]
 fn a_read_write_lock_does_what_its_model_does() {
     let weights = [("Acquire", 4), ("Share", 7), ("Leave", 8), ("Advance", 2), ("EndSession", 2)];

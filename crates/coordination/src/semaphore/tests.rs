@@ -43,6 +43,7 @@ impl Subject for Semaphore {
     }
 }
 
+// Rule: L6
 #[test]
 fn a_semaphore_does_what_its_model_does() {
     let weights = [("Acquire", 14), ("Leave", 9), ("SetPermits", 2), ("Advance", 3), ("EndSession", 2)];

@@ -38,6 +38,8 @@ fn every_kind() -> Vec<Frame> {
         .collect()
 }
 
+// Threat: A client does what it may not.
+// Threat: Errors or logs reveal data.
 #[test]
 fn a1_a_client_without_rights_is_refused_for_every_kind_of_request() {
     let (mut world, _) = World::with_rules(1, |_| ());
@@ -61,6 +63,7 @@ fn a1_a_client_without_rights_is_refused_for_every_kind_of_request() {
     assert_eq!(world.counter("requests_denied_total"), 4 * kinds.len() as u64);
 }
 
+// Threat: A client does what it may not.
 #[test]
 fn a1_only_a_manager_of_all_paths_manages_the_cluster() {
     let (mut world, permissions) = World::with_rules(1, |_| ());
@@ -90,6 +93,7 @@ fn a1_only_a_manager_of_all_paths_manages_the_cluster() {
     }
 }
 
+// Threat: A client does what it may not.
 #[test]
 fn a1_every_kind_of_command_and_query_needs_a_right_at_its_path() {
     let (mut world, permissions) = World::with_rules(1, |_| ());

@@ -141,6 +141,7 @@ fn clusters_on_disk(world: &World) -> usize {
     world.servers.iter().filter(|server| server.disk.configuration.is_some()).count()
 }
 
+// Rule: I1
 #[test]
 fn i2_a_wiped_server_stays_up_without_a_vote_and_says_so() {
     for victim in 0..3 {

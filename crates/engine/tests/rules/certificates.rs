@@ -11,6 +11,7 @@ use crate::support::access_rules::certificate;
 use crate::support::single_server::{CLUSTER, SingleServer, address, peer};
 use crate::support::world::{CLIENTS, World};
 
+// Threat: A stranger reads or changes traffic, or acts as a server.
 #[test]
 fn a3_only_the_certificate_of_a_server_passes_for_that_server() {
     for (name, passes) in [

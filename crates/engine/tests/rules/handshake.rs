@@ -36,6 +36,7 @@ fn check(hello: Hello, expected: Result<Role, RefusalReason>) {
     }
 }
 
+// Threat: A handshake comes from another cluster, or is replayed.
 #[test]
 fn i5_every_first_frame_is_judged() {
     check(peer(2), Ok(Role::Peer));
@@ -114,6 +115,7 @@ fn i5_a_dialled_server_must_be_the_one_meant() {
     assert!(!rig.is_closed(link));
 }
 
+// Threat: A handshake comes from another cluster, or is replayed.
 #[test]
 fn i5_nothing_else_is_parsed_before_the_handshake() {
     let valid = Frame::Ping(1).encode(GroupId::DEFAULT);
@@ -132,6 +134,7 @@ fn i5_nothing_else_is_parsed_before_the_handshake() {
     assert!(matches!(&rig.sent(link)[..], [Frame::Refusal(r)] if r.reason == RefusalReason::UnknownGroup));
 }
 
+// Threat: A client sends or reads slowly.
 #[test]
 fn i5_a_link_without_a_handshake_closes_in_time() {
     let mut rig = SingleServer::member(3);

@@ -209,6 +209,7 @@ fn bytes_that_are_no_frame_close_their_link() {
 }
 
 proptest! {
+    // Threat: A message has absurd values.
     #[test]
     fn valid_frames_where_they_do_not_belong_never_panic(
         state in 0..STATES,

@@ -143,6 +143,7 @@ fn with_a_fourth() -> Configuration {
 }
 
 /// A process that was accepted without a record must match the record once there is one.
+// Rule: I5
 #[test]
 fn i14_a_stranger_under_an_id_that_is_given_later_does_not_speak_for_its_owner() {
     let mut world = World::formed(3);
@@ -298,7 +299,7 @@ fn i5_links_to_a_removed_server_close_when_it_had_its_time() {
 
 /// A configuration reaches server 1, and is undone. The links follow both times.
 #[test]
-fn m5_links_follow_a_configuration_that_is_taken_back() {
+fn links_follow_a_configuration_that_is_taken_back() {
     let mut rig = SingleServer::member(3);
     let mut next = configuration(4);
     next.members[3].kind = MemberKind::Learner;

@@ -404,7 +404,7 @@ fn i3_a_wiped_server_that_only_bootstraps_is_replaced_by_an_operator() {
 }
 
 #[test]
-fn m13_a_server_wiped_again_while_it_joins_leaves_no_record_behind() {
+fn a_server_wiped_again_while_it_joins_leaves_no_record_behind() {
     let (mut world, victim) = wiped();
     let others: Vec<usize> = (0..3).filter(|server| *server != victim).collect();
     world.servers[victim].join = others.iter().map(|server| world.servers[*server].address.clone()).collect();

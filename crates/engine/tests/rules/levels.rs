@@ -59,6 +59,7 @@ fn opening(world: &mut World, client: usize, kind: &str) -> String {
     }
 }
 
+// Rule: M3
 #[test]
 fn a_level_is_the_least_of_what_the_members_have() {
     let mut world = formed([NEW, OLD, NEW]);
@@ -67,6 +68,7 @@ fn a_level_is_the_least_of_what_the_members_have() {
     world.until("higher levels", |world| all_have(world, (3, 1)));
 }
 
+// Rule: M3
 #[test]
 fn while_a_member_is_away_nothing_is_raised() {
     let mut world = formed([OLD; 3]);
@@ -83,6 +85,7 @@ fn while_a_member_is_away_nothing_is_raised() {
     world.until("higher levels", |world| all_have(world, (3, 1)));
 }
 
+// Rule: M3
 #[test]
 fn what_a_removed_member_lacks_holds_nothing_back() {
     let mut world = formed([NEW, OLD, NEW]);
@@ -93,6 +96,7 @@ fn what_a_removed_member_lacks_holds_nothing_back() {
     world.until("higher levels", |world| all_have(world, (3, 1)));
 }
 
+// Rule: M3
 #[test]
 fn what_a_member_lacks_that_was_made_a_reserve_holds_nothing_back() {
     let mut world = formed([NEW, OLD, NEW]);
@@ -195,6 +199,7 @@ fn a_level_outlives_its_leader_and_never_sinks() {
     assert!(all_have(&world, (3, 1)));
 }
 
+// Rule: M3
 #[test]
 fn a_kind_without_a_level_is_refused_before_the_log() {
     let mut world = formed([NEW, OLD, NEW]);

@@ -52,6 +52,7 @@ fn a4_connections_count_by_name_or_else_by_host() {
     assert_eq!(silent.count(), 64, "connections without a handshake count too");
 }
 
+// Threat: Clients starve consensus.
 #[test]
 fn a4_clients_leave_connections_for_servers() {
     let list = (1..=3).map(address).collect();
@@ -113,6 +114,7 @@ fn a4_a_session_has_a_limited_number_of_handles() {
     assert_eq!(world.counter("max_session_handles_refusals_total"), 2);
 }
 
+// Threat: A client uses up memory.
 #[test]
 fn a4_bytes_in_flight_are_free_again_after_the_reply() {
     let (mut world, _) =
@@ -152,6 +154,7 @@ fn a4_waiting_queries_count_until_their_link_closes() {
     }
 }
 
+// Threat: A log or a snapshot fills the disk.
 #[test]
 fn a4_a_client_that_retries_gets_its_rate_and_no_more() {
     let (mut world, _) =

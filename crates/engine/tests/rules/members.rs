@@ -165,7 +165,7 @@ fn r7_an_operator_that_has_disconnected_gets_no_answer() {
 }
 
 #[test]
-fn m3_the_next_leader_completes_a_change_and_links_follow() {
+fn the_next_leader_completes_a_change_and_links_follow() {
     let mut world = with_a_stranger();
     let newcomer = world.newcomer(3, MemberKind::Learner);
     world.changed(|change| change.add = vec![newcomer.clone()]);

@@ -142,6 +142,7 @@ fn seconds(elapsed: Elapsed) -> Option<u64> {
     (!elapsed.is_lower_bound).then_some(elapsed.time.as_secs())
 }
 
+// Rule: S16
 #[test]
 fn names_and_durations_outlast_the_leader_and_a_restart_from_snapshots() {
     let mut world = current(|options| options.snapshot_log_bytes = 2_048);
@@ -188,6 +189,7 @@ fn names_and_durations_outlast_the_leader_and_a_restart_from_snapshots() {
     assert!(seconds(world.below(operator, "/job")[0].duration) >= Some(135));
 }
 
+// Rule: S16
 #[test]
 fn nothing_is_logged_or_kept_before_all_members_know_it() {
     let mut world = formed(|| registry().as_of(LEVEL, 0).into(), |_| ());

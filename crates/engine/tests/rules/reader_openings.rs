@@ -97,6 +97,7 @@ fn check<R: Resource>(configuration: &R::Configuration, causes: &[Cause]) {
     }
 }
 
+// Threat: A reader creates a resource, or holds up writers.
 #[test]
 fn a1_a_reader_does_not_create_what_goes_before_its_opening_is_applied() {
     let all = [Cause::LastHandle, Cause::Deletion, Cause::EndOfSession];

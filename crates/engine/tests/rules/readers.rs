@@ -86,6 +86,7 @@ fn check_frozen(
     world.until("an end", |world| world.clients[watcher].core.end() == Some(SessionEnd::Expired));
 }
 
+// Threat: A reader creates a resource, or holds up writers.
 #[test]
 fn a5_a_reader_gets_the_timeout_of_readers() {
     let (mut world, permissions) = World::with_rules(1, |_| ());
@@ -165,6 +166,7 @@ fn a5_taking_the_right_of_a_frozen_client_releases_the_writers_that_wait() {
     assert!(world.is_delivered(permissions.client, query));
 }
 
+// Threat: A reader creates a resource, or holds up writers.
 #[test]
 fn a5_a_reader_gains_no_time_by_acknowledging_slowly_or_never() {
     for acknowledges in [true, false] {

@@ -150,6 +150,7 @@ fn s17_a_reserve_member_leads_to_the_leader_through_any_voter() {
     assert!((0..3).any(|voter| world.engine(voter).stats().relays > 0), "no client has needed two relays");
 }
 
+// Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
 #[test]
 fn a8_a_relayed_client_has_its_own_rights_and_never_the_servers() {
     let mut world = World::new(3);
@@ -174,6 +175,7 @@ fn a8_a_relayed_client_has_its_own_rights_and_never_the_servers() {
     assert_eq!(world.denial(by_token), Some(Denial::UnknownToken));
 }
 
+// Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
 #[test]
 fn a8_an_anonymous_client_does_not_get_the_token_of_its_relay() {
     let (mut world, permissions) = World::with_rules(1, |_| ());
@@ -187,6 +189,7 @@ fn a8_an_anonymous_client_does_not_get_the_token_of_its_relay() {
     assert_eq!(world.command(client, opening(Long::KIND, "/other")), FORBIDDEN, "rights of the relay");
 }
 
+// Threat: A client uses up memory.
 #[test]
 fn a8_relayed_clients_count_for_their_own_hosts() {
     let mut rig = SingleServer::with(on_disk(3), vec![address(1)], |options| {
@@ -235,6 +238,7 @@ fn a8_each_frame_has_the_same_effect_from_a_relayed_client_as_from_a_direct_one(
     assert!(known >= 20, "only {known} frames decode");
 }
 
+// Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
 #[test]
 fn a8_only_a_member_speaks_for_a_client() {
     let billing = certificate("billing");
@@ -263,6 +267,7 @@ fn a8_only_a_member_speaks_for_a_client() {
     }
 }
 
+// Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
 #[test]
 fn a8_an_introduction_gives_no_more_than_the_relay_can_know() {
     let mut rig = SingleServer::member(3);
@@ -286,6 +291,7 @@ fn a8_an_introduction_gives_no_more_than_the_relay_can_know() {
     assert!(rig.is_closed(link));
 }
 
+// Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
 #[test]
 fn a8_a_server_relays_only_to_members() {
     for (member, level, reason) in [
@@ -406,6 +412,7 @@ fn a8_a_new_server_gets_no_token_and_must_have_no_cluster() {
     }
 }
 
+// Threat: A client uses the rights of the server that relays it, or makes it dial strangers.
 #[test]
 fn a8_a_server_with_old_rules_calls_no_new_server() {
     let mut rig = SingleServer::member(3);

@@ -47,6 +47,7 @@ fn rejoins(world: &mut World, server: usize) -> bool {
     world.status(server).votes
 }
 
+// Threat: The key of a removed server is in other hands.
 #[test]
 fn a6_only_the_certificate_of_a_member_has_rights_as_a_client() {
     let (mut world, _, follower) = secured();
@@ -88,6 +89,7 @@ fn a6_the_open_session_of_a_removed_server_gets_no_more_events() {
     assert_eq!((world.denial(own), world.clients[own].events.len()), (Some(Denial::NotAMember), 0));
 }
 
+// Threat: The key of a removed server is in other hands.
 #[test]
 fn a6_a_removed_server_returns_only_through_an_operator() {
     let (mut world, _, follower) = secured();

@@ -146,6 +146,7 @@ fn run(seed: u64) -> [u64; 4] {
     counts
 }
 
+// Threat: A client does what it may not.
 #[test]
 fn a2_a_change_of_the_rules_counts_for_all_later_commands_through_faults() {
     let sums = test_sizes::seeds(1..40)

@@ -157,6 +157,7 @@ fn s6_an_idle_session_lives_and_costs_no_entries() {
     }
 }
 
+// Rule: S8
 #[test]
 fn s7_a_new_leader_gives_every_session_its_full_timeout() {
     let mut world = World::formed(3);

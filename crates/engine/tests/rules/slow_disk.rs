@@ -106,6 +106,7 @@ fn d8_a_pause_of_the_process_is_not_blamed_on_the_disk() {
     assert_eq!(changes(&world, follower), []);
 }
 
+// Rule: D8
 #[test]
 fn d6_the_leader_of_an_idle_cluster_hands_over_if_its_disk_hangs() {
     let (mut world, leader, _) = formed();
@@ -145,6 +146,7 @@ fn recent_elections_have_causes_and_leave_out_what_an_operator_does() {
     assert_eq!(elections(&world, witness), "");
 }
 
+// Rule: D8
 #[test]
 fn a_server_of_an_earlier_version_gets_no_resignation() {
     for (feature_level, expected) in [(OPERATORS - 1, 0), (OPERATORS, 1)] {

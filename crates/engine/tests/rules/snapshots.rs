@@ -70,6 +70,7 @@ fn r6_a_follower_too_far_behind_gets_a_snapshot() {
     world.until("the same state", |world| world.lines(follower) == world.lines(leader));
 }
 
+// Rule: M4
 #[test]
 fn r6_sessions_and_kept_replies_come_with_a_snapshot() {
     let mut world = world_with_small_log();

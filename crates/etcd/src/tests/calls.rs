@@ -6,6 +6,7 @@ use tonic::Code;
 
 use super::*;
 
+// Rule: K1
 #[tokio::test]
 async fn a_server_that_is_cut_off_answers_only_serializable_reads() {
     let (mut cluster, doors) = start::<3>().await;
@@ -29,6 +30,7 @@ async fn a_server_that_is_cut_off_answers_only_serializable_reads() {
     assert_eq!(demanding.all(true).await.unwrap_err().message(), "etcdserver: no leader");
 }
 
+// Rule: K5
 #[tokio::test]
 async fn a_lock_passes_on_in_order_and_skips_a_caller_that_has_left() {
     let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;

@@ -121,6 +121,7 @@ impl Model {
     }
 }
 
+// Rule: K3
 #[tokio::test]
 async fn each_response_completes_the_events_up_to_the_revision_that_it_names() {
     for seed in test_sizes::seeds(0..40) {

@@ -8,6 +8,7 @@ fn revisions(response: &WatchResponse) -> Vec<i64> {
     response.events.iter().map(|event| event.kv.as_ref().unwrap().mod_revision).collect()
 }
 
+// Rule: K3
 #[tokio::test]
 async fn progress_follows_all_events_of_a_watch_that_catches_up() {
     let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
@@ -48,6 +49,7 @@ async fn a_watch_catches_up_across_many_changes_of_other_keys() {
     assert_eq!(revisions(&watching.next().await), [written]);
 }
 
+// Rule: K2
 #[tokio::test]
 async fn each_change_in_a_range_wakes_its_watch() {
     let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
@@ -69,6 +71,7 @@ async fn each_change_in_a_range_wakes_its_watch() {
     }
 }
 
+// Rule: K3
 #[tokio::test]
 async fn progress_waits_for_the_start_of_a_watch() {
     let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;
@@ -81,6 +84,7 @@ async fn progress_waits_for_the_start_of_a_watch() {
     assert_eq!(revision(watching.next().await.header), 3);
 }
 
+// Rule: K2
 #[tokio::test]
 async fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
     let (_cluster, [TestGateway { etcd, gateway: _gateway }]) = start().await;

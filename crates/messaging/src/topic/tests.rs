@@ -34,6 +34,7 @@ fn arrived(messages: &mut Messages<u64>) -> Vec<u64> {
     .collect()
 }
 
+// Rule: L9
 #[test]
 fn a_message_is_committed_and_then_asynchronously_sent_to_all_available_subscribers() {
     let loopback = loopback();
@@ -46,6 +47,7 @@ fn a_message_is_committed_and_then_asynchronously_sent_to_all_available_subscrib
     assert_eq!(arrived(&mut streams[0]), [1]);
 }
 
+// Rule: L9
 #[test]
 fn atomic_messages_are_sent_to_all_subscribers_before_the_publish_operation_completes() {
     let loopback = loopback();
@@ -177,6 +179,7 @@ fn an_unused_topic_leaves_nothing() {
     assert!(loopback.snapshot().len() < before + 100, "{} bytes after {before}", loopback.snapshot().len());
 }
 
+// Rule: L9
 #[test]
 fn a_topic_does_what_its_model_does() {
     let weights = [("Publish", 6), ("Subscribe", 3), ("EndSession", 1)];

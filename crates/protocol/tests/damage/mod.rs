@@ -114,6 +114,8 @@ fn messages<T>(named: Vec<(&str, T)>) -> Vec<T> {
     named.into_iter().map(|(_, message)| message).collect()
 }
 
+// Rule: M2
+// Threat: A dependency or a parser has a fault.
 #[test]
 fn decoding_never_panics() {
     check(&messages(frames()), &[0; FIXED - 1], damage_header, |frame| frame.encode(GROUP), Frame::decode);

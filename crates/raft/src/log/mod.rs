@@ -400,6 +400,7 @@ mod tests {
         }
     }
 
+    // Rule: R5
     #[test]
     fn evicted_entries_count_as_if_memory_held_them() {
         for (evicted, bound) in [(4, 9_999), (7, 9_999), (7, 256), (5, 128), (4, 64), (7, 0)] {

@@ -11,6 +11,7 @@ use crate::support::words::*;
 /// another entry in the same term.
 ///
 /// Here a failed write is one that never completes. No other write replaces it, and no index is used twice.
+// Rule: D5
 #[test]
 fn an_index_keeps_its_payload_whatever_becomes_of_its_write() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);
@@ -36,6 +37,7 @@ fn an_index_keeps_its_payload_whatever_becomes_of_its_write() {
 
 /// databendlabs/openraft#1960: completed writes were reported out of order, and the last report determined
 /// what was durable.
+// Rule: D2
 #[test]
 fn a_write_that_is_reported_out_of_turn_makes_nothing_durable() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);
@@ -55,6 +57,7 @@ fn a_write_that_is_reported_out_of_turn_makes_nothing_durable() {
 }
 
 /// tigerbeetle#2253: entries of a new view were acknowledged before the view itself was durable.
+// Rule: R2
 #[test]
 fn nothing_is_acknowledged_in_a_term_that_is_not_durable() {
     let mut machine = Machine::follower(3, &[1]);
@@ -70,6 +73,7 @@ fn nothing_is_acknowledged_in_a_term_that_is_not_durable() {
 
 /// etcd-io/etcd#14370: a cluster of one server answered a write before it was durable, and lost it in a power
 /// failure.
+// Rule: R2
 #[test]
 fn a_cluster_of_one_answers_for_what_its_disk_has() {
     for synced in 0..=2 {

@@ -27,6 +27,7 @@ fn reading() -> (Machine, Vec<Entry>) {
 
 /// databendlabs/openraft#1795: a leader failed to read its own log, and the follower appended what it sent
 /// instead.
+// Rule: R5
 #[test]
 fn what_a_leader_reads_wrong_is_never_sent() {
     let foreign = |index| Entry { payload: Default::default(), ..entry(9, index) };

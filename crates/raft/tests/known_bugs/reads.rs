@@ -8,6 +8,7 @@ use crate::support::words::*;
 
 /// etcd-io/etcd#20418 and etcd-io/raft#397: a leader was deposed during a pause. After the pause it took old
 /// replies for the answers to a new read.
+// Rule: Q3
 #[test]
 fn answers_from_before_a_pause_confirm_no_read_asked_after_it() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);
@@ -41,6 +42,7 @@ fn answers_from_before_a_pause_confirm_no_read_asked_after_it() {
 }
 
 /// deventlab/d-engine#381: a leader served a read although no quorum had answered.
+// Rule: Q3
 #[test]
 fn no_answers_confirm_no_read() {
     let mut machine = Machine::leader(Config::default(), 5, 0, 0, &[]);

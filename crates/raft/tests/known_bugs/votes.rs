@@ -8,6 +8,7 @@ use crate::support::Machine;
 use crate::support::words::*;
 
 /// sofastack/sofa-jraft#1243: a vote was granted although the disk had not written it.
+// Rule: R2
 #[test]
 fn a_vote_whose_write_never_ends_is_never_answered() {
     let mut machine = Machine::follower(3, &[]);
@@ -27,6 +28,7 @@ fn a_vote_whose_write_never_ends_is_never_answered() {
 
 /// sofastack/sofa-jraft#1245 and jgroups-extras/jgroups-raft@4c6961f: a vote was granted before it was on
 /// disk. After a restart the server voted twice in one term.
+// Rule: R2
 #[test]
 fn a_vote_that_was_answered_outlives_a_restart() {
     let mut machine = Machine::follower(3, &[]);
@@ -42,6 +44,7 @@ fn a_vote_that_was_answered_outlives_a_restart() {
 }
 
 /// canonical/raft PR 247: sending or receiving a pre-vote cleared the stored vote.
+// Rule: R1
 #[test]
 fn a_pre_vote_leaves_the_vote_that_was_given() {
     let mut machine = Machine::follower(3, &[]);

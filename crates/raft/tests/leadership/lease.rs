@@ -38,6 +38,7 @@ fn a_read_by_lease_costs_no_message() {
     assert_eq!(cluster.raft(1).stats().read_by_lease, 100);
 }
 
+// Rule: R3
 #[test]
 fn without_a_promise_there_is_no_lease() {
     let mut cluster = led(Config::default());
@@ -117,6 +118,7 @@ fn granted(said: &[PeerMessage]) -> bool {
     })
 }
 
+// Rule: R3
 #[test]
 fn within_a_promise_a_follower_grants_no_vote_or_pre_vote() {
     // No server gets a vote, not even the leader itself, and whatever the term of its request.
@@ -141,6 +143,7 @@ fn within_a_promise_a_follower_grants_no_vote_or_pre_vote() {
     assert!(!granted(&machine.hear(2, request(7, None))), "a promise outlives the term");
 }
 
+// Rule: R3
 #[test]
 fn within_a_promise_a_follower_does_not_campaign() {
     let mut machine = promised();
@@ -153,6 +156,7 @@ fn within_a_promise_a_follower_does_not_campaign() {
     assert_eq!(machine.raft.role(), Role::PreCandidate, "the early pre-vote starts when the promise ends");
 }
 
+// Rule: R3
 #[test]
 fn a_process_that_comes_up_keeps_what_the_one_before_may_have_promised() {
     let mut machine = one_of_three(3, Config::default(), Term(3));
@@ -170,6 +174,7 @@ fn a_process_that_comes_up_keeps_what_the_one_before_may_have_promised() {
 
 /// The promise that an earlier process may have made ends once. New promises do not extend it, so it delays
 /// no transfer.
+// Rule: R3
 #[test]
 fn a_follower_that_restarted_under_leases_takes_over_at_once() {
     let config = Config { promise: Duration::from_millis(200), ..Config::default() };
@@ -207,6 +212,7 @@ fn etcd_12704_a_timeout_now_lifts_promises_through_the_round_it_names() {
     }
 }
 
+// Rule: R3
 #[test]
 fn a_promise_that_could_not_be_kept_across_a_restart_is_not_made() {
     let mut machine = promised();
@@ -229,6 +235,7 @@ fn a_promise_that_could_not_be_kept_across_a_restart_is_not_made() {
 
 // The lease of a leader.
 
+// Rule: R3
 #[test]
 fn a_snapshot_chunk_promises_nothing() {
     let mut leader = one_of_three(1, config(), Term(0));
@@ -247,6 +254,7 @@ fn a_snapshot_chunk_promises_nothing() {
 }
 
 /// Followers with shorter timeouts than the leader decline the promise. They still confirm reads and rounds.
+// Rule: R3
 #[test]
 fn a_promise_that_is_refused_extends_no_lease_and_holds_up_no_read() {
     let mut leader = one_of_three(1, config(), Term(0));
@@ -265,6 +273,7 @@ fn a_promise_that_is_refused_extends_no_lease_and_holds_up_no_read() {
     assert_eq!(leader.raft.lease_until(), None);
 }
 
+// Rule: R3
 #[test]
 fn a_lease_counts_from_the_sending_of_a_round() {
     let mut leader = one_of_three(1, config(), Term(0));
@@ -335,6 +344,7 @@ fn promises_do_not_hold_up_a_hand_over() {
     assert_eq!(cluster.leader(), Some(3));
 }
 
+// Rule: R3
 #[test]
 fn a_leader_that_told_another_to_campaign_asks_for_no_promise() {
     let mut leader = one_of_three(1, config(), Term(0));

@@ -14,6 +14,7 @@ use crate::support::Cluster;
 
 /// hashicorp/raft#503, #612, #666 and robustirc#164: a leader whose disk hung kept its followers from
 /// electing another.
+// Rule: D6
 #[test]
 fn hashicorp_raft_503_a_leader_whose_disk_hangs_hands_over() {
     let mut cluster = three();

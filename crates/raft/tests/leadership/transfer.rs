@@ -64,7 +64,7 @@ fn an_impossible_transfer_is_refused() {
 }
 
 #[test]
-fn m15_the_target_holds_the_whole_log_durably_first() {
+fn the_target_holds_the_whole_log_durably_first() {
     let mut cluster = three();
     cluster.hang(3, true);
     let last = cluster.propose(1, "command").unwrap().index;
@@ -154,7 +154,7 @@ fn openraft_1805_a_target_that_does_not_know_that_it_votes() {
 
 /// databendlabs/openraft@4490c678: a server that led already started an election.
 #[test]
-fn m16_a_timeout_now_that_means_nothing_does_nothing() {
+fn a_timeout_now_that_means_nothing_does_nothing() {
     for (from, message) in [
         (1, timeout_now(2, 1)), // from an earlier term
         (2, timeout_now(3, 1)), // from a server that does not lead
@@ -186,7 +186,7 @@ fn m16_a_timeout_now_that_means_nothing_does_nothing() {
 }
 
 #[test]
-fn m16_a_single_voter_is_elected_once() {
+fn a_single_voter_is_elected_once() {
     let mut alone = Cluster::of_voters(1, &[], Config::default());
     alone.elect();
     alone.run(5_000);

@@ -17,6 +17,7 @@ fn kind(cluster: &Cluster, id: u64) -> Option<MemberKind> {
     in_use(cluster, id).member(server(id)).map(|member| member.kind)
 }
 
+// Rule: R7
 #[test]
 fn a_voter_no_more_does_not_campaign_after_a_restart() {
     for (snapshot, made) in [(false, Learner), (false, Reserve), (true, Learner), (true, Reserve)] {
@@ -94,6 +95,7 @@ fn reserve_with_a_tail(snapshot: bool, tail_with_change: bool) -> Cluster {
     cluster
 }
 
+// Rule: R7
 #[test]
 fn a_reserve_with_a_tail_that_never_was_committed_stays_one_after_a_restart() {
     for (snapshot, tail_with_change) in [(false, false), (true, false), (false, true), (true, true)] {

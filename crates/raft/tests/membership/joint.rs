@@ -7,6 +7,7 @@ use atomix_protocol::{EntryKind, Index, MemberKind};
 
 use super::*;
 
+// Rule: R7
 #[test]
 fn voters_change_through_a_joint_configuration() {
     let mut cluster = led_by_1(3, 1);

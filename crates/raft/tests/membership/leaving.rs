@@ -85,6 +85,7 @@ fn a_removed_server_learns_of_its_removal_and_is_then_forgotten() {
 }
 
 /// Servers ignore every message of a removed server, and its id is never reused (fault M14).
+// Rule: I3
 #[test]
 fn a_removed_server_disturbs_nobody_and_its_id_never_comes_back() {
     let mut cluster = led_by_1(4, 0);

@@ -64,6 +64,7 @@ fn a_learner_catches_up_while_commands_keep_coming() {
     assert_eq!(voters(in_use(&cluster, 4)), [1, 2, 3, 4]);
 }
 
+// Rule: R7
 #[test]
 fn a_reserve_member_holds_no_log_and_learns_every_configuration() {
     let mut cluster = led_by_1(3, 0);

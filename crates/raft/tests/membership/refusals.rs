@@ -26,6 +26,7 @@ fn only_a_leader_changes_anything_and_others_name_it() {
     refuses(&mut cluster, 2, &change, ChangeRefused::NotLeader { leader: None });
 }
 
+// Rule: R7
 #[test]
 fn a_change_is_refused_before_an_entry_of_the_term_is_committed() {
     let mut cluster = Cluster::new(Settings::default());
@@ -42,6 +43,7 @@ fn a_change_is_refused_before_an_entry_of_the_term_is_committed() {
     assert!(cluster.change(1, &change).is_ok());
 }
 
+// Rule: R7
 #[test]
 fn a_change_is_refused_while_another_is_pending() {
     let mut cluster = led_by_1(3, 1);
@@ -62,6 +64,7 @@ fn a_change_is_refused_while_another_is_pending() {
     assert!(cluster.change(1, &Change { expected: after, ..late }).is_ok());
 }
 
+// Rule: R7
 #[test]
 fn a_change_of_a_configuration_that_is_not_in_use_is_refused() {
     let mut cluster = led_by_1(3, 0);
@@ -136,6 +139,7 @@ fn a_change_that_names_an_unknown_member_or_adds_a_known_one_is_refused() {
     refuses(&mut cluster, 1, &change, ChangeRefused::AlreadyMember(server(2)));
 }
 
+// Rule: R7
 #[test]
 fn only_learners_become_voters() {
     let mut cluster = led_by_1(3, 0);
@@ -156,6 +160,7 @@ fn a_change_must_leave_one_to_seven_voters() {
     refuses(&mut cluster, 1, &change, ChangeRefused::Voters(0));
 }
 
+// Rule: R7
 #[test]
 fn a_change_beyond_the_limit_of_members_is_refused() {
     let mut cluster = led_by_1(3, 1);
@@ -182,6 +187,7 @@ fn a_change_beyond_the_limit_of_members_is_refused() {
     }
 }
 
+// Rule: R7
 #[test]
 fn no_address_is_longer_than_any_may_be() {
     let mut cluster = led_by_1(3, 0);

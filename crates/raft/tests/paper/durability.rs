@@ -73,6 +73,7 @@ fn r2_a_commit_does_not_need_the_leaders_own_copy() {
     assert_eq!((machine.raft.commit_index(), machine.raft.durable_index()), (Index(1), Index(0)));
 }
 
+// Rule: D2
 #[test]
 fn replication_leaves_before_the_own_write_and_one_write_is_outstanding() {
     let mut machine = Machine::leader(Config::default(), 3, 0, 0, &[]);

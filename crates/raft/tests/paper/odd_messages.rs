@@ -16,6 +16,7 @@ fn late_answers_are_harmless() {
     assert_eq!(machine.raft.commit_index(), Index(3));
 }
 
+// Threat: A message has absurd values.
 #[test]
 fn absurd_messages_are_ignored() {
     let max = id(u64::MAX, u64::MAX);

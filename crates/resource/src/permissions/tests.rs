@@ -53,6 +53,7 @@ fn names_and_prefixes_are_read_as_people_write_them() {
     }
 }
 
+// Threat: Errors or logs reveal data.
 #[test]
 fn a_token_has_one_client_and_is_never_printed() {
     let ((_cluster, permissions), token) = (open(), AccessToken::new("0123456789abcdef"));

@@ -198,6 +198,7 @@ mod tests {
         assert_eq!(left, [224, 96, 32, 0]);
     }
 
+    // Rule: W3
     #[test]
     fn m11_a_client_leaves_room_for_the_receipts_of_others_also_after_a_snapshot() {
         let mut receipts = Receipts::default();

@@ -46,6 +46,7 @@ fn invalid_operations_are_refused_and_change_nothing() {
 }
 
 proptest! {
+    // Rule: M2
     #[test]
     fn any_bytes_get_a_reply_and_refused_operations_change_nothing(
         random in proptest::collection::vec(any::<u8>(), 0..40),

@@ -129,6 +129,7 @@ fn publish() -> Job {
     })
 }
 
+// Rule: D5
 #[test]
 fn a_write_without_room_is_given_back_and_asked_for_again() {
     let written = WriteBatch { hard_state: Some(HardState::default()), ..WriteBatch::default() };
@@ -159,6 +160,7 @@ fn what_comes_behind_a_write_without_room_does_not_wait_for_it() {
     assert_eq!(*run.done.lock(), ["full", "publish", "compact", "publish"]);
 }
 
+// Rule: D5
 #[test]
 fn a_snapshot_without_room_is_published_when_compaction_has_made_some() {
     let mut run = run_with(true, u32::MAX, vec![publish(), Job::Compact(Index(1))]);

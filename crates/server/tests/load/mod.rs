@@ -32,6 +32,7 @@ async fn connect(network: &MemoryNetwork) -> Connection {
 
 /// A linearizable read needs a heartbeat and its reply, but no disk. So one thread does all the work, and
 /// only order counts.
+// Threat: Clients starve consensus.
 #[tokio::test]
 async fn a_heartbeat_round_overtakes_waiting_client_work() {
     let network = MemoryNetwork::new();

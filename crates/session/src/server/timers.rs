@@ -109,6 +109,7 @@ mod tests {
 
     use super::*;
 
+    // Rule: T2
     #[test]
     fn timers_fire_by_deadline_then_creation() {
         let mut timers = Timers::default();

@@ -199,6 +199,7 @@ fn rule_s4_a_skip_consumes_its_sequence_and_does_nothing() {
     assert_eq!(replica.machine.applied.len(), 1);
 }
 
+// Rule: R8
 #[test]
 fn rule_s7_only_an_expiry_of_the_current_term_ends_a_session() {
     let mut replica = Replica::small();

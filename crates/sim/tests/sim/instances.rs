@@ -172,6 +172,7 @@ fn an_instance_that_was_removed_sets_its_data_aside_and_joins_again() {
     });
 }
 
+// Rule: U2
 #[test]
 fn one_cluster_keeps_its_writes_and_its_voters_under_all_faults() {
     let kinds = Fault::OF_INSTANCES.iter().map(|fault| format!("fault: {fault:?}"));

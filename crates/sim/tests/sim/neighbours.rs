@@ -159,6 +159,7 @@ fn disturb(world: &mut World, origin: Origin) {
     world.run_for(time);
 }
 
+// Rule: U5
 #[test]
 fn a_second_cluster_among_the_seeds_gets_no_server_and_no_client() {
     Simulation::seeds(test_sizes::seeds(0..16)).check(|world| {

@@ -171,6 +171,7 @@ mod tests {
     }
 
     /// The order of the rows decides, so this counts what each one gets.
+    // Rule: D3
     #[test]
     fn each_row_decides_its_share_of_all_combinations() {
         assert_eq!(every_combination().len(), 2 * 3 * 2 * 3 * 3 * 4);

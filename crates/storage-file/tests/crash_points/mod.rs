@@ -27,6 +27,7 @@ use workloads::{all, named};
 /// Minimum number of images at the full size of the tests.
 const IMAGES: usize = 100_000;
 
+// Rule: D1 D2
 #[test]
 fn every_crash_point() {
     let workloads = all();

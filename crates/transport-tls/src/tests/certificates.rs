@@ -59,6 +59,7 @@ async fn both_ends_name_the_cause_of_a_refusal() {
         .await;
 }
 
+// Threat: A handshake comes from another cluster, or is replayed.
 #[tokio::test(start_paused = true)]
 async fn a_certificate_is_useless_without_its_key() {
     let world = World::new();
@@ -69,6 +70,7 @@ async fn a_certificate_is_useless_without_its_key() {
         .await;
 }
 
+// Threat: A stranger reads or changes traffic, or acts as a server.
 #[tokio::test(start_paused = true)]
 async fn a_client_certificate_never_passes_for_a_servers() {
     let world = World::new();

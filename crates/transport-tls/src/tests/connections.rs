@@ -44,6 +44,7 @@ async fn the_longest_frame_is_sent_in_one_poll() {
     assert!(receive(&mut far).await.unwrap() == [long.slice(1..)]);
 }
 
+// Threat: A stranger reads or changes traffic, or acts as a server.
 #[tokio::test(start_paused = true)]
 async fn incomplete_oversized_and_changed_frames_end_the_connection() {
     let world = World::new();
@@ -101,6 +102,7 @@ async fn an_end_without_tls_is_named() {
     says(world.client().connect("silent:1").await.unwrap_err(), "timed out");
 }
 
+// Threat: A client sends or reads slowly.
 #[tokio::test(start_paused = true)]
 async fn silent_connections_do_not_keep_honest_ones_out() {
     let world = World::new();

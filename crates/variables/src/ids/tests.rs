@@ -10,6 +10,7 @@ use super::op::IdOperations;
 use super::*;
 use crate::register::loopback;
 
+// Rule: L14
 #[test]
 fn no_id_is_given_out_twice() {
     let loopback = loopback();

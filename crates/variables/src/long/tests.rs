@@ -11,6 +11,7 @@ use crate::register::loopback;
 /// Some of them overflow when they are added.
 const NUMBERS: [i64; 7] = [i64::MIN, i64::MAX, -2, -1, 0, 1, 2];
 
+// Rule: L14
 #[test]
 fn a_number_does_what_its_model_does() {
     test_histories::check(LongOperations::LIST, &[("Add", 4), ("Set", 6)], |_, steps| {

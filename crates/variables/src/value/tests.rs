@@ -124,6 +124,7 @@ impl Model {
     }
 }
 
+// Rule: L11
 #[test]
 fn a_value_does_what_its_model_does() {
     let weights =

@@ -131,6 +131,7 @@ fn reads_that_their_callers_gave_up_make_room() {
     });
 }
 
+// Rule: S15
 #[test]
 fn a_batch_of_large_results_closes_no_connection() {
     calm(async |process| {
@@ -152,6 +153,7 @@ fn a_batch_of_large_results_closes_no_connection() {
     });
 }
 
+// Rule: S14
 #[test]
 fn calls_wait_for_the_next_session_in_their_order() {
     with_outage(6 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {
@@ -226,6 +228,7 @@ fn a_write_that_is_sent_again_counts_as_a_retry() {
     );
 }
 
+// Rule: S14
 #[test]
 fn a_write_under_a_lost_lock_does_not_wait_for_the_next_session() {
     with_outage(6 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {

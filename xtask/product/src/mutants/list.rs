@@ -28,6 +28,8 @@ const SCENARIOS: [Scenario; 2] = [
 pub(crate) struct Mutant {
     /// Name of the patch, and of the switch.
     pub(crate) name: String,
+    /// Rules of the protocol that it breaks.
+    pub(crate) rules: Vec<String>,
     /// Description of the bug.
     pub(super) bug: String,
     /// Profile of the simulator whose ordinary seeds must catch it.
@@ -76,14 +78,16 @@ impl Mutant {
             let found = SCENARIOS.into_iter().find(|(other, _)| *other == name);
             found.ok_or(format!("directed: there is no scenario `{name}`"))
         });
-        let checkers = field("checkers").unwrap_or_default().split_whitespace().map(Into::into).collect();
+        let words =
+            |name| Vec::from_iter(field(name).unwrap_or_default().split_whitespace().map(String::from));
         let mutant = Mutant {
             name: name.into(),
+            rules: words("rule"),
             bug: field("bug").ok_or("`bug:` is missing: what is wrong, in words")?.into(),
             seeds,
             directed: directed.transpose()?,
             test: field("test").map(|test| Test::parse(test, field("fails"))).transpose()?,
-            checkers,
+            checkers: words("checkers"),
             hunks: patch::parse(text)?,
         };
         let is_simulated = mutant.is_simulated();

@@ -93,6 +93,7 @@ fn a_snapshot_never_changes() {
     assert_eq!(postcard::to_allocvec(&Table::<Maps>::restore(1, &state).unwrap()).unwrap(), state);
 }
 
+// Rule: E7
 #[test]
 fn a_slow_watcher_loses_its_streams_and_not_its_session() {
     // The lower limit of earlier servers keeps the test short.

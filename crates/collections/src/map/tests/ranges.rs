@@ -138,6 +138,7 @@ fn follow(stream: &mut MapStream<u16, u16>, copy: &mut BTreeMap<u16, u16>) {
 }
 
 proptest! {
+    // Rule: L11 L13
     #[test]
     fn maps_match_a_reference_model(
         watched in keys(),

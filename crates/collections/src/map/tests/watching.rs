@@ -180,6 +180,7 @@ fn changes_before_the_registration_are_dropped_and_take_no_room() {
     assert_eq!(registered_among(9, 3, 2), ["Lagged"]);
 }
 
+// Rule: E3
 #[test]
 fn a_full_queue_ends_only_its_own_stream() {
     let loopback = loopback();

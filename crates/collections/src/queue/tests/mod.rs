@@ -288,6 +288,7 @@ fn outlive(loopback: &Loopback, clients: &mut Clients, model: &mut Model, client
 }
 
 proptest! {
+    // Rule: L15
     #[test]
     fn a_queue_does_what_its_model_does(
         attempts in 1..=ATTEMPTS,

@@ -62,6 +62,7 @@ fn checksum_of_snapshots() -> u64 {
     checksum
 }
 
+// Rule: L17
 #[test]
 fn released_commands_give_the_released_snapshots() {
     // The state machine had only the released operations when it gave this number.

@@ -74,6 +74,7 @@ fn waits_double_up_to_the_longest_and_differ_between_tasks() {
     );
 }
 
+// Rule: L17
 #[test]
 fn a_late_result_counts_until_the_task_is_handed_out_again() {
     let loopback = loopback();
@@ -403,6 +404,7 @@ fn a_forced_deletion_cancels_the_handlers_and_ends_the_worker() {
     assert_eq!(poll(&mut worker), Poll::Ready(Err(ResourceError::Deleted.into())));
 }
 
+// Rule: L18
 #[test]
 fn a_tick_gets_one_task_in_whichever_order_clients_report_it() {
     let loopback = loopback();

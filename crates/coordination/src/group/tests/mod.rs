@@ -161,6 +161,7 @@ fn a_persistent_member_is_dead_until_it_returns_or_is_forgotten() {
     assert_eq!(ready(left.next()).unwrap().id(), "x");
 }
 
+// Rule: L8
 #[test]
 fn a_task_runs_once_and_answers() {
     let loopback = loopback();
@@ -220,6 +221,7 @@ fn a_scheduled_task_runs_after_10_seconds_and_waits_for_a_dead_member() {
     assert_eq!(poll(&mut result), Poll::Ready(Ok(4)));
 }
 
+// Rule: L8
 #[test]
 fn the_tasks_of_a_member_that_goes_are_lost() {
     let loopback = loopback();

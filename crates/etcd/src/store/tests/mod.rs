@@ -291,6 +291,7 @@ impl Clocked {
     }
 }
 
+// Rule: K4
 #[test]
 fn a_lease_deletes_the_keys_that_it_has_at_its_end_in_one_revision() {
     let it = Clocked::new();
@@ -310,6 +311,7 @@ fn a_lease_deletes_the_keys_that_it_has_at_its_end_in_one_revision() {
     );
 }
 
+// Rule: K4
 #[test]
 fn a_change_of_leader_spares_each_lease_for_a_limited_time() {
     let it = Clocked::new();

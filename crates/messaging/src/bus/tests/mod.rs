@@ -108,6 +108,7 @@ async fn consumers_of_a_name_take_turns() {
     assert_eq!(from_one, 3, "{answers:?}");
 }
 
+// Rule: L10
 #[tokio::test(start_paused = true)]
 async fn another_client_is_tried_if_one_is_not_reached() {
     let world = World::new();
@@ -165,6 +166,7 @@ async fn a_finished_request_frees_its_room_in_the_buffer() {
     }
 }
 
+// Rule: L10
 #[tokio::test(start_paused = true)]
 async fn a_request_without_an_answer_ends_with_the_reason() {
     let world = World::new();
@@ -194,6 +196,7 @@ async fn a_request_without_an_answer_ends_with_the_reason() {
     assert_eq!(ends.remove(0).await.unwrap(), Err(BusError::TimedOut));
 }
 
+// Rule: L10
 #[tokio::test(start_paused = true)]
 async fn a_request_in_the_hands_of_a_client_that_ends_may_have_been_handled() {
     let world = World::new();

@@ -39,6 +39,7 @@ const BEATS: u32 = 7;
 /// Number of accounts in the seeds whose transactions should collide.
 const FEW_ACCOUNTS: usize = 4;
 
+// Rule: M7 M8
 #[test]
 fn a_bank_is_strictly_serializable() {
     check(MARKS, 40, |world| {

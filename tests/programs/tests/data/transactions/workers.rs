@@ -33,6 +33,7 @@ struct Service {
     runs: Rc<RefCell<BTreeMap<i64, u32>>>,
 }
 
+// Rule: M7
 #[test]
 fn each_task_counts_once() {
     check(MARKS, 8, |world| {

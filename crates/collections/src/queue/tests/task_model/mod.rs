@@ -290,6 +290,7 @@ impl World {
     }
 }
 
+// Rule: L17
 #[test]
 fn a_task_queue_does_what_its_model_does() {
     let weights = [
