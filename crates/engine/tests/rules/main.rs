@@ -3,6 +3,7 @@
 
 mod access;
 mod autopilot;
+mod bad_links;
 mod bootstrap;
 mod certificates;
 mod chaos;

@@ -1,5 +1,6 @@
 //! A state machine that keeps every command in order.
 
+use atomix_protocol::envelope::Envelope;
 use atomix_protocol::{ClusterTime, Index, InstanceId, SessionId};
 use atomix_session::{
     Context, KindLevel, Levels, QueryContext, RestoreError, Slice, SnapshotSource, StateMachine, TimerId,
@@ -47,7 +48,10 @@ fn take_time(request: &[u8]) {
 impl StateMachine for Journal {
     fn apply(&mut self, cx: &mut Context<'_>, command: &Bytes) -> Bytes {
         take_time(command);
-        let line = String::from_utf8_lossy(command).into_owned();
+        let line = match Envelope::decode(command) {
+            Ok(Envelope::Operation(_, body)) => String::from_utf8_lossy(&body).into_owned(),
+            _ => String::from_utf8_lossy(command).into_owned(),
+        };
         if let Some(millis) = line.strip_prefix("timer ").and_then(|millis| millis.parse().ok()) {
             let deadline = cx.time().plus(std::time::Duration::from_millis(millis));
             cx.timers().set(deadline);

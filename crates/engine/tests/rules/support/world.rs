@@ -71,6 +71,8 @@ pub(crate) struct Client {
     pub(crate) answers: BTreeMap<u64, Ending>,
     /// Index and text of each event, in order.
     pub(crate) events: Vec<(u64, String)>,
+    /// All that the core has told its caller, in order.
+    pub(crate) reports: Vec<ClientOutput>,
 }
 
 pub(crate) struct World {
@@ -91,6 +93,8 @@ pub(crate) struct World {
     pub(crate) accepted: BTreeMap<(usize, usize), LinkId>,
     /// Pairs of servers that do not reach each other.
     cut: BTreeSet<(usize, usize)>,
+    /// Until when the links between two nodes deliver nothing.
+    stalls: BTreeMap<(usize, usize), LocalTime>,
     drawn: u128,
     /// Frames on links whose other end is the test itself: server, link, frame.
     pub(crate) heard: Vec<(usize, LinkId, Bytes)>,
@@ -131,6 +135,7 @@ impl World {
             links: BTreeMap::new(),
             accepted: BTreeMap::new(),
             cut: BTreeSet::new(),
+            stalls: BTreeMap::new(),
             drawn: 0,
             heard: Vec::new(),
         }
@@ -230,6 +235,26 @@ impl World {
         self.cut.clear();
     }
 
+    /// Holds back the frames between two nodes. They arrive afterwards, in their order.
+    pub(crate) fn stall(&mut self, a: usize, b: usize, time: Duration) {
+        let end = self.now + time;
+        let until = self.stalls.entry((a.min(b), a.max(b))).or_insert(end);
+        *until = end.max(*until);
+    }
+
+    fn stalled_until(&self, event: &Event) -> Option<LocalTime> {
+        let (Event::Frame(near, _) | Event::Closed(near)) = event else { return None };
+        let far = self.links.get(near)?;
+        self.stalls.get(&(near.0.min(far.0), near.0.max(far.0))).copied().filter(|until| *until > self.now)
+    }
+
+    /// Closes the links of a client, which loses the frames in flight. The client can connect again.
+    pub(crate) fn reset_links(&mut self, client: usize) {
+        for end in self.ends_of(CLIENTS + client) {
+            self.hang_up(end);
+        }
+    }
+
     fn is_cut(&self, a: usize, b: usize) -> bool {
         self.cut.contains(&(a.min(b), a.max(b)))
     }
@@ -281,7 +306,7 @@ impl World {
         change(self, &mut options);
         let core = Core::new(options, attempt, self.now);
         let (endings, answers) = (BTreeMap::new(), BTreeMap::new());
-        self.clients.push(Client { core, endings, answers, events: Vec::new() });
+        self.clients.push(Client { core, endings, answers, events: Vec::new(), reports: Vec::new() });
         let index = self.clients.len() - 1;
         self.drain(CLIENTS + index);
         index
@@ -357,8 +382,11 @@ impl World {
         self.now = self.now.max(at);
         let due = |deadline: Option<LocalTime>| deadline.is_some_and(|at| at <= self.now);
         if due(self.events.keys().next().map(|(at, _)| *at)) {
-            let (_, event) = self.events.pop_first().expect("just seen");
-            self.happen(event);
+            let ((_, sequence), event) = self.events.pop_first().expect("just seen");
+            match self.stalled_until(&event) {
+                Some(until) => _ = self.events.insert((until, sequence), event),
+                None => self.happen(event),
+            }
             return;
         }
         let servers = self.servers.iter().enumerate();
@@ -514,6 +542,9 @@ impl World {
 
     fn carry_out_client(&mut self, node: usize, output: ClientOutput) {
         let client = &mut self.clients[node - CLIENTS];
+        if !matches!(output, ClientOutput::Dial(..) | ClientOutput::Send(..) | ClientOutput::Close(_)) {
+            client.reports.push(output.clone());
+        }
         match output {
             ClientOutput::Dial(link, to) => self.schedule(LATENCY, Event::Dial { from: (node, 0, link), to }),
             ClientOutput::Send(link, frame) => self.send((node, 0, link), frame),
@@ -523,7 +554,8 @@ impl World {
                 assert!(before.is_none(), "command {sequence} ended twice");
             }
             ClientOutput::Answered(number, ending) => {
-                client.answers.insert(number, ending);
+                let before = client.answers.insert(number, ending);
+                assert!(before.is_none(), "query {number} ended twice");
             }
             ClientOutput::Event { index, body, .. } => {
                 client.events.push((index.0, String::from_utf8_lossy(&body).into_owned()));
