@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix::AtomixBuilder;
+use atomix::{AtomixBuilder, ClientState};
 
 use crate::contract::frame::{Argument, Call, PATIENCE, Trial, Verdict, run_line_on};
 
@@ -22,12 +22,14 @@ fn longest_duration() {
             for (name, set) in settings {
                 let process = stage.process;
                 let program = async move {
-                    let atomix =
-                        set(process.client().recover(), Duration::MAX).connect(process.servers()).await?;
+                    let client = process.client().wait_for_recovery().waiting_bytes(usize::MAX);
+                    let atomix = set(client, Duration::MAX).connect(process.servers()).await?;
                     let long = atomix.long("/long").await?;
                     long.set(long.get().await? + 1).await?;
                     atomix.lock("/lock").await?.lock().await?.run(async {}).await?;
-                    atomix.close().await
+                    let closed = atomix.close().await;
+                    assert_eq!(*atomix.states().borrow(), ClientState::Ended);
+                    closed
                 };
                 stage.record(
                     name,

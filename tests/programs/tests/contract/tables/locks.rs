@@ -22,7 +22,10 @@ pub(super) fn lock() -> Table {
         DistributedLock {
             calls lock: lock.lock().await?;
             waits lock: { let _held = lock.lock().await?; lock.lock().await? };
+            // A line can't drop a call before its first poll, so some rows do that themselves.
+            calls lock: { drop((lock.lock(), lock.try_lock(), lock.try_lock_for(x.time()))); lock.lock().await? };
             calls try_lock: lock.try_lock().await?;
+            calls try_lock: { let _held = lock.lock().await?; lock.try_lock().await? };
             calls try_lock_for: assert!(lock.try_lock_for(x.time()).await?.is_some());
             waits try_lock_for: { let _held = lock.lock().await?; lock.try_lock_for(x.time()).await? };
             calls acquire: lock.acquire().await?;
@@ -33,12 +36,26 @@ pub(super) fn lock() -> Table {
         }
         LockGuard {
             calls unlock: lock.lock().await?.unlock().await?;
+            calls unlock: { drop(lock.lock().await?.unlock()); lock.lock().await? };
+            calls run: run_after_cancelled_waits(lock).await?;
             calls release: lock.lock().await?.release().await?;
             calls run: lock.lock().await?.run(async { user_code("a future") }).await?;
             waits run: lock.lock().await?.run(pending::<()>()).await?;
             waits lost: lock.lock().await?.lost().await;
         }
     })
+}
+
+/// Cancelling a wait on a guard must leave the guard valid.
+async fn run_after_cancelled_waits(lock: &DistributedLock) -> Step {
+    let guard = lock.lock().await?;
+    tokio::select! {
+        biased;
+        _ = guard.lost() => {}
+        _ = guard.run(pending::<()>()) => {}
+        () = async {} => {}
+    }
+    Ok(guard.run(async {}).await?)
 }
 
 pub(super) fn read_write_lock() -> Table {

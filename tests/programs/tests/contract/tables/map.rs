@@ -80,6 +80,7 @@ pub(super) fn streams_and_views() -> Table {
         }
         DistributedMap {
             calls watch: map.watch().await?;
+            calls watch: { drop(map.watch()); map.watch().await? };
             calls watch_key: { let mut changes = map.watch_key(&x.key()).await?; put(map, x).await?; changes.next().await? };
             calls watch_range: { let mut changes = map.watch_range(x.key()..).await?; put(map, x).await?; changes.next().await? };
             calls with_queue: map.with_queue(1).watch().await?;

@@ -82,7 +82,7 @@ pub(super) fn multimap() -> Table {
             writes fenced: { let guard = x.guard().await?; map.fenced(&guard).put(&x.key(), &x.value()).await? };
             calls renew: map.renew(&x.key(), &x.old(), x.time()).await?;
             calls persist: map.persist(&x.key(), &x.old()).await?;
-            calls ttl: assert!(lasts(map.ttl(&x.key(), &x.old()).await?));
+            calls ttl: { map.renew(&x.key(), &x.old(), x.time()).await?; assert!(lasts(map.ttl(&x.key(), &x.old()).await?)) };
             calls get: map.get(&x.key()).await?;
             calls contains: map.contains(&x.key(), &x.old()).await?;
             calls contains_key: map.contains_key(&x.key()).await?;
