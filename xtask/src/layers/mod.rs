@@ -97,9 +97,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ("instructions", Only("atomix harness"), Any),
     (
         "bench",
-        Only(
-            "atomix cli client etcd harness protocol raft session storage storage-file transport transport-tcp",
-        ),
+        Only("atomix cli client etcd harness protocol session storage storage-file transport transport-tcp"),
         Any,
     ),
     (

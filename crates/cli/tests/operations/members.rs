@@ -91,6 +91,20 @@ async fn check_at(cluster: &Cluster, server: usize, acknowledged: &BTreeMap<Stri
 }
 
 #[tokio::test]
+async fn members_batch_the_syncs_and_appends_of_a_burst() {
+    let cluster = cluster(2).await;
+    let session = Atomix::builder().connect(cluster.addresses()).await.expect("a session");
+    let map: Map = session.map("/m").await.expect("a map");
+    for put in Vec::from_iter((0..500).map(|number| map.put("key", &number))) {
+        put.await.expect("written");
+    }
+    let counters = status(&cluster, cluster.leader(WAIT).await.expect("a leader")).await.counters;
+    assert!(counters.entries_synced > counters.syncs, "{counters:?}");
+    assert!(counters.entries_sent > counters.appends_sent, "{counters:?}");
+    cluster.stop().await.expect("stopped");
+}
+
+#[tokio::test]
 async fn no_write_is_lost_while_a_member_comes_and_the_leader_goes() {
     let mut cluster = cluster(3).await;
     let writers = Writers::start(&cluster).await;
