@@ -74,6 +74,9 @@ impl Engine {
                 if is_copying || matches!(message, PeerMessage::Configure(_)) {
                     node.roster.configured_by = Some((peer.server, node.now));
                 }
+                if let PeerMessage::AppendEntries(append) = &message {
+                    node.stats.leaders_clock = node.stats.leaders_clock.max((append.term, append.time));
+                }
                 node.consensus(atomix_raft::Input::Received { from: peer.server, message });
             }
             // Until it is decided which process stays, no frame of this one counts.

@@ -257,3 +257,23 @@ fn each_server_reports_operator_and_client_also_with_full_disks() {
         assert_eq!(Vec::from_iter(reports), [[Some("operator"), Some("team")], [None, Some("team")]]);
     }
 }
+
+#[test]
+fn a_follower_that_catches_up_audits_only_new_acts() {
+    let (mut world, permissions) = World::with_rules(1, |_| {});
+    let absent = (world.leader().expect("a leader") + 1) % 3;
+    world.isolate(absent);
+    world.permit(permissions, "early", Right::Own, "/");
+    world.run(Duration::from_secs(3));
+    world.heal();
+    world.run(Duration::from_secs(3));
+    world.permit(permissions, "late", Right::Own, "/");
+    world.run(Duration::from_secs(1));
+    for (index, server) in world.servers.iter().enumerate() {
+        let has_record = |client: &str| {
+            let mut notices = server.notices.iter();
+            notices.any(|notice| matches!(notice, Notice::Audit(record) if record.object.starts_with(client)))
+        };
+        assert_eq!([has_record("early"), has_record("late")], [index != absent, true], "server {index}");
+    }
+}
