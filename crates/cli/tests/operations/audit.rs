@@ -128,6 +128,33 @@ async fn each_managing_command_has_a_record_with_its_operator() {
 }
 
 #[tokio::test]
+async fn emptying_a_resource_has_a_record_unless_nothing_is_removed() {
+    let address = free_addresses(1).expect("a port").remove(0);
+    let (shell, _server) = managed(&address, "").await;
+    let earlier = records(&shell).len();
+    let lines = [
+        r#"{"type":"task","path":"/q","value":1}"#,
+        r#"{"type":"task","path":"/q","value":2,"dead":true}"#,
+        r#"{"type":"long","path":"/n","value":1}"#,
+    ];
+    shell.write("input", lines.join("\n"));
+    let clear = r#"{"op":"map clear","path":"/users"}"#;
+    let overflow = r#"{"op":"long add","path":"/n","value":9223372036854775807}"#;
+    shell.write("undone", format!(r#"{{"then":[{clear},{overflow}]}}"#));
+    shell.write("done", format!(r#"{{"then":[{clear}]}}"#));
+    shell.out("import input").await;
+    shell.run("txn --file undone").await.check(1, &["then[1]"]);
+    for line in ["txn --file done", "queue clear /q", "queue clear /q", "tasks discard /q --all"] {
+        shell.out(line).await;
+    }
+    record_of(&shell, "discard-all", earlier).await;
+    let found = records(&shell).split_off(earlier);
+    let found =
+        found.iter().map(|record| ["act", "object"].map(|field| record[field].as_str().expect("text")));
+    assert_eq!(Vec::from_iter(found), [["clear", "/users"], ["clear", "/q"], ["discard-all", "/q"]]);
+}
+
+#[tokio::test]
 async fn a_restart_repeats_no_record() {
     let address = free_addresses(1).expect("a port").remove(0);
     let (shell, server) = managed(&address, "").await;

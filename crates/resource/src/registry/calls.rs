@@ -107,6 +107,7 @@ impl State {
             recorder: own.map(|own| own.recorder),
             work: Work::default(),
             resource,
+            path: &slot.path,
             alive: &self.alive,
             timers: &mut self.timers,
             ending: &self.ending,

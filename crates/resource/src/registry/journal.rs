@@ -126,6 +126,7 @@ impl Record {
             recorder: Some(&recorder),
             work: Work::default(),
             resource,
+            path: "",
             alive: &OrdSet::new(),
             timers: &mut OrdMap::new(),
             ending: &OrdMap::new(),

@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 
 use super::garbage::Garbage;
 use super::recorder::Recorder;
+use crate::audit_log;
 use crate::delegation::{Absence, Delegations};
 use crate::encoding::Encoding;
 use crate::fencing::TokenCheck;
@@ -125,6 +126,8 @@ pub struct Context<'a> {
     /// What this call of the resource has done so far.
     pub(crate) work: Work,
     pub(crate) resource: ResourceId,
+    /// Path of the resource, for the audit log. Empty in a replay, which logs nothing.
+    pub(crate) path: &'a str,
     /// Ids of all resources that exist.
     pub(crate) alive: &'a OrdSet<ResourceId>,
     /// The resource that set each pending timer.
@@ -402,6 +405,15 @@ impl CommandContext<'_> {
     /// submits the command with [`Handle::command_delivered`](crate::Handle::command_delivered) (E6).
     pub fn confirm_delivery(&mut self) {
         self.context.entry.confirm_delivery();
+    }
+
+    /// Reports a command that empties the resource to the audit log, unless the command has removed nothing.
+    #[doc(hidden)]
+    pub fn audit_emptying(&mut self, act: &'static str, removed: usize) {
+        if removed > 0 {
+            let record = audit_log::record(self.caller.session, act, self.context.path, audit_log::DONE);
+            self.context.entry.intervene(record);
+        }
     }
 }
 

@@ -168,6 +168,7 @@ impl Apply<Clear> for MapState {
             Scope::Key(key) => held.contains_key(key),
         });
         cx.publish(concerned.flat_map(|scope| self.watches.of_scope(scope.clone())), &MapEvent::Cleared);
+        cx.audit_emptying("clear", held.len());
         cx.discard(held.len() * size_of::<(Bytes, Bytes)>(), held);
     }
 }

@@ -82,7 +82,9 @@ impl Apply<Discard> for Queue {
 
 impl Apply<DiscardAll> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, DiscardAll { from }: DiscardAll) -> BulkProgress {
-        self.in_bulk(cx, from, Self::discard)
+        let progress = self.in_bulk(cx, from, Self::discard);
+        cx.audit_emptying("discard-all", progress.tasks as usize);
+        progress
     }
 }
 

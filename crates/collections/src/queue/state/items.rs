@@ -136,6 +136,7 @@ impl Apply<Remove> for Queue {
 impl Apply<Clear> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
         let removed = take(&mut self.waiting);
+        cx.audit_emptying("clear", removed.len());
         let are_many = removed.len() > self.owners.len() + self.submitters.len();
         for (id, task) in removed.tasks() {
             // A watcher gets an event for each task, until it has no room left and loses its watch.

@@ -264,6 +264,7 @@ impl<K: TableKind> Apply<Clear> for Table<K> {
         let deadlines = self.expiry.clone();
         self.expiry.clear_all(cx);
         let held = mem::take(&mut self.entries);
+        cx.audit_emptying("clear", held.len());
         publishing::cleared(&mut self.watchers, cx, &held);
         cx.discard(held.stored_bytes(deadlines.len()), (held, deadlines));
     }
