@@ -183,10 +183,10 @@ impl Atomix {
     }
 
     /// Returns an index that includes all acknowledged writes. The answer to any linearizable query names
-    /// one.
+    /// one. This query needs `manage` at `/` like the backup itself, so that a refusal names that right.
     async fn acknowledged(&self) -> Result<Index, Error> {
-        let query =
-            self.session().await?.query(Envelope::Exists("/".into()).encode(), Consistency::Linearizable);
+        let exists = Envelope::Exists(atomix_resource::permissions::PATH.into());
+        let query = self.session().await?.query(exists.encode(), Consistency::Linearizable);
         Ok(query.await.map_err(ResourceError::from)?.index)
     }
 

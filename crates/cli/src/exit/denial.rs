@@ -54,7 +54,13 @@ pub(crate) fn naming(missing: &MissingRight, failure: Failure) -> Failure {
 /// Names the path and the right of a command line in a denial that has neither. A server names none to a
 /// client without rules, and a server of an earlier version never does.
 pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
+    if line.subcommand_name() == Some("import") && changes::is_expected() {
+        return instead_of_read(Right::Write, failure);
+    }
     let Some((right, path)) = needs(line) else { return failure };
+    if failure.message.contains(&format!("`read` at {path}:")) {
+        return instead_of_read(right, failure);
+    }
     let rule = format!(
         "the command needs the right `{right}` at {path}, which an operator adds with `atomix permit add CLIENT {right} {}`",
         shell_word(&path)
@@ -64,11 +70,27 @@ pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
     Failure { message: message.replacen(&Denial::Forbidden.to_string(), &unnamed, 1), ..failure }
 }
 
+/// Names the right of the whole command in the denial of its first step. For example, `queue clear` first asks whether
+/// the queue exists, so the server names only `read`.
+fn instead_of_read(right: Right, failure: Failure) -> Failure {
+    const REMEDY: &str = "an operator adds it with `atomix permit add ";
+    let Some((cause, rule)) = failure.message.split_once(REMEDY) else { return failure };
+    let Some((client, rest)) = rule.split_once(" read ").filter(|_| cause.contains("`read`")) else {
+        return failure;
+    };
+    let cause = cause.replacen("`read`", &format!("`{right}`"), 1);
+    let message = format!("{cause}{REMEDY}{client} {right} {rest}");
+    Failure { message, ..failure }
+}
+
 /// Returns the right that a command line needs, and the path.
 fn needs(line: &ArgMatches) -> Option<(Right, String)> {
     let commands = Vec::from_iter(iter::successors(line.subcommand(), |(_, flags)| flags.subcommand()));
     let right = match Vec::from_iter(commands.iter().map(|(name, _)| *name))[..] {
-        ["backup" | "permit", ..] | ["session", "end"] => return Some((Right::Manage, "/".into())),
+        ["backup" | "export" | "permit", ..] | ["session", "end"] => {
+            return Some((Right::Manage, "/".into()));
+        }
+        ["member", _] if changes::is_expected() => return Some((Right::Manage, "/".into())),
         ["delete" | "resume" | "revoke"] => Right::Manage,
         ["lock" | "election" | "semaphore" | "shards", "run"] => Right::Own,
         _ if !changes::is_expected() => Right::Read,

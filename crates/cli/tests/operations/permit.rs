@@ -74,8 +74,13 @@ async fn a_denial_names_path_and_right_and_its_remedy_works() {
     let refused = shell.run("lock run /jobs/nightly --token-file app -- true").await;
     refused.check(1, &["client app, which lacks the right `own` at /jobs/nightly"]);
     server.says("lacks the right `own` at /jobs/nightly").await;
+    shell.run("backup b --token-file app").await.check(1, &[]);
+    server.says("`atomix permit add app manage /`").await;
     shell.write("new", shell.out("permit token add new").await);
+    shell.run("export /m --token-file new").await.check(1, &["CLIENT manage /`"]);
+    shell.out("queue push /q item").await;
     for (line, right) in [
+        ("queue clear /q --token-file app", "write"),
         ("lock run /jobs/nightly --token-file app -- true", "own"),
         ("semaphore run /s --permits 1 --token-file app -- true", "own"),
         ("election run /e --token-file app -- true", "own"),
