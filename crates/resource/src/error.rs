@@ -141,7 +141,11 @@ impl Display for ResourceError {
             Self::InUse(path) => write!(f, "{path} is in use"),
             Self::NotOpen => write!(f, "the resource is not open in this session"),
             Self::NotUnderstood { kind, operation } => {
-                write!(f, "the cluster does not understand operation {operation} of a {kind}")
+                write!(
+                    f,
+                    "the cluster does not understand operation {operation} of a {kind}: a server has another version, \
+                     or an upgrade is held; see `atomix upgrade status`"
+                )
             }
             Self::PartlyDone(reason) => write!(f, "partly done: {reason}"),
             Self::Fenced(reason) => write!(f, "refused: {reason}"),

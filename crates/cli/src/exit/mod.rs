@@ -296,7 +296,7 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
             "nothing was changed; `atomix list --sort bytes` finds the largest resources"
         }
         ResourceError::NotUnderstood { .. } => {
-            "all servers need this version of Atomix for that: upgrade them"
+            "if all servers are upgraded, `atomix upgrade finish` ends the hold, and rules out a rollback"
         }
         ResourceError::InUse(_) => "use --force to revoke what clients hold of it",
         ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles) => {

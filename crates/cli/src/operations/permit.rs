@@ -69,7 +69,7 @@ async fn with<T>(
 ) -> Result<T> {
     session::with(cluster, async |atomix| match atomix.permissions().await {
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {
-            bail!("permissions need a newer version on all servers of the cluster: upgrade and start them")
+            bail!("permissions need a newer version on all servers: upgrade and start them, or finish a held upgrade; see `atomix upgrade status`")
         }
         permissions => command(atomix, permissions?).await,
     })

@@ -73,7 +73,9 @@ async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> 
             bail!("{} is a lock of an earlier version, which can't be shared; {advice}", at.path)
         }
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {
-            bail!("--shared needs a newer version on all servers of the cluster: upgrade them")
+            bail!(
+                "--shared needs a newer version on all servers: upgrade them, or finish a held upgrade; see `atomix upgrade status`"
+            )
         }
         lock => lock?,
     };
@@ -244,7 +246,9 @@ async fn stand(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
 
 fn explain_version(error: LockError) -> Failure {
     if matches!(error, LockError::Resource(ResourceError::NotUnderstood { .. })) {
-        return failure!("--data needs a newer version on all servers of the cluster: upgrade them");
+        return failure!(
+            "--data needs a newer version on all servers: upgrade them, or finish a held upgrade; see `atomix upgrade status`"
+        );
     }
     error.into()
 }

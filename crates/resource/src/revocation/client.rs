@@ -277,9 +277,8 @@ fn submit(
     let completion = operator.submit(order.encode(path), &mut |_| ());
     async move {
         let too_old = || {
-            let reason =
-                "a server is too old to revoke grants and end sessions, or has not reported its version";
-            ResourceError::Declined(format!("{reason}: upgrade and start all servers"))
+            let reason = "a server is too old to revoke grants and end sessions, or has not reported its version, or an upgrade is held";
+            ResourceError::Declined(format!("{reason}: see `atomix upgrade status`"))
         };
         match completion.await {
             Err(SessionError::NotDone(NotDone::UnknownKind)) => Err(too_old()),

@@ -12,8 +12,7 @@ use crate::client::call::own_reply;
 use crate::error::ResourceError;
 
 /// The reason why a cluster refuses all transactions.
-const EARLIER_SERVERS: &str =
-    "not done: a server has an earlier version without transactions; upgrade all servers";
+const EARLIER_SERVERS: &str = "not done: the cluster has no transactions yet; upgrade all servers, or finish a held upgrade: see `atomix upgrade status`";
 
 /// Returns the index and the decision in the outcome of a request. `parts` include the `effects`.
 pub(super) fn decision_in<'a>(
