@@ -10,7 +10,7 @@ use atomix_protocol::{ClusterTime, LocalTime};
 use atomix_session::{QueueGauges, QueuePage};
 use metrics::{Gauge, Label};
 
-use crate::meters::MAX_PATHS;
+use crate::meters::{MAX_PATHS, path_label};
 
 /// The label of the queues that have no series of their own. No path is like it.
 const OTHERS: &str = "others";
@@ -101,7 +101,7 @@ impl QueueMeters {
         let gauges = self.series.entry(path.clone()).or_insert_with(|| {
             GAUGES.map(|(name, help, _)| {
                 metrics::describe_gauge!(name, help);
-                metrics::gauge!(name, vec![self.server.clone(), Label::new("path", path.to_string())])
+                metrics::gauge!(name, vec![self.server.clone(), path_label(path)])
             })
         });
         for (gauge, (_, _, read)) in gauges.iter().zip(GAUGES) {
