@@ -6,6 +6,8 @@ use super::{Finding, Severity, Subject, Thresholds};
 
 /// Share of the quota, in percent, from which on it is a finding.
 const NEAR_QUOTA: u64 = 80;
+/// A quota below this many bytes is a finding even for an empty state, because it may refuse the first write.
+const TINY_QUOTA: u64 = 16 << 10;
 /// Each quota: its setting, its gauge, the gauge that it bounds, and that amount in words.
 const QUOTAS: [[&str; 4]; 2] = [
     ["max-state-bytes", "state_quota_bytes", "state_bytes", "the state has"],
@@ -65,7 +67,12 @@ fn quota(evidence: &Evidence, [setting, max, used, words]: &[&str; 4]) -> Option
     let state = leader.gauge(used)?;
     let percent = state.saturating_mul(100) / quota;
     if percent < NEAR_QUOTA {
-        return None;
+        return (quota < TINY_QUOTA).then(|| {
+            let problem = format!("`{setting}` is only {quota} bytes, so hardly any data fits");
+            let remedy =
+                format!("raise `{setting}` on all servers; a number without a unit such as MiB counts bytes");
+            Finding::new(Severity::Warning, Subject::Quota, &problem, &remedy)
+        });
     }
     let severity = if state >= quota { Severity::Critical } else { Severity::Warning };
     let mut problem = format!("{words} {}, which is {percent} % of its quota", size(state));

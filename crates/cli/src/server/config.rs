@@ -19,7 +19,9 @@ use crate::server::{logging, systemd};
 
 /// Reads and checks the settings of `atomix serve`.
 pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<ValidSettings> {
-    Ok(read_with_warnings(args.config.as_deref(), line)?.check()?)
+    let checked = read_with_warnings(args.config.as_deref(), line)?.check()?;
+    tell(checked.warnings.clone());
+    Ok(checked)
 }
 
 /// Reads the settings, and warns of variables without effect. Such a variable may be the cause of a failure.
@@ -44,6 +46,7 @@ pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatche
     if let Some(Err(problem)) = checked.flags.log.as_deref().map(logging::parse) {
         return Err(layers.refuse(&["log"], &problem).into());
     }
+    tell(checked.warnings);
     if checked.is_open {
         note(
             "warning: without TLS, every process that reaches this server can read, change and remove everything",

@@ -80,7 +80,10 @@ impl<'a> Reloader<'a> {
         let origin = self.origin.clone();
         // A slow disk must not block consensus, which runs on this thread.
         let loaded = tokio::task::spawn_blocking(move || origin.load()).await.map_err(io::Error::other)?;
-        let ValidSettings { tls, https, token, flags, values, .. } = loaded?;
+        let ValidSettings { tls, https, token, flags, values, warnings, .. } = loaded?;
+        for warning in warnings {
+            warn!(target: LOG_TARGET, "SIGHUP: {warning}");
+        }
         let filter = match self.log.parse(flags.log.as_deref()) {
             Ok(filter) => Some(filter),
             // The server has started with this filter, so it must not keep new certificates out.

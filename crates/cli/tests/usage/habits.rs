@@ -96,5 +96,9 @@ async fn a_quota_may_be_none_or_have_a_unit_of_kubernetes() {
     let check = "config check --listen 127.0.0.1:1 --bootstrap 127.0.0.1:1 --data-dir data";
     shell.out(&format!("{check} --max-state-bytes 512Mi")).await;
     shell.out(&format!("{check} --max-state-bytes none")).await;
+    for name in ["max-state-memory", "max-client-bytes-in-flight", "snapshot-log-bytes"] {
+        shell.run(&format!("{check} --{name} 512")).await.check(0, &[name, "only 512 bytes", "512MiB"]);
+    }
+    assert!(!shell.run(&format!("{check} --max-connections 512")).await.err.contains("add a unit"));
     shell.run(&format!("{check} --max-connections none")).await.check(2, &["whole number"]);
 }

@@ -8,7 +8,7 @@ use atomix::tls::{Https, TlsError, TlsFiles, TlsTransport};
 use atomix::{AccessToken, parse_addresses};
 
 use super::flags::Flags;
-use super::layers::{Layers, Origin, Values};
+use super::layers::{Layers, Origin, Setting, Values};
 use super::sources::{self, variable};
 use crate::ServiceError;
 use crate::error::Result;
@@ -29,6 +29,8 @@ const ETCD_TLS: [&str; 4] = ["etcd-cert", "etcd-key", "etcd-client-ca", "etcd-de
 const VOTERS: usize = 7;
 /// Minimum session timeout that a server grants.
 const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
+/// A size without a unit that is below this was probably meant as megabytes or gigabytes.
+const PLAUSIBLE_BYTES: u64 = 1 << 20;
 
 /// Settings with which a server can start.
 #[derive(Debug)]
@@ -50,6 +52,8 @@ pub struct ValidSettings {
     pub values: Values,
     /// Whether other machines can connect without TLS.
     pub is_open: bool,
+    /// Warnings of values that are valid, but probably mistakes.
+    pub warnings: Vec<String>,
 }
 
 impl Layers {
@@ -98,7 +102,18 @@ impl Layers {
             flags: settings,
             origin: self.origin.clone(),
             values,
+            warnings: Setting::all().filter_map(|setting| self.forgotten_unit(setting)).collect(),
         })
+    }
+
+    /// Returns a warning for a size such as `512`. A refusal would stop a server that has run with the setting so far.
+    fn forgotten_unit(&self, setting: Setting) -> Option<String> {
+        let name = setting.name();
+        let (source, text) = self.find(name).filter(|_| setting.unit() == "BYTES")?;
+        let bytes = text.trim().parse::<u64>().ok().filter(|bytes| (1..PLAUSIBLE_BYTES).contains(bytes))?;
+        Some(format!(
+            "{source}: `{name}` is only {bytes} bytes: add a unit, such as {bytes}MiB, or {bytes}B if you mean bytes"
+        ))
     }
 
     fn missing(&self, name: &str, needed_by: &[&str]) -> ServiceError {

@@ -57,7 +57,9 @@ impl Settings {
         let layers = Layers::read(Origin { file, line: None, lacks_etcd })?;
         variables::void(&layers).into_iter().for_each(warn);
         warn_of_command_line_settings(&layers);
-        Ok(layers.check()?.into())
+        let checked = layers.check()?;
+        checked.warnings.iter().cloned().for_each(warn);
+        Ok(checked.into())
     }
 }
 
