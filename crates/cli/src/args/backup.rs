@@ -15,7 +15,8 @@ pub(crate) struct Backup {
     /// After `verify` or `inspect`: the backup to read, or - for standard input
     #[arg(value_name = "BACKUP")]
     pub(crate) verified: Option<PathBuf>,
-    /// Write a new file into the directory, verify it, and then remove all but this many backups of the cluster
+    /// Write a new file into the directory, verify it, and then remove all but this many backups of the cluster.
+    /// The volume needs room for one more
     #[arg(long, value_name = "NUMBER", conflicts_with = "output")]
     pub(crate) keep: Option<NonZeroUsize>,
     /// Accept a backup whose checksums are right, also if this program lacks kinds of resources

@@ -12,6 +12,7 @@ use atomix::backup::{BackupError, Checked, Saved, restore_between, restore_from,
 use atomix::host::files::{self, Need};
 use atomix::resource::Registry;
 use atomix::{DirectoryProblem, Error};
+use rustix::io::Errno;
 
 use self::stream::Stream;
 use crate::args::{Backup, Cluster};
@@ -27,6 +28,9 @@ const STANDARD: &str = "-";
 const VERIFY: &str = "verify";
 /// The same for a backup to describe.
 const INSPECT: &str = "inspect";
+/// Words that users try as subcommands. None of them asks for a new backup.
+const GUESSED_COMMANDS: &[&str] =
+    &["list", "ls", "show", "status", "info", "check", "help", "restore", "delete", "remove", "rm", "prune"];
 /// The remedy for a state that this program can't read.
 const OTHER_PROGRAM: &str = "use the program that the servers ran";
 
@@ -34,6 +38,13 @@ const OTHER_PROGRAM: &str = "use the program that the servers ran";
 pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Registry) -> Result {
     let Backup { file, keep, allow_unknown_kinds, json, cluster, .. } = args;
     match (&args.verified, file.to_str(), keep) {
+        // A job that has been writing to such a name keeps working.
+        (_, Some(word), None) if GUESSED_COMMANDS.contains(&word) && !file.exists() => bail!(
+            Usage,
+            "`atomix backup` has no command `{word}`: backups are plain files, which `ls` lists, \
+             `atomix backup inspect FILE` checks and `atomix restore FILE` restores; \
+             to write a backup of that name, use ./{word}"
+        ),
         (None, _, None) => write(file, cluster, *json).await,
         (None, _, Some(keep)) => rotation::run(args, *keep, register).await,
         (Some(backup), Some(INSPECT), _) => inspection::run(backup, args, register),
@@ -79,8 +90,20 @@ fn note_set_aside(saved: &Saved) {
     }
 }
 
+/// Returns whether a backup has failed for lack of disk space. The error has only the text of its cause.
+fn is_disk_full(error: &Error) -> bool {
+    let Error::Settings(reason) = error else { return false };
+    [Errno::NOSPC, Errno::DQUOT].into_iter().any(|code| reason.contains(&io::Error::from(code).to_string()))
+}
+
 fn not_written(error: Error) -> Failure {
+    let is_full = is_disk_full(&error);
     match error {
+        Error::Settings(reason) if is_full => failure!(
+            Usage,
+            "{reason}; this run has made no backup, because a new one needs room beside those that stay: \
+             enlarge the volume, remove files from it, or keep fewer backups"
+        ),
         Error::Settings(reason) => failure!(Usage, "{reason}; this run has made no backup"),
         error => denial::of_manager(error),
     }

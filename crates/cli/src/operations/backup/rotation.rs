@@ -2,20 +2,21 @@
 
 use std::cmp::Reverse;
 use std::fs::{self, File, TryLockError};
-use std::io::{BufReader, ErrorKind};
+use std::io::{self, BufReader, ErrorKind};
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use atomix::backup::Header;
+use atomix::backup::{Header, Saved};
 use atomix::resource::Registry;
+use atomix::{Atomix, ClusterId};
 use jiff::Timestamp;
 use jiff::civil::DateTime;
 
-use super::{check, not_written, note_set_aside, refused};
+use super::{check, is_disk_full, not_written, note_set_aside, refused};
 use crate::args::Backup;
 use crate::client::session;
-use crate::exit::{Result, bail, failure, note, say};
+use crate::exit::{Result, bail, note, say};
 use crate::signals;
 
 /// The names of the files, with the time in UTC. Files with other names are never removed.
@@ -39,8 +40,7 @@ pub(super) async fn run(
     let unverified = directory.join(UNVERIFIED);
     let begin = Timestamp::now();
     let saved = session::with(&args.cluster, async |atomix| {
-        signals::unless_interrupted(async { atomix.save_unreported(&unverified).await.map_err(not_written) })
-            .await
+        signals::unless_interrupted(save(atomix, directory, keep)).await
     });
     let (saved, cluster) = saved.await?;
     note_set_aside(&saved);
@@ -50,7 +50,7 @@ pub(super) async fn run(
     fs::rename(&unverified, &new)?;
     File::open(directory)?.sync_all()?;
     say!("{}: the state through entry {}, verified", new.display(), saved.index());
-    remove_older(&new, &ours, keep)?;
+    remove_older(directory, Some(&new), &ours, keep)?;
     let reported = session::with(&args.cluster, async |atomix| {
         atomix.report_backup(cluster).await;
         Ok(())
@@ -59,6 +59,29 @@ pub(super) async fn run(
         note(&format!("the backup is complete, but the cluster has not recorded its time: {failure}"));
     }
     Ok(())
+}
+
+/// Writes the unverified backup. If the volume is full, removes the backups beyond `keep`, and tries once more.
+/// That attempt may fail too, so the new backup does not count among those that stay.
+async fn save(atomix: &Atomix, directory: &Path, keep: NonZeroUsize) -> Result<(Saved, ClusterId)> {
+    let unverified = directory.join(UNVERIFIED);
+    let mut saved = atomix.save_unreported(&unverified).await;
+    if saved.as_ref().is_err_and(is_disk_full)
+        && let Some(ours) = present_header(atomix).await
+        && remove_older(directory, None, &ours, keep)? > 0
+    {
+        saved = atomix.save_unreported(&unverified).await;
+    }
+    saved.map_err(not_written)
+}
+
+/// Returns the header that a new backup would have, without using the disk.
+async fn present_header(atomix: &Atomix) -> Option<Header> {
+    let (reader, writer) = io::pipe().ok()?;
+    let header = tokio::task::spawn_blocking(move || Header::read(reader));
+    // The reader closes the pipe after the header, which ends the transfer with an error.
+    let _ = atomix.stream_unreported(writer).await;
+    header.await.ok()?.ok()
 }
 
 /// Locks the directory until the result is dropped, because runs share the name of the unverified file.
@@ -90,17 +113,19 @@ fn path_for(ours: &Header, directory: &Path, mut time: Timestamp) -> PathBuf {
     }
 }
 
-/// Removes the backups beside a new one, but for the latest ones. Those of other clusters stay: if the cluster has lost
-/// its state, they are the only copies. So does the latest one of other members, because the new backup may be of a
-/// copy of the cluster.
-fn remove_older(new: &Path, ours: &Header, keep: NonZeroUsize) -> Result {
+/// Removes all but the latest backups, and returns how many it has removed. `ours` describes the new backup, and `new`
+/// is its file, if that is written already.
+///
+/// Backups of other clusters stay: if the cluster has lost its state, they are the only copies. So does the latest one
+/// of other members, because the new backup may be of a copy of the cluster.
+fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZeroUsize) -> Result<usize> {
     let mut older = Vec::new();
-    for entry in fs::read_dir(new.parent().unwrap_or(new))? {
+    for entry in fs::read_dir(directory)? {
         let entry = entry?;
         let path = entry.path();
         let has_our_name =
             entry.file_name().to_str().is_some_and(|name| DateTime::strptime(NAME, name).is_ok());
-        if !has_our_name || !path.is_file() || path == new {
+        if !has_our_name || !path.is_file() || Some(path.as_path()) == new {
             continue;
         }
         match File::open(&path).map_err(Into::into).and_then(Header::read) {
@@ -116,10 +141,11 @@ fn remove_older(new: &Path, ours: &Header, keep: NonZeroUsize) -> Result {
     }
     // The names would mislead after a jump of the clock.
     older.sort();
-    if older.len() < keep.get() {
-        return Ok(());
+    let mut kept = usize::from(new.is_some());
+    if kept + older.len() <= keep.get() {
+        return Ok(0);
     }
-    let mut kept = 1;
+    let mut removed = 0;
     let mut keeps_other_members = false;
     for (_, path, has_other_members) in &older {
         // A backup that was corrupted on the disk must not push a whole one out.
@@ -148,11 +174,12 @@ fn remove_older(new: &Path, ours: &Header, keep: NonZeroUsize) -> Result {
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {
                 let path = path.display();
-                return Err(failure!(
-                    "the backup is complete, but {path} can't be removed: {error}; check its permissions"
-                ));
+                let outcome =
+                    if new.is_some() { "the backup is complete, but" } else { "no new backup fits, and" };
+                bail!("{outcome} {path} can't be removed: {error}; check its permissions");
             }
         }
+        removed += 1;
     }
-    Ok(())
+    Ok(removed)
 }

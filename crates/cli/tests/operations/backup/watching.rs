@@ -98,6 +98,23 @@ async fn a_copy_of_the_cluster_neither_overwrites_nor_pushes_out_the_last_backup
     place.out(&format!("cmp good {}", names[0])).await;
 }
 
+#[tokio::test]
+#[ignore = "needs namespaces"]
+async fn a_full_volume_loses_only_the_backups_beyond_keep() {
+    let place = Workspace::new().await;
+    // The volume holds three backups. The third is corrupt, so it does not count.
+    let script = r"
+        head -c 100000 /dev/zero | tr '\0' x | atomix map put /m large --file -
+        mkdir nights; mount -t tmpfs -o size=360k none nights; cd nights
+        for day in 1 2 3; do atomix backup atomix-2020-01-0${day}T00-00-00Z.backup; done
+        truncate -s -1 atomix-2020-01-03*
+        atomix backup . --keep 2 || test $? = 2
+        test $(ls atomix-2020-* | wc -l) = 3
+        atomix backup . --keep 1";
+    fs::write(place.path("script"), script).expect("a script");
+    place.run("unshare -rm sh -e script").await.check(0, &["keep fewer backups", "does not count"]);
+}
+
 async fn report(shell: &Shell) -> Value {
     serde_json::from_str(&shell.run("doctor --json --old-backup 0s").await.out).unwrap_or_default()
 }

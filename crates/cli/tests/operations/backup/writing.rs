@@ -143,6 +143,8 @@ async fn verify_needs_no_cluster_and_is_still_a_name_for_a_file() {
     place.out("unset ATOMIX_CLUSTER; atomix backup verify verify").await;
     place.run("unset ATOMIX_CLUSTER; atomix backup file").await.check(2, &["--cluster"]);
     place.run("atomix backup verfy good").await.check(2, &["atomix backup verify FILE"]);
+    place.run("atomix backup list").await.check(2, &["no command `list`", "./list"]);
+    place.out("test ! -e list && atomix backup ./list && atomix backup list").await;
     place.run("atomix log verify good").await.check(6, &["`atomix backup verify good`"]);
     place.run("atomix backup verify data").await.check(6, &["`atomix log verify data`"]);
 }
