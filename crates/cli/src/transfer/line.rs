@@ -167,7 +167,7 @@ pub(super) struct Schedule {
 }
 
 #[derive(Serialize, Deserialize)]
-#[serde(untagged, expecting = "a layout is a number of shards, or a list of their names")]
+#[serde(untagged)]
 pub(super) enum Layout {
     Count(u32),
     Names(Vec<String>),

@@ -16,7 +16,7 @@ use jiff::Timestamp;
 use sha2::{Digest, Sha256};
 
 use super::numbers::Signs;
-use super::sizes;
+use super::{faults, sizes};
 use crate::exit::{Result, bail, failure};
 use crate::output::text::excerpt;
 use crate::resources::values::JSON_BYTES;
@@ -303,17 +303,7 @@ fn parse(line: &[u8]) -> Result<Option<Line>, String> {
     if text.is_empty() {
         return Ok(None);
     }
-    let line = serde_json::from_str(text).map_err(|error| {
-        let words = error.to_string();
-        let words = words.rsplit_once(" at line ").map_or(&*words, |(words, _)| words);
-        if error.is_eof() || text.starts_with('[') {
-            "this is no whole JSON object; if the file is not cut off, put each object on one line with `jq -c`".into()
-        } else if error.is_syntax() {
-            format!("{words} in column {}", error.column())
-        } else {
-            words.to_owned()
-        }
-    })?;
+    let line = serde_json::from_str(text).map_err(|error| faults::explain(text, &error))?;
     if json::has_long_number(text) && is_rounded(text) {
         return Err("an integer has more than 64 bits; write it as {\"$int\":\"…\"}".into());
     }

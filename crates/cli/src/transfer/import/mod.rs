@@ -1,5 +1,6 @@
 //! `atomix import`: checks the input, compares it with the cluster, and only then writes.
 
+mod faults;
 mod input;
 mod numbers;
 mod pass;
