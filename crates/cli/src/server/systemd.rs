@@ -17,6 +17,10 @@ pub(crate) const SOCKET: &str = "NOTIFY_SOCKET";
 const LOG_TARGET: &str = "atomix_cli::serve";
 /// Pause after each look at the status, which changes with every write.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Maximum time between two looks. The status may not change during the copy of a snapshot.
+const MAX_PAUSE: Duration = Duration::from_secs(10);
+/// Further microseconds that a server asks for while it catches up. After a start timeout, its copy would begin anew.
+const EXTENSION_MICROS: u32 = 60_000_000;
 /// Maximum delay of a stop while systemd does not read its socket.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -43,17 +47,20 @@ async fn follow(replica: &Replica) -> io::Result<()> {
     let mut statuses = replica.statuses();
     let mut reported = String::new();
     loop {
-        let (is_ready, line) = {
+        let (is_ready, is_catching_up, line) = {
             let status = statuses.borrow_and_update();
-            (status.is_ready(), line(&status))
+            (status.is_ready(), status.notice.contains(Status::CATCHING_UP), line(&status))
         };
+        if is_catching_up {
+            send(Some(NotifyState::ExtendTimeoutUsec(EXTENSION_MICROS)), line.clone()).await?;
+        }
         if line != reported {
             // systemd ignores a further `READY=1`.
             send(is_ready.then_some(NotifyState::Ready), line.clone()).await?;
             reported = line;
         }
         sleep(PAUSE).await;
-        if statuses.changed().await.is_err() {
+        if let Ok(Err(_)) = timeout(MAX_PAUSE, statuses.changed()).await {
             return Ok(());
         }
     }
