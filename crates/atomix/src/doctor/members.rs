@@ -96,7 +96,8 @@ fn tolerance(evidence: &Evidence) -> Option<Finding> {
     if unready.is_empty() {
         // One server is a deliberate choice. A second one adds a way to fail, and no safety.
         let problem = "the cluster has 2 voters, and stops if either fails";
-        let remedy = "start a third server with `atomix serve --join`";
+        let remedy =
+            "start a third server with the same seeds, or for fixed roles with `atomix serve --join`";
         return (all == 2).then(|| Finding::new(Severity::Warning, Subject::Tolerance, problem, remedy));
     }
     let (severity, outlook) = match survives(evidence) {
@@ -200,7 +201,7 @@ fn non_member(evidence: &Evidence, server: &ServerReport, status: &Status, notic
         ),
         _ if is_copy => (
             "runs on a copy of a member's data directory".into(),
-            "stop it; a new server needs an empty data directory and `--join`",
+            "stop it; a new server needs an empty data directory, and seeds or `--join`",
         ),
         _ if status.role == "removed" => (
             "was removed from the cluster".into(),

@@ -36,7 +36,7 @@ Examples:
     List(ClusterQuery),
     /// Prints how many failures the cluster would tolerate after a change
     Plan(MemberPlan),
-    /// Adds a running server, and gives it a vote once it has caught up
+    /// Adds a running server to a cluster with fixed roles, and gives it a vote once it has caught up; a server with --seeds adds itself
     Add(MemberAdd),
     /// Removes members, as one change
     #[command(after_help = "\

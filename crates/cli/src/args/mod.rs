@@ -42,7 +42,7 @@ const EXAMPLES: &str = "\
 Examples:
   atomix demo
   atomix dev
-  atomix serve --listen 127.0.0.1:8701 --bootstrap 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/1
+  atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/1
   export ATOMIX_CLUSTER=127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703
   atomix map put /users ada \"Ada Lovelace\"
   atomix map watch /users
@@ -107,7 +107,7 @@ Exits with 0 only if every check held.")]
     Ids(Ids),
     /// Checks, reads and changes several resources at once, or changes nothing
     Txn(Txn),
-    /// Adds, removes or watches items of a queue
+    /// Adds, removes or watches items of a queue; for work that must survive a crash, prefer `tasks`
     #[command(subcommand)]
     Queue(Queue),
     /// Submits, schedules or lists tasks, or runs a command for each task
@@ -158,7 +158,7 @@ instead. That command also ends the session of a holder that does not let go.")]
         #[arg(long, short)]
         recursive: bool,
     },
-    /// Prints a resource or a folder as JSON Lines, from a cluster or from a backup
+    /// Prints a resource or a folder as JSON Lines, from a cluster or a backup; to save a whole cluster, prefer `backup`
     Export(Export),
     /// Adds the content of an export to a cluster
     Import(Import),
@@ -220,9 +220,10 @@ Examples:
   atomix restore data/1 --data-dir data/new
   gzip -dc atomix.backup.gz | atomix restore - --data-dir data/new
 
-Restore on one machine only. Then start the first server of the new cluster, and have others join it:
-  atomix serve --listen 127.0.0.1:8701 --bootstrap 127.0.0.1:8701 --data-dir data/new
-  atomix serve --listen 127.0.0.1:8702 --join 127.0.0.1:8701 --data-dir data/2
+Restore on one machine only. Then start all servers with their usual seeds, the others with empty directories:
+  atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/new
+
+For fixed roles, start the restored server with only its own address in --bootstrap, and the others with --join.
 
 A data directory lacks the writes that only other servers had. The new cluster refuses servers of the old cluster, and clients that were
 connected to it. New fencing tokens are greater than the old ones. Locks become free when the sessions of their holders would have ended.")]
@@ -233,7 +234,7 @@ connected to it. New fencing tokens are greater than the old ones. Locks become 
         #[arg(long, value_name = "DIRECTORY")]
         data_dir: PathBuf,
     },
-    /// Prints the state of all servers of a cluster
+    /// Prints the state of all servers of a cluster; to find a problem, prefer `doctor`
     #[command(after_help = "\
 Examples:
   atomix status --cluster 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703

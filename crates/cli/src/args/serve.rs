@@ -10,19 +10,17 @@ use super::values::{address, http_address};
 /// The command line of one server.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Examples, a server with automatic roles; the first of three with fixed roles, and a fourth that joins them:
+Example, the first of three servers. The others differ only in --listen and --data-dir:
   atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/1
-  atomix serve --listen 127.0.0.1:8701 --bootstrap 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/1
-  atomix serve --listen 127.0.0.1:8704 --join 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --data-dir data/4
 
 Each setting can also be in the file of --config, such as data-dir = \"data/1\", or in a variable, such as ATOMIX_DATA_DIR. Flags override
-variables, and variables override the file. A server needs --listen, --data-dir, and --seeds, --bootstrap or --join.
+variables, and variables override the file. A server needs --listen, --data-dir and --seeds. In production, also set the quota --max-state-memory.
 
 With --seeds, all servers can have the same settings at each start. A server that stops hands its vote to a standby, and a standby
-replaces a voter that is gone. With --bootstrap and --join, only an operator changes the roles.
+replaces a voter that is gone.
 
-The servers in --bootstrap form the cluster the first time: all must be up. After that a majority is enough. To restart a server, use the
-same arguments.
+Prefer --bootstrap and --join to --seeds only if an operator must choose each role. The servers in --bootstrap form the cluster the first
+time: all must be up. After that a majority is enough. To restart a server, use the same arguments.
 
 A server with --join becomes a member, and gets its vote when it has caught up. If it ended before that, start it again. Its status names the
 rare case in which it then needs `atomix member promote`. With --as learner, it gets its vote only by `atomix member add`.
@@ -31,7 +29,7 @@ If its disk fails, a server stops serving, but its process continues. Another se
 is ended, it exits with 6. While its disk is full, a server is not ready. The cluster accepts writes if enough other servers have disk space.
 
 Never replace the data directory of a member with an older copy of a data directory while other members live. The cluster could lose writes
-that it has acknowledged. A server that has lost its data directory returns with an empty one and --join.
+that it has acknowledged. A server that has lost its data directory returns with an empty one and its seeds, or with --join for fixed roles.
 
 The log goes to standard error. --log debug adds details. SIGTERM and SIGINT end the server cleanly: a leader first hands over to
 another server. SIGHUP reloads the certificates, the token file, the log filter, and the quotas and limits of clients.

@@ -319,7 +319,7 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
         DirectoryProblem::Unusable => "choose a --data-dir that can be created and written",
         DirectoryProblem::Failing => "check its disk, and the rights to its files, then start it again",
         DirectoryProblem::Corrupt => &format!(
-            "{verify}; move the directory away, and start with an empty one and --join, as a new member. If this was the only \
+            "{verify}; move the directory away, and start with an empty one and --join or its seeds, as a new member. If this was the only \
              voter, restore a backup"
         ),
         DirectoryProblem::Irreparable => {
@@ -327,7 +327,7 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
         }
         DirectoryProblem::Foreign => "move the other files out of it, or choose another --data-dir",
         DirectoryProblem::OtherVersion => {
-            "start the version that wrote it, or start with an empty one and --join, as a new member"
+            "start the version that wrote it, or start with an empty one and --join or its seeds, as a new member"
         }
         DirectoryProblem::Unreadable => {
             "nothing is lost: start the program that wrote it; or correct the type of the state, for example with `#[serde(default)]` at \

@@ -169,7 +169,7 @@ fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> 
         }
         Finding::Unsupported => Err(Problem::new(
             Code::NeedsUpgrade,
-            "a server has an earlier version without idempotency keys: upgrade all servers",
+            "the cluster has no idempotency keys yet: upgrade all servers, or finish a held upgrade",
         )),
     })
 }

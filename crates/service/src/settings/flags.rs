@@ -59,7 +59,7 @@ pub struct Flags {
     #[arg(long, value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub ephemeral_disk: bool,
-    /// All servers of a new cluster, including this one
+    /// Instead of --seeds, if an operator must choose each role: all servers of a new cluster, including this one
     #[arg(
         long,
         value_name = "HOST:PORT,...",
@@ -68,10 +68,10 @@ pub struct Flags {
         value_parser = addresses
     )]
     pub bootstrap: Vec<String>,
-    /// Servers of an existing cluster, to join it
+    /// Instead of --seeds, in a cluster with fixed roles: servers of the existing cluster, to join it
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', num_args = 1.., value_parser = addresses)]
     pub join: Vec<String>,
-    /// Kind of member that this server becomes when it joins: voter, learner or reserve [default: voter]
+    /// Kind of member that this server becomes, with --join: voter, learner or reserve [default: voter]
     #[arg(long = "as", value_name = "KIND", value_parser = kind(&KINDS), hide_possible_values = true)]
     pub wanted: Option<MemberKind>,
     /// Voters with a greater priority are preferred as leaders [default: 0]
@@ -119,7 +119,7 @@ pub struct Flags {
     /// --etcd-listen]
     #[arg(long, value_name = "BYTES", value_parser = command_size)]
     pub max_command_bytes: Option<usize>,
-    /// Address for /metrics, /live and /ready, over HTTP without authentication
+    /// Address for only /metrics, /live and /ready, over HTTP without authentication. Prefer it to --http for probes
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub admin: Option<String>,
     /// Address for the HTTP API and the dashboard, and also for /metrics, /live and /ready. With TLS, it serves
@@ -221,10 +221,10 @@ fn limit_flag(each: &Limit) -> Arg {
         }
         Limit::LogRate => "Maximum bytes per second that one client adds to the log",
         Limit::StateBytes => {
-            "Quota for all resources together: once they have this size, commands that may add data are refused"
+            "Beside --max-state-memory, if the disk is less than three times that quota: a quota for the size of all resources in a snapshot"
         }
         Limit::StateMemory => {
-            "Quota for the memory of all resources together. A server needs three times as much"
+            "Quota for the memory of all resources together, at which commands that may add data are refused. A server needs three times as much"
         }
         _ => "A limit of clients",
     };

@@ -302,6 +302,7 @@ pub struct Context<'a> {
 pub struct Savepoint {
     timers: Timers,
     events: usize,
+    interventions: usize,
     atomic: bool,
     holds_reply: bool,
 }
@@ -378,7 +379,7 @@ impl<'a> Context<'a> {
     }
 
     /// Reports a step of an operator's command. If it expels a session, the table gives that session up at
-    /// the end of this entry. [`Context::undo`] does not revert it.
+    /// the end of this entry. [`Context::undo`] reverts only audit records.
     pub fn intervene(&mut self, intervention: Intervention) {
         if let Some(interventions) = &mut self.interventions {
             interventions.push(intervention);
@@ -405,13 +406,19 @@ impl<'a> Context<'a> {
         Savepoint {
             timers: self.timers.clone(),
             events: events.len(),
+            interventions: self.interventions.as_deref().map_or(0, Vec::len),
             atomic: *atomic,
             holds_reply: *holds_reply,
         }
     }
 
-    /// Reverts all timers and events since a savepoint.
+    /// Reverts all timers, events and audit records since a savepoint.
     pub fn undo(&mut self, savepoint: Savepoint) {
+        if let Some(interventions) = &mut self.interventions {
+            let first = savepoint.interventions.min(interventions.len());
+            let is_record = |step: &mut Intervention| matches!(step, Intervention::Audited { .. });
+            interventions.extract_if(first.., is_record).for_each(drop);
+        }
         *self.timers = savepoint.timers;
         self.published.events.truncate(savepoint.events);
         // The tally has counted events that are gone now.

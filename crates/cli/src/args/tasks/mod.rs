@@ -35,7 +35,7 @@ with 4 and names the line at which to go on.
 The given settings must be those of the queue, unless it has the default ones, or is empty and unused. After `atomix tasks configure` has changed
 them, other settings only cause a warning.")]
     Submit(Submit),
-    /// Waits for a task, and runs a command for it
+    /// Runs a command for one task, and exits; for a lasting worker, prefer `work`
     #[command(after_help = "\
 Example:
   atomix tasks run /mails --cluster 127.0.0.1:8701 -- sh -c 'echo \"a mail to $ATOMIX_TASK\"'
@@ -106,8 +106,8 @@ The list is read in pages. So a task that changes its state meanwhile may be mis
     },
     /// Removes a task that waits; exits with 1 if it is in progress, dead or gone
     Cancel(ChosenTask),
-    /// Prints the dead tasks, whose attempts are used up, one a line: id, attempts, reason of the last
-    /// return, task
+    /// Prints the dead tasks for scripts, one a line: id, attempts, reason of the last return, task; to see their
+    /// errors, prefer `list --state dead`
     Dead {
         #[command(flatten)]
         look: ResourceQuery,

@@ -177,9 +177,13 @@ pub(crate) fn restore(
     say!(
         "{directory}: a new cluster with the state through entry {last}; what only other servers had is missing"
     );
-    say!("start it with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}");
-    say!("restore on no other machine: start the other servers with empty directories and --join");
-    say!("servers with --seeds keep their settings: the empty ones join this one");
+    say!(
+        "restore on no other machine: start all servers with their --seeds, the others with empty directories"
+    );
+    say!(
+        "for fixed roles, start it with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}"
+    );
+    say!("and the other servers with empty directories and --join");
     Ok(())
 }
 
