@@ -64,6 +64,7 @@ pub struct Wait {
 
 const TOO_OLD: ResourceError = ResourceError::NotUnderstood { kind: "list of clients", operation: 1 };
 
+/// # Other clients, holders and waiters
 impl Atomix {
     /// Returns the open sessions in the order of their ids, this client's among them.
     ///

@@ -46,6 +46,7 @@ pub async fn request_over<A>(
     Ok(status.ok_or(ResourceError::NotUnderstood { kind: "hold of an upgrade", operation: 1 })?)
 }
 
+/// # Upgrades
 impl Atomix {
     /// Holds or finishes an [upgrade](crate::upgrade) of this client's cluster, or returns its state.
     ///

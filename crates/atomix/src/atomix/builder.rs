@@ -23,29 +23,42 @@ pub struct AtomixBuilder {
     pub(super) credentials: Credentials,
 }
 
+/// # Everyday settings
 impl AtomixBuilder {
-    /// Sets another transport than TCP.
-    pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
-        self.credentials = self.credentials.over(transport);
-        self
-    }
-
-    /// Sets another clock and other random numbers than those of the operating system.
-    pub fn host(mut self, host: Arc<dyn Host>) -> Self {
-        self.options.host = host;
-        self
-    }
-
-    /// Connects with TLS. The client needs a certificate or a [token](AtomixBuilder::token).
-    #[cfg(feature = "tls")]
-    pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
-        self.credentials = self.credentials.tls(files);
-        self
-    }
-
-    /// Sets the token by which the cluster knows this client. Without TLS, it travels in the clear.
-    pub fn token(mut self, token: AccessToken) -> Self {
-        self.credentials = self.credentials.token(token);
+    /// Opens a new session when the last one has ended, for example after a network failure. The program's
+    /// resources go on in it:
+    ///
+    /// - Nothing is sent twice. Pending operations end as *not done* or *unknown*. Calls between two sessions
+    ///   end as *not done*, unless they [wait](AtomixBuilder::wait_for_recovery).
+    /// - Guards, such as that of a lock, are lost. The new session opens after the program has dropped them,
+    ///   unless the client [ignores them](AtomixBuilder::recover_despite_guards). The log and the errors of
+    ///   calls name such guards.
+    /// - Streams end, unless the program has asked for `resubscribing()` ones. Views catch up. A candidate of
+    ///   an election registers again, behind the others.
+    /// - If another cluster runs at the addresses for five seconds, the client ends with
+    ///   [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
+    ///
+    /// [`Atomix::states`] reports the progress.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), atomix::Error> {
+    /// use atomix::{Atomix, ClientState};
+    ///
+    /// let atomix = Atomix::builder().recover().connect(["127.0.0.1:8701"]).await?;
+    /// let mut states = atomix.states();
+    /// loop {
+    ///     match *states.borrow_and_update() {
+    ///         ClientState::Recovering { guards } => println!("{guards} lost guards are to be dropped"),
+    ///         ClientState::Ended => break,
+    ///         _ => {}
+    ///     }
+    ///     let _ = states.changed().await;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn recover(mut self) -> Self {
+        self.options.recover = true;
         self
     }
 
@@ -60,6 +73,63 @@ impl AtomixBuilder {
         self
     }
 
+    /// Sets a text that [operators see](crate::overview) with this client's sessions, beside its program, host
+    /// and process id. They see the first 200 bytes. The label gives no rights.
+    ///
+    /// ```
+    /// let builder = atomix::Atomix::builder().label("invoices, shard 3");
+    /// ```
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.options.label = label.into();
+        self
+    }
+
+    /// Connects. Returns once the session is open.
+    ///
+    /// # Errors
+    /// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
+    /// belong to different clusters.
+    pub async fn connect<A>(self, servers: impl IntoAddresses<A>) -> Result<Atomix, Error> {
+        let atomix = self.lazy(servers.into_addresses())?;
+        atomix.client().await?;
+        Ok(atomix)
+    }
+
+    /// Returns a client that connects when it is first used.
+    pub(crate) fn lazy(mut self, servers: Vec<Address>) -> Result<Atomix, Error> {
+        // An import sends all that any server accepts.
+        if self.options.command_bytes != with_headroom(COMMAND_BYTES_MAX) {
+            check_command_bytes(self.options.command_bytes)?;
+        }
+        self.options.servers = servers;
+        let name = self.credentials.expected_name()?;
+        let (transport, renewal) = self.credentials.renewable()?;
+        Ok(Atomix::lazy(self.options, transport, GuestRoutes::of(&renewal, name)))
+    }
+
+    pub(crate) fn with_options(options: ClientOptions) -> Self {
+        AtomixBuilder { options, credentials: Credentials::new() }
+    }
+}
+
+/// # Security
+impl AtomixBuilder {
+    /// Connects with TLS. The client needs a certificate or a [token](AtomixBuilder::token).
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
+        self.credentials = self.credentials.tls(files);
+        self
+    }
+
+    /// Sets the token by which the cluster knows this client. Without TLS, it travels in the clear.
+    pub fn token(mut self, token: AccessToken) -> Self {
+        self.credentials = self.credentials.token(token);
+        self
+    }
+}
+
+/// # Timeouts and limits
+impl AtomixBuilder {
     /// Sets the session timeout, 5 seconds by default. The cluster may raise or lower it to its own limits.
     ///
     /// A shorter timeout frees the locks of a crashed process sooner. But a shorter pause then costs a live
@@ -107,86 +177,10 @@ impl AtomixBuilder {
         self.options.command_bytes = bytes;
         self
     }
+}
 
-    /// Sets the client's id across its sessions. By default it is random.
-    pub fn client_id(mut self, client: ClientId) -> Self {
-        self.options.client = Some(client);
-        self
-    }
-
-    /// Sets a text that [operators see](crate::overview) with this client's sessions, beside its program, host
-    /// and process id. They see the first 200 bytes. The label gives no rights.
-    ///
-    /// ```
-    /// let builder = atomix::Atomix::builder().label("invoices, shard 3");
-    /// ```
-    pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.options.label = label.into();
-        self
-    }
-
-    /// Reports the program, host, process id and version of `caller` instead of those of this process. Fields
-    /// that `caller` leaves empty are not reported. The label comes from [`AtomixBuilder::label`].
-    ///
-    /// A gateway needs this, because an operator may stop the process that a holder reports. The clients of a
-    /// [`Reception`](crate::guests::Reception) report no process without it.
-    ///
-    /// ```
-    /// let mut caller = atomix::overview::Introduction::default();
-    /// caller.host = "web-1".into();
-    /// caller.pid = Some(4242);
-    /// let builder = atomix::Atomix::builder().on_behalf_of(&caller);
-    /// ```
-    pub fn on_behalf_of(mut self, caller: &Introduction) -> Self {
-        self.options.on_behalf_of = Some(caller.bounded());
-        self
-    }
-
-    /// Sends reads to this server instead of the leader. Linearizable reads stay linearizable, because the server
-    /// asks the leader for a read index. The leader still answers the reads that this server would delay, such as
-    /// one behind a write in flight.
-    pub fn read_from(mut self, server: impl Into<Address>) -> Self {
-        self.options.read_from = Some(server.into());
-        self
-    }
-
-    /// Opens a new session when the last one has ended, for example after a network failure. The program's
-    /// resources go on in it:
-    ///
-    /// - Nothing is sent twice. Pending operations end as *not done* or *unknown*. Calls between two sessions
-    ///   end as *not done*, unless they [wait](AtomixBuilder::wait_for_recovery).
-    /// - Guards, such as that of a lock, are lost. The new session opens after the program has dropped them,
-    ///   unless the client [ignores them](AtomixBuilder::recover_despite_guards). The log and the errors of
-    ///   calls name such guards.
-    /// - Streams end, unless the program has asked for `resubscribing()` ones. Views catch up. A candidate of
-    ///   an election registers again, behind the others.
-    /// - If another cluster runs at the addresses for five seconds, the client ends with
-    ///   [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
-    ///
-    /// [`Atomix::states`] reports the progress.
-    ///
-    /// ```no_run
-    /// # async fn example() -> Result<(), atomix::Error> {
-    /// use atomix::{Atomix, ClientState};
-    ///
-    /// let atomix = Atomix::builder().recover().connect(["127.0.0.1:8701"]).await?;
-    /// let mut states = atomix.states();
-    /// loop {
-    ///     match *states.borrow_and_update() {
-    ///         ClientState::Recovering { guards } => println!("{guards} lost guards are to be dropped"),
-    ///         ClientState::Ended => break,
-    ///         _ => {}
-    ///     }
-    ///     let _ = states.changed().await;
-    /// }
-    /// # Ok(())
-    /// # }
-    /// ```
-    pub fn recover(mut self) -> Self {
-        self.options.recover = true;
-        self
-    }
-
+/// # Other ways to recover
+impl AtomixBuilder {
     /// As [`AtomixBuilder::recover`], and calls between two sessions wait for the next one, within the [time
     /// limit of an operation](AtomixBuilder::operation_timeout). Reads and writes keep their order. Calls
     /// that begin something in the session, such as a watch or the wait for a lock, follow them.
@@ -219,32 +213,51 @@ impl AtomixBuilder {
         self.options.recover_despite_guards = true;
         self.recover()
     }
+}
 
-    /// Connects. Returns once the session is open.
+/// # Rare settings
+impl AtomixBuilder {
+    /// Sends reads to this server instead of the leader. Linearizable reads stay linearizable, because the server
+    /// asks the leader for a read index. The leader still answers the reads that this server would delay, such as
+    /// one behind a write in flight.
+    pub fn read_from(mut self, server: impl Into<Address>) -> Self {
+        self.options.read_from = Some(server.into());
+        self
+    }
+
+    /// Sets the client's id across its sessions. By default it is random.
+    pub fn client_id(mut self, client: ClientId) -> Self {
+        self.options.client = Some(client);
+        self
+    }
+
+    /// Reports the program, host, process id and version of `caller` instead of those of this process. Fields
+    /// that `caller` leaves empty are not reported. The label comes from [`AtomixBuilder::label`].
     ///
-    /// # Errors
-    /// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
-    /// belong to different clusters.
-    pub async fn connect<A>(self, servers: impl IntoAddresses<A>) -> Result<Atomix, Error> {
-        let atomix = self.lazy(servers.into_addresses())?;
-        atomix.client().await?;
-        Ok(atomix)
+    /// A gateway needs this, because an operator may stop the process that a holder reports. The clients of a
+    /// [`Reception`](crate::guests::Reception) report no process without it.
+    ///
+    /// ```
+    /// let mut caller = atomix::overview::Introduction::default();
+    /// caller.host = "web-1".into();
+    /// caller.pid = Some(4242);
+    /// let builder = atomix::Atomix::builder().on_behalf_of(&caller);
+    /// ```
+    pub fn on_behalf_of(mut self, caller: &Introduction) -> Self {
+        self.options.on_behalf_of = Some(caller.bounded());
+        self
     }
 
-    /// Returns a client that connects when it is first used.
-    pub(crate) fn lazy(mut self, servers: Vec<Address>) -> Result<Atomix, Error> {
-        // An import sends all that any server accepts.
-        if self.options.command_bytes != with_headroom(COMMAND_BYTES_MAX) {
-            check_command_bytes(self.options.command_bytes)?;
-        }
-        self.options.servers = servers;
-        let name = self.credentials.expected_name()?;
-        let (transport, renewal) = self.credentials.renewable()?;
-        Ok(Atomix::lazy(self.options, transport, GuestRoutes::of(&renewal, name)))
+    /// Sets another transport than TCP.
+    pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
+        self.credentials = self.credentials.over(transport);
+        self
     }
 
-    pub(crate) fn with_options(options: ClientOptions) -> Self {
-        AtomixBuilder { options, credentials: Credentials::new() }
+    /// Sets another clock and other random numbers than those of the operating system.
+    pub fn host(mut self, host: Arc<dyn Host>) -> Self {
+        self.options.host = host;
+        self
     }
 }
 

@@ -5,6 +5,7 @@ use atomix_resource::revocation::{EndingSession, Revocation, Revoked, end_sessio
 
 use crate::{Atomix, Error};
 
+/// # Revoking locks and ending sessions
 impl Atomix {
     /// Takes a lock, shares of it, permits or a leadership away from their holder. Waiting clients stay, and
     /// the next one goes on. It needs the right `manage` at `path`.

@@ -52,6 +52,7 @@ impl fmt::Debug for Configure {
     }
 }
 
+/// # Settings
 impl ClusterBuilder {
     pub(super) fn new(servers: usize) -> Self {
         ClusterBuilder {
@@ -62,21 +63,6 @@ impl ClusterBuilder {
             configure: Configure::default(),
             transport: None,
         }
-    }
-
-    /// Keeps the data of all servers below a directory. A later cluster with this directory has the same data
-    /// and the same ports.
-    #[cfg(feature = "file")]
-    pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
-        self.data_dir = Some(path.into());
-        self
-    }
-
-    /// Sets the port of the first server. The other servers take the next ports. Zero, the default, means
-    /// free ports.
-    pub fn port(mut self, first: u16) -> Self {
-        self.port = first;
-        self
     }
 
     /// Adds kinds of resources to those of Atomix.
@@ -110,6 +96,21 @@ impl ClusterBuilder {
         self
     }
 
+    /// Keeps the data of all servers below a directory. A later cluster with this directory has the same data
+    /// and the same ports.
+    #[cfg(feature = "file")]
+    pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
+        self.data_dir = Some(path.into());
+        self
+    }
+
+    /// Sets the port of the first server. The other servers take the next ports. Zero, the default, means
+    /// free ports.
+    pub fn port(mut self, first: u16) -> Self {
+        self.port = first;
+        self
+    }
+
     /// Sets the transport of all servers and clients, in place of TCP or the network in memory. Their
     /// addresses keep the form `127.0.0.1:PORT`.
     ///
@@ -123,7 +124,10 @@ impl ClusterBuilder {
         self.transport = Some(AssertUnwindSafe(Network(transport)));
         self
     }
+}
 
+/// # Starting without async code
+impl ClusterBuilder {
     /// Starts the servers in a program without async code. See [`Join`].
     ///
     /// ```
@@ -140,7 +144,9 @@ impl ClusterBuilder {
     pub fn join(self) -> Result<Cluster, Error> {
         self.start().join()
     }
+}
 
+impl ClusterBuilder {
     async fn start(self) -> Result<Cluster, Error> {
         let stored = self.data_dir.as_deref().map(stored_ports).transpose()?.unwrap_or_default();
         let wanted = self.ports(&stored)?;

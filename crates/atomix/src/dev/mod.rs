@@ -85,11 +85,33 @@ impl Instance {
     }
 }
 
+/// # Starting, using and stopping
 impl Cluster {
     /// Returns a builder for 1 to 7 servers, with data in memory and on free ports. Await it to start the
     /// cluster.
     pub fn dev(servers: usize) -> ClusterBuilder {
         ClusterBuilder::new(servers)
+    }
+
+    async fn start(&mut self) -> Result<(), Error> {
+        for server in 0..self.servers.len() {
+            self.restart(server).await?;
+        }
+        self.leader().await?;
+        // A new cluster opens resources only after all servers have reported their kinds. A test may stop a
+        // server at once.
+        let probe = async {
+            // The server's own credentials are accepted, whatever its settings are.
+            let (builder, servers) = self.replica(0).expect("all servers have started").client_builder();
+            let client = builder.connect(servers).await?;
+            let opened = client.permissions().await.map(drop);
+            opened.and(client.close().await)
+        };
+        match probe.await {
+            // The data directory contains rules, so the cluster is not new.
+            Err(Error::Denied(_) | Error::Resource(ResourceError::NotDone(NotDone::Forbidden))) => Ok(()),
+            probed => probed,
+        }
     }
 
     /// Connects a new client, which has a session of its own.
@@ -105,47 +127,25 @@ impl Cluster {
         Atomix::builder().transport(self.transport()).host(self.host())
     }
 
-    /// Returns the transport that reaches the servers. With it and [`Cluster::host`], a further
-    /// [`Replica`] can join, also in virtual time.
-    ///
-    /// ```
-    /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
-    /// let cluster = atomix::Cluster::dev(1).await?;
-    /// let status = atomix::cluster_status_over(cluster.transport(), &cluster.addresses()[0]).await?;
-    /// assert_eq!(status.role, "leader");
-    /// # cluster.shutdown().await }
-    /// ```
-    #[must_use]
-    pub fn transport(&self) -> Arc<dyn Transport> {
-        self.network.0.clone()
-    }
-
-    /// Returns the host whose clock the cluster reads. In virtual time, every client and server needs it.
-    ///
-    /// ```
-    /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
-    /// let cluster = atomix::Cluster::dev(1).await?;
-    /// let doctor = atomix::doctor::Doctor::new(cluster.transport(), cluster.addresses()).host(cluster.host());
-    /// assert_eq!(doctor.examine().await?.servers.len(), 1);
-    /// # cluster.shutdown().await }
-    /// ```
-    #[must_use]
-    pub fn host(&self) -> Arc<dyn Host> {
-        self.host.clone()
-    }
-
     /// Returns the addresses of all servers, running or not.
     #[must_use]
     pub fn addresses(&self) -> Vec<Address> {
         self.servers.iter().map(|server| server.port.address.to_string().into()).collect()
     }
 
-    /// Returns a server, if it is running.
-    #[must_use]
-    pub fn replica(&self, server: usize) -> Option<&Replica> {
-        Some(&self.servers.get(server)?.running.as_ref()?.replica)
+    /// Stops all servers. When the call returns, the addresses and the data directory are free.
+    ///
+    /// # Errors
+    /// The reason, if a server had stopped by itself.
+    pub async fn shutdown(self) -> Result<(), Error> {
+        let stopping: JoinSet<_> =
+            self.servers.into_iter().filter_map(|server| server.running).map(Instance::shutdown).collect();
+        stopping.join_all().await.into_iter().collect()
     }
+}
 
+/// # Injecting faults
+impl Cluster {
     /// Waits until a majority follows a running server, and returns the number of that server. Frozen and
     /// isolated servers don't count.
     ///
@@ -176,19 +176,6 @@ impl Cluster {
         })
     }
 
-    /// Stops a server, if it is running. A leader hands over first. The server keeps its address and its
-    /// data, also in memory.
-    ///
-    /// # Errors
-    /// If there is no such server, or if it had stopped by itself.
-    pub async fn stop(&mut self, server: usize) -> Result<(), Error> {
-        self.check(server)?;
-        match self.servers[server].running.take() {
-            Some(running) => running.shutdown().await,
-            None => Ok(()),
-        }
-    }
-
     /// Ends a server as `kill -9` would, if it is running. A leader does not hand over, and the session of
     /// the server's own client ends only by its timeout. The server keeps what it has written.
     /// [`Cluster::restart`] starts it again.
@@ -205,6 +192,52 @@ impl Cluster {
             // The channel closes after the last status.
             while statuses.changed().await.is_ok() {}
         }
+        Ok(())
+    }
+
+    /// Stops a server, if it is running. A leader hands over first. The server keeps its address and its
+    /// data, also in memory.
+    ///
+    /// # Errors
+    /// If there is no such server, or if it had stopped by itself.
+    pub async fn stop(&mut self, server: usize) -> Result<(), Error> {
+        self.check(server)?;
+        match self.servers[server].running.take() {
+            Some(running) => running.shutdown().await,
+            None => Ok(()),
+        }
+    }
+
+    /// Stops a server if it is running, and starts it again. Returns when it listens.
+    ///
+    /// # Errors
+    /// As [`Cluster::stop`] and [`ReplicaBuilder::bootstrap`](crate::ReplicaBuilder::bootstrap).
+    pub async fn restart(&mut self, server: usize) -> Result<(), Error> {
+        self.stop(server).await?;
+        let addresses = self.addresses();
+        let gate = Gate::new(self.network.clone(), self.host.clone());
+        let builder =
+            Replica::builder(addresses[server].clone()).registry(|_| self.settings.registry.clone());
+        let builder = if self.is_paused && addresses.len() == 1 {
+            // No follower needs the heartbeats of a single server, and they would be most of the work in a
+            // simulated hour.
+            builder.heartbeat(SINGLE_HEARTBEAT).election_timeout(3 * SINGLE_HEARTBEAT, 6 * SINGLE_HEARTBEAT)
+        } else {
+            builder
+        };
+        let builder = self.settings.configure.apply(server, builder);
+        if let Some(setting) = builder.setting_of_cluster() {
+            let problem =
+                format!("`configure` can't set `{setting}`: set it with `ClusterBuilder::{setting}`");
+            return Err(Error::Settings(problem));
+        }
+        let builder = builder.transport(gate.transport()).host(self.host()).server_host(gate.host());
+        let builder = match &self.settings.data_dir {
+            _ if builder.has_storage() => builder,
+            Some(directory) => builder.data_dir(directory.join(format!("server-{server}"))),
+            None => builder.storage(Box::new(self.servers[server].memory.clone())),
+        };
+        self.servers[server].running = Some(Instance { replica: builder.bootstrap(addresses).await?, gate });
         Ok(())
     }
 
@@ -248,68 +281,42 @@ impl Cluster {
         }
         Ok(())
     }
+}
 
-    /// Stops a server if it is running, and starts it again. Returns when it listens.
-    ///
-    /// # Errors
-    /// As [`Cluster::stop`] and [`ReplicaBuilder::bootstrap`](crate::ReplicaBuilder::bootstrap).
-    pub async fn restart(&mut self, server: usize) -> Result<(), Error> {
-        self.stop(server).await?;
-        let addresses = self.addresses();
-        let gate = Gate::new(self.network.clone(), self.host.clone());
-        let builder =
-            Replica::builder(addresses[server].clone()).registry(|_| self.settings.registry.clone());
-        let builder = if self.is_paused && addresses.len() == 1 {
-            // No follower needs the heartbeats of a single server, and they would be most of the work in a
-            // simulated hour.
-            builder.heartbeat(SINGLE_HEARTBEAT).election_timeout(3 * SINGLE_HEARTBEAT, 6 * SINGLE_HEARTBEAT)
-        } else {
-            builder
-        };
-        let builder = self.settings.configure.apply(server, builder);
-        if let Some(setting) = builder.setting_of_cluster() {
-            let problem =
-                format!("`configure` can't set `{setting}`: set it with `ClusterBuilder::{setting}`");
-            return Err(Error::Settings(problem));
-        }
-        let builder = builder.transport(gate.transport()).host(self.host()).server_host(gate.host());
-        let builder = match &self.settings.data_dir {
-            _ if builder.has_storage() => builder,
-            Some(directory) => builder.data_dir(directory.join(format!("server-{server}"))),
-            None => builder.storage(Box::new(self.servers[server].memory.clone())),
-        };
-        self.servers[server].running = Some(Instance { replica: builder.bootstrap(addresses).await?, gate });
-        Ok(())
+/// # Servers, network and clock
+impl Cluster {
+    /// Returns a server, if it is running.
+    #[must_use]
+    pub fn replica(&self, server: usize) -> Option<&Replica> {
+        Some(&self.servers.get(server)?.running.as_ref()?.replica)
     }
 
-    /// Stops all servers. When the call returns, the addresses and the data directory are free.
+    /// Returns the transport that reaches the servers. With it and [`Cluster::host`], a further
+    /// [`Replica`] can join, also in virtual time.
     ///
-    /// # Errors
-    /// The reason, if a server had stopped by itself.
-    pub async fn shutdown(self) -> Result<(), Error> {
-        let stopping: JoinSet<_> =
-            self.servers.into_iter().filter_map(|server| server.running).map(Instance::shutdown).collect();
-        stopping.join_all().await.into_iter().collect()
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
+    /// let cluster = atomix::Cluster::dev(1).await?;
+    /// let status = atomix::cluster_status_over(cluster.transport(), &cluster.addresses()[0]).await?;
+    /// assert_eq!(status.role, "leader");
+    /// # cluster.shutdown().await }
+    /// ```
+    #[must_use]
+    pub fn transport(&self) -> Arc<dyn Transport> {
+        self.network.0.clone()
     }
 
-    async fn start(&mut self) -> Result<(), Error> {
-        for server in 0..self.servers.len() {
-            self.restart(server).await?;
-        }
-        self.leader().await?;
-        // A new cluster opens resources only after all servers have reported their kinds. A test may stop a
-        // server at once.
-        let probe = async {
-            // The server's own credentials are accepted, whatever its settings are.
-            let (builder, servers) = self.replica(0).expect("all servers have started").client_builder();
-            let client = builder.connect(servers).await?;
-            let opened = client.permissions().await.map(drop);
-            opened.and(client.close().await)
-        };
-        match probe.await {
-            // The data directory contains rules, so the cluster is not new.
-            Err(Error::Denied(_) | Error::Resource(ResourceError::NotDone(NotDone::Forbidden))) => Ok(()),
-            probed => probed,
-        }
+    /// Returns the host whose clock the cluster reads. In virtual time, every client and server needs it.
+    ///
+    /// ```
+    /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
+    /// let cluster = atomix::Cluster::dev(1).await?;
+    /// let doctor = atomix::doctor::Doctor::new(cluster.transport(), cluster.addresses()).host(cluster.host());
+    /// assert_eq!(doctor.examine().await?.servers.len(), 1);
+    /// # cluster.shutdown().await }
+    /// ```
+    #[must_use]
+    pub fn host(&self) -> Arc<dyn Host> {
+        self.host.clone()
     }
 }

@@ -2,7 +2,6 @@
 
 use std::fmt;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
 use atomix_client::ClientOptions;
@@ -10,12 +9,11 @@ use atomix_protocol::{Address, MemberKind};
 use atomix_resource::Registry;
 use atomix_server::ServerOptions;
 use atomix_storage::Storage;
-use atomix_transport::Transport;
 
 use super::Replica;
 use super::launch::{no_seeds, no_servers_to_join};
 use crate::families::families;
-use crate::{AccessToken, Credentials, Error, Host, IntoAddresses, Limit};
+use crate::{AccessToken, Credentials, Error, IntoAddresses, Limit};
 
 /// Settings of a [`Replica`], and its start.
 ///
@@ -44,6 +42,7 @@ pub struct ReplicaBuilder {
     pub(super) storage: Option<Box<dyn Storage>>,
 }
 
+/// # Everyday settings
 impl ReplicaBuilder {
     pub(super) fn new(address: Address) -> Self {
         ReplicaBuilder {
@@ -55,13 +54,6 @@ impl ReplicaBuilder {
             credentials: Credentials::new(),
             storage: None,
         }
-    }
-
-    /// Sets the directory for log and snapshots. It is created if there is none. Only one process at a time
-    /// can use it.
-    pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
-        self.data_dir = Some(path.into());
-        self
     }
 
     /// Sets the name of the cluster. The replica then forms or joins only a cluster of this name, wherever its
@@ -79,327 +71,10 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the session timeout of this replica's own client.
-    pub fn session_timeout(mut self, timeout: Duration) -> Self {
-        self.client.session_timeout = timeout;
-        self
-    }
-
-    /// Sets the [label](crate::AtomixBuilder::label) of this replica's own client.
-    pub fn label(mut self, label: impl Into<String>) -> Self {
-        self.client.label = label.into();
-        self
-    }
-
-    /// Sets the time between two heartbeats of a leader.
-    pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
-        self.server.heartbeat = heartbeat;
-        self
-    }
-
-    /// Sets the minimum and the maximum election timeout.
-    pub fn election_timeout(mut self, shortest: Duration, longest: Duration) -> Self {
-        self.server.election_timeout = (shortest, longest);
-        self
-    }
-
-    /// Lets the server answer linearizable reads under a lease, while it leads. Without a lease, which is the
-    /// default, a majority must confirm each read.
-    ///
-    /// With each heartbeat, a majority promises for the time `lease` not to elect another leader. `lease` is
-    /// at most the minimum election timeout of every server. If a leader is lost, the next election waits
-    /// until these promises have passed.
-    ///
-    /// Reads stay linearizable if no machine's clock runs more than 5 % faster or slower than real time.
-    /// Without a lease, they depend on no clock.
-    ///
-    /// Set no lease on virtual machines that their host can pause or move. Meanwhile, the clock of such a
-    /// machine stands still. So a leader that resumes can answer with old data until its lease has passed.
-    pub fn lease_reads(mut self, lease: Duration) -> Self {
-        self.server.lease = lease;
-        self
-    }
-
-    /// Sets the minimum and the maximum session timeout that the server grants to clients.
-    pub fn session_timeouts(mut self, shortest: Duration, longest: Duration) -> Self {
-        self.server.session_timeouts = (shortest, longest);
-        self
-    }
-
-    /// Sets the maximum session timeout that the server grants to clients. If all servers are put back to an
-    /// older copy of their data, no lock is granted for this time. A client of the lost history may still
-    /// count on its lock. Without this limit, servers know only the timeouts in the copy.
-    #[doc(alias = "max_session_timeout")]
-    pub fn longest_session_timeout(mut self, longest: Duration) -> Self {
-        self.server.session_timeouts.1 = longest;
-        self
-    }
-
-    /// Sets the maximum session timeout of a client that may only read, in a cluster with rules. Writers of
-    /// topics and groups wait at most this long for such a client. The default is 5 seconds.
-    pub fn reader_session_timeout(mut self, longest: Duration) -> Self {
-        self.server.reader_session_timeout = longest;
-        self
-    }
-
-    /// Keeps each [upgrade](crate::upgrade) open, so that a deployment can be rolled back. New features,
-    /// kinds, operations and revisions stay off meanwhile. The time counts from when all voters and learners
-    /// run the new release, and the longest hold among them counts. By default an upgrade finishes at once.
-    pub fn hold_upgrades(mut self, hold: crate::upgrade::Hold) -> Self {
-        self.server.hold_upgrades = Some(hold);
-        self
-    }
-
-    /// Sets the shortest pause between two comparisons of all members' copies of the resources. The leader's
-    /// setting counts. The default is one minute, and zero switches the comparison off.
-    ///
-    /// [`Atomix::doctor`](crate::Atomix::doctor) reports each difference, and names the repair. No copy is replaced.
-    pub fn compare_interval(mut self, interval: Duration) -> Self {
-        self.server.compare_interval = interval;
-        self
-    }
-
-    /// Sets the number of threads that read, decrypt and write the connections which this replica accepts. With zero,
-    /// the consensus thread does that. The default is half of the cores, up to eight, and zero below four cores.
-    pub fn socket_threads(mut self, threads: usize) -> Self {
-        self.server.socket_threads = Some(threads);
-        self
-    }
-
-    /// Sets the time after which a command, a query or a timer of a resource counts as hung. The default is
-    /// 10 s. A shorter call delays other requests, but costs no election and no session.
-    ///
-    /// A server with a hung call gives up the lead, and is not ready until the call returns. The client of a hung
-    /// query gets an error.
-    pub fn resource_timeout(mut self, timeout: Duration) -> Self {
-        self.server.resource_timeout = timeout;
-        self
-    }
-
-    /// Sets the maximum size of a command or query that this server accepts and its own client sends, from 1
-    /// MiB, the default, to 1,664 KiB. The leader's setting counts, so give all servers the same. Other
-    /// clients need [`AtomixBuilder::command_bytes`](crate::AtomixBuilder::command_bytes).
-    pub fn command_bytes(mut self, bytes: usize) -> Self {
-        self.server.command_bytes = bytes;
-        self.client.command_bytes = bytes;
-        self
-    }
-
-    /// Sets the size of a segment of the log.
-    pub fn segment_bytes(mut self, bytes: u64) -> Self {
-        self.segment_bytes = Some(bytes);
-        self
-    }
-
-    /// Sets how long the log must be for a snapshot. It must also be longer than the last snapshot.
-    pub fn snapshot_log_bytes(mut self, bytes: u64) -> Self {
-        self.server.snapshot_log_bytes = bytes;
-        self
-    }
-
-    /// Sets how many bytes of the log stay after a snapshot. A follower that is further behind gets the
-    /// snapshot instead of entries. By default 16 MiB stay on the disk, and up to 64 MiB in memory.
-    pub fn log_tail_bytes(mut self, bytes: u64) -> Self {
-        self.server.log_tail_bytes = Some(bytes);
-        self
-    }
-
-    /// Sets how many events, and how many bytes of events, a session may leave unacknowledged. A session
-    /// above the limit expires. The minimum is 5,000 events and 8 MiB. The server adds 13,884 events and
-    /// 28 MiB, so that a slow watch ends its own stream and not the session.
-    pub fn outbox(mut self, events: u64, bytes: u64) -> Self {
-        self.server.outbox = (events, bytes);
-        self
-    }
-
-    /// Sets the address at which other servers and clients reach this server, if it listens at another one.
-    /// Use it behind a mapped port, or if the server listens on all addresses of its machine. Lists of
-    /// servers contain this address.
-    pub fn advertise(mut self, address: impl Into<Address>) -> Self {
-        let listen = std::mem::replace(&mut self.server.address, address.into());
-        self.server.listen.get_or_insert(listen);
-        self
-    }
-
-    /// Sets another address for clients than for servers.
-    pub fn client_address(mut self, address: impl Into<Address>) -> Self {
-        self.server.client_address = Some(address.into());
-        self
-    }
-
-    /// Sets the number of voters of a cluster that [starts](Self::start) from seeds, from 1 to 7. The default is
-    /// 3. The highest number among the members counts.
-    pub fn voters(mut self, voters: usize) -> Self {
-        self.server.voters = voters;
-        self
-    }
-
-    /// Sets how many members without a vote keep a copy of the data, in a cluster that [starts](Self::start) from
-    /// seeds. The default is 2, and the leader's setting counts. With 64, all members have a copy, as
-    /// [local reads](Replica::local_reader) need.
-    pub fn standbys(mut self, standbys: usize) -> Self {
-        self.server.standbys = standbys;
-        self
-    }
-
-    /// Sets the maximum wait of [`Replica::shutdown`] for the successor of this replica's vote. The default
-    /// is 20 seconds. Choose more than a new instance needs to copy the data.
-    pub fn hand_over_timeout(mut self, timeout: Duration) -> Self {
-        self.server.hand_over_timeout = timeout;
-        self
-    }
-
-    /// Declares that the data directory is lost when this replica stops, as in a container without a volume. The
-    /// replica must [start](Self::start) from seeds. By default, disks are taken to last.
-    ///
-    /// [`Replica::shutdown`] then leaves the cluster, so the remaining instances keep a majority, down to a single
-    /// one. The last member [waits](Self::hand_over_timeout) for a successor, because the data ends with it.
-    ///
-    /// ```
-    /// let builder = atomix::Replica::builder("10.0.0.7:8701").data_dir("/tmp/data").ephemeral_disk(true);
-    /// ```
-    pub fn ephemeral_disk(mut self, is_ephemeral: bool) -> Self {
-        self.server.has_ephemeral_disk = is_ephemeral;
-        self
-    }
-
-    /// Sets the failure domain of a replica that [starts](Self::start) from seeds, such as its rack or its
-    /// availability zone. The leader spreads voters and standbys over the zones.
-    pub fn zone(mut self, zone: impl Into<String>) -> Self {
-        self.server.zone = zone.into();
-        self
-    }
-
-    /// Sets the time after which a standby replaces a voter that does not answer, in a cluster that
-    /// [starts](Self::start) from seeds. The default is 30 seconds, and the leader's setting counts.
-    ///
-    /// The standby must have answered for a fifth of this time. After ten times this time, a silent member without
-    /// a vote leaves the list.
-    pub fn replace_after(mut self, time: Duration) -> Self {
-        self.server.replace_after = time;
-        self
-    }
-
-    /// Forbids a replica that [starts](Self::start) from seeds to form a new cluster. Set it after the first start,
-    /// if the seeds may at some time name only empty instances.
-    pub fn expect_cluster(mut self) -> Self {
-        self.server.expects_cluster = true;
-        self
-    }
-
-    /// Sets the role that the server requests in a cluster that it [joins](ReplicaBuilder::join). The default
-    /// is a voter. A [learner](MemberKind::Learner) holds the state and has no vote. A
-    /// [reserve](MemberKind::Reserve) holds no state. With [leaving](MemberKind::Leaving), the server refuses
-    /// to start.
-    pub fn member_kind(mut self, kind: MemberKind) -> Self {
-        self.server.kind = kind;
-        self
-    }
-
-    /// Sets the server's priority in a cluster that it [joins](ReplicaBuilder::join). Servers with a greater
-    /// priority are preferred as leader.
-    pub fn priority(mut self, priority: u8) -> Self {
-        self.server.priority = priority;
-        self
-    }
-
-    /// Lets [`Replica::atomix`] open a new session when the last one has ended. See
-    /// [`AtomixBuilder::recover`](crate::AtomixBuilder::recover).
-    pub fn recover(mut self) -> Self {
-        self.client.recover = true;
-        self
-    }
-
-    /// See [`AtomixBuilder::wait_for_recovery`](crate::AtomixBuilder::wait_for_recovery).
-    pub fn wait_for_recovery(mut self) -> Self {
-        self.client.wait_for_recovery = true;
-        self.recover()
-    }
-
-    /// See [`AtomixBuilder::recover_despite_guards`](crate::AtomixBuilder::recover_despite_guards).
-    pub fn recover_despite_guards(mut self) -> Self {
-        self.client.recover_despite_guards = true;
-        self.recover()
-    }
-
-    /// See [`AtomixBuilder::waiting_bytes`](crate::AtomixBuilder::waiting_bytes).
-    pub fn waiting_bytes(mut self, bytes: usize) -> Self {
-        self.client.waiting_bytes = bytes;
-        self
-    }
-
-    /// Adds kinds of resources to those of Atomix. All servers of a cluster should have the same kinds.
-    pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
-        self.registry = add(self.registry);
-        self
-    }
-
-    /// Sets another transport than TCP.
-    pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
-        self.credentials = self.credentials.over(transport);
-        self
-    }
-
-    /// Sets another clock, other random numbers and other threads than those of the operating system.
-    pub fn host(mut self, host: Arc<dyn Host>) -> Self {
-        self.client.host = host.clone();
-        self.server_host(host)
-    }
-
-    /// Sets the host of the server alone, and not that of the replica's own client.
-    pub(crate) fn server_host(mut self, host: Arc<dyn Host>) -> Self {
-        self.server.host = host;
-        self
-    }
-
-    /// Returns the name of a setting that a [`Cluster`](crate::Cluster) must make itself, if that is set.
-    pub(crate) fn setting_of_cluster(&self) -> Option<&'static str> {
-        let transport = self.credentials.has_own_transport().then_some("transport");
-        transport.or(self.data_dir.as_ref().map(|_| "data_dir"))
-    }
-
-    pub(crate) fn has_storage(&self) -> bool {
-        self.storage.is_some()
-    }
-
-    /// Uses TLS for all connections, with the certificate of a server. The replica's own client has all
-    /// rights while the server is a member.
-    #[cfg(feature = "tls")]
-    pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
-        self.credentials = self.credentials.tls(files);
-        self
-    }
-
-    /// Sets the token with which the server joins, and its own client connects. A cluster with rules and
-    /// without TLS needs it. With TLS, a server needs it only to join at the address of a removed member.
-    pub fn token(mut self, token: AccessToken) -> Self {
-        self.credentials = self.credentials.token(token);
-        self
-    }
-
-    /// Refuses to start if the server listens beyond loopback without TLS. By default it only warns. A
-    /// transport of your own must implement `Listener::is_exposed` to pass.
-    pub fn require_auth(mut self) -> Self {
-        self.server.require_auth = true;
-        self
-    }
-
-    /// Allows everything to the client with this name, whatever the rules are. Use it on all servers after
-    /// the last operator has lost access.
-    pub fn superuser(mut self, client: impl Into<String>) -> Self {
-        self.server.superusers.push(client.into());
-        self
-    }
-
-    /// Sets a limit of clients. All servers of a cluster should have the same limits.
-    pub fn limit(mut self, limit: Limit, max: u64) -> Self {
-        self.server.limits.insert(limit, max);
-        self
-    }
-
-    /// Sets another storage than files in a data directory.
-    pub fn storage(mut self, storage: Box<dyn Storage>) -> Self {
-        self.storage = Some(storage);
+    /// Sets the directory for log and snapshots. It is created if there is none. Only one process at a time
+    /// can use it.
+    pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
+        self.data_dir = Some(path.into());
         self
     }
 
@@ -438,6 +113,172 @@ impl ReplicaBuilder {
         Box::pin(self.recover().launch()).await
     }
 
+    /// Sets the address at which other servers and clients reach this server, if it listens at another one.
+    /// Use it behind a mapped port, or if the server listens on all addresses of its machine. Lists of
+    /// servers contain this address.
+    pub fn advertise(mut self, address: impl Into<Address>) -> Self {
+        let listen = std::mem::replace(&mut self.server.address, address.into());
+        self.server.listen.get_or_insert(listen);
+        self
+    }
+
+    /// Adds kinds of resources to those of Atomix. All servers of a cluster should have the same kinds.
+    pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
+        self.registry = add(self.registry);
+        self
+    }
+
+    /// Sets a limit of clients. All servers of a cluster should have the same limits.
+    pub fn limit(mut self, limit: Limit, max: u64) -> Self {
+        self.server.limits.insert(limit, max);
+        self
+    }
+
+    /// Keeps each [upgrade](crate::upgrade) open, so that a deployment can be rolled back. New features,
+    /// kinds, operations and revisions stay off meanwhile. The time counts from when all voters and learners
+    /// run the new release, and the longest hold among them counts. By default an upgrade finishes at once.
+    pub fn hold_upgrades(mut self, hold: crate::upgrade::Hold) -> Self {
+        self.server.hold_upgrades = Some(hold);
+        self
+    }
+}
+
+/// # Security
+impl ReplicaBuilder {
+    /// Uses TLS for all connections, with the certificate of a server. The replica's own client has all
+    /// rights while the server is a member.
+    #[cfg(feature = "tls")]
+    pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
+        self.credentials = self.credentials.tls(files);
+        self
+    }
+
+    /// Sets the token with which the server joins, and its own client connects. A cluster with rules and
+    /// without TLS needs it. With TLS, a server needs it only to join at the address of a removed member.
+    pub fn token(mut self, token: AccessToken) -> Self {
+        self.credentials = self.credentials.token(token);
+        self
+    }
+
+    /// Refuses to start if the server listens beyond loopback without TLS. By default it only warns. A
+    /// transport of your own must implement `Listener::is_exposed` to pass.
+    pub fn require_auth(mut self) -> Self {
+        self.server.require_auth = true;
+        self
+    }
+
+    /// Sets another address for clients than for servers.
+    pub fn client_address(mut self, address: impl Into<Address>) -> Self {
+        self.server.client_address = Some(address.into());
+        self
+    }
+
+    /// Allows everything to the client with this name, whatever the rules are. Use it on all servers after
+    /// the last operator has lost access.
+    pub fn superuser(mut self, client: impl Into<String>) -> Self {
+        self.server.superusers.push(client.into());
+        self
+    }
+}
+
+/// # Voters and standbys
+impl ReplicaBuilder {
+    /// Sets the number of voters of a cluster that [starts](Self::start) from seeds, from 1 to 7. The default is
+    /// 3. The highest number among the members counts.
+    pub fn voters(mut self, voters: usize) -> Self {
+        self.server.voters = voters;
+        self
+    }
+
+    /// Sets the failure domain of a replica that [starts](Self::start) from seeds, such as its rack or its
+    /// availability zone. The leader spreads voters and standbys over the zones.
+    pub fn zone(mut self, zone: impl Into<String>) -> Self {
+        self.server.zone = zone.into();
+        self
+    }
+
+    /// Declares that the data directory is lost when this replica stops, as in a container without a volume. The
+    /// replica must [start](Self::start) from seeds. By default, disks are taken to last.
+    ///
+    /// [`Replica::shutdown`] then leaves the cluster, so the remaining instances keep a majority, down to a single
+    /// one. The last member [waits](Self::hand_over_timeout) for a successor, because the data ends with it.
+    ///
+    /// ```
+    /// let builder = atomix::Replica::builder("10.0.0.7:8701").data_dir("/tmp/data").ephemeral_disk(true);
+    /// ```
+    pub fn ephemeral_disk(mut self, is_ephemeral: bool) -> Self {
+        self.server.has_ephemeral_disk = is_ephemeral;
+        self
+    }
+
+    /// Forbids a replica that [starts](Self::start) from seeds to form a new cluster. Set it after the first start,
+    /// if the seeds may at some time name only empty instances.
+    pub fn expect_cluster(mut self) -> Self {
+        self.server.expects_cluster = true;
+        self
+    }
+
+    /// Sets how many members without a vote keep a copy of the data, in a cluster that [starts](Self::start) from
+    /// seeds. The default is 2, and the leader's setting counts. With 64, all members have a copy, as
+    /// [local reads](Replica::local_reader) need.
+    pub fn standbys(mut self, standbys: usize) -> Self {
+        self.server.standbys = standbys;
+        self
+    }
+
+    /// Sets the time after which a standby replaces a voter that does not answer, in a cluster that
+    /// [starts](Self::start) from seeds. The default is 30 seconds, and the leader's setting counts.
+    ///
+    /// The standby must have answered for a fifth of this time. After ten times this time, a silent member without
+    /// a vote leaves the list.
+    pub fn replace_after(mut self, time: Duration) -> Self {
+        self.server.replace_after = time;
+        self
+    }
+
+    /// Sets the maximum wait of [`Replica::shutdown`] for the successor of this replica's vote. The default
+    /// is 20 seconds. Choose more than a new instance needs to copy the data.
+    pub fn hand_over_timeout(mut self, timeout: Duration) -> Self {
+        self.server.hand_over_timeout = timeout;
+        self
+    }
+}
+
+/// # The replica's own client
+impl ReplicaBuilder {
+    /// Sets the session timeout of this replica's own client.
+    pub fn session_timeout(mut self, timeout: Duration) -> Self {
+        self.client.session_timeout = timeout;
+        self
+    }
+
+    /// Sets the [label](crate::AtomixBuilder::label) of this replica's own client.
+    pub fn label(mut self, label: impl Into<String>) -> Self {
+        self.client.label = label.into();
+        self
+    }
+
+    /// See [`AtomixBuilder::wait_for_recovery`](crate::AtomixBuilder::wait_for_recovery).
+    pub fn wait_for_recovery(mut self) -> Self {
+        self.client.wait_for_recovery = true;
+        self.recover()
+    }
+
+    /// See [`AtomixBuilder::recover_despite_guards`](crate::AtomixBuilder::recover_despite_guards).
+    pub fn recover_despite_guards(mut self) -> Self {
+        self.client.recover_despite_guards = true;
+        self.recover()
+    }
+
+    /// See [`AtomixBuilder::waiting_bytes`](crate::AtomixBuilder::waiting_bytes).
+    pub fn waiting_bytes(mut self, bytes: usize) -> Self {
+        self.client.waiting_bytes = bytes;
+        self
+    }
+}
+
+/// # Members with fixed roles
+impl ReplicaBuilder {
     /// Starts the server as one of those listed. At the first start, they form a cluster together. Later
     /// starts use the stored configuration. The call returns when the server has recovered and listens.
     ///
@@ -484,6 +325,29 @@ impl ReplicaBuilder {
             return Err(no_servers_to_join());
         }
         Box::pin(self.launch()).await
+    }
+
+    /// Sets the role that the server requests in a cluster that it [joins](ReplicaBuilder::join). The default
+    /// is a voter. A [learner](MemberKind::Learner) holds the state and has no vote. A
+    /// [reserve](MemberKind::Reserve) holds no state. With [leaving](MemberKind::Leaving), the server refuses
+    /// to start.
+    pub fn member_kind(mut self, kind: MemberKind) -> Self {
+        self.server.kind = kind;
+        self
+    }
+
+    /// Sets the server's priority in a cluster that it [joins](ReplicaBuilder::join). Servers with a greater
+    /// priority are preferred as leader.
+    pub fn priority(mut self, priority: u8) -> Self {
+        self.server.priority = priority;
+        self
+    }
+
+    /// Lets [`Replica::atomix`] open a new session when the last one has ended. See
+    /// [`AtomixBuilder::recover`](crate::AtomixBuilder::recover).
+    pub fn recover(mut self) -> Self {
+        self.client.recover = true;
+        self
     }
 }
 

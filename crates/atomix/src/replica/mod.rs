@@ -4,6 +4,7 @@ mod builder;
 mod launch;
 mod local;
 mod own_client;
+mod tuning;
 
 use std::convert::Infallible;
 use std::fmt;
@@ -79,6 +80,7 @@ pub struct Replica {
     longest_hand_over: Duration,
 }
 
+/// # Starting, using and stopping
 impl Replica {
     /// Returns a builder for a replica that listens at `address`. The other servers and clients connect to
     /// the same address, unless the replica [advertises](ReplicaBuilder::advertise) another.
@@ -149,96 +151,6 @@ impl Replica {
         })
     }
 
-    /// Returns a builder for a further client with the settings and the rights of [`Replica::atomix`], and
-    /// the addresses to connect it to. They name only this replica, and the builder knows the other members.
-    pub fn client_builder(&self) -> (AtomixBuilder, Vec<Address>) {
-        let builder = AtomixBuilder::with_options(self.client_options.clone());
-        (builder.transport(self.transport.clone()), self.client_options.servers.clone())
-    }
-
-    /// Returns a reader of this server's own copies of resources. It also works without a majority.
-    #[must_use]
-    pub fn local_reader(&self) -> LocalReader {
-        LocalReader(self.server.machine_reader())
-    }
-
-    /// Returns a function that sets a gauge for `atomix doctor`, beside those of the server.
-    #[doc(hidden)]
-    pub fn gauge_setter(&self) -> impl Fn(&'static str, u64) + Send + Sync + use<> {
-        let remark = self.server.remark();
-        move |name, value| remark.set_gauge(name, value)
-    }
-
-    /// Returns the status of the server. It is at most a few dozen milliseconds old.
-    ///
-    /// A server that has ended is not ready, knows no leader, and has the reason in [`Status::notice`]. Its
-    /// role is `stopped`, or `failed` after a failure of its disk, or `removed` after its removal.
-    ///
-    /// A replica that has [started](ReplicaBuilder::start) from seeds is also not ready while its client has ended
-    /// for good, or can't recover because the program keeps a lost guard.
-    #[must_use]
-    pub fn status(&self) -> Status {
-        self.server.status()
-    }
-
-    /// Returns the status and its changes. The channel closes after the status that reports the end.
-    #[must_use]
-    pub fn statuses(&self) -> watch::Receiver<Status> {
-        self.server.statuses()
-    }
-
-    /// Returns the address at which the server listens.
-    #[must_use]
-    pub fn address(&self) -> &Address {
-        self.server.address()
-    }
-
-    /// Uses other TLS files for new connections. Files that change in place need no call.
-    ///
-    /// # Errors
-    /// [`Error::Settings`] if the server runs without TLS, if the files can't be used, or if they are those
-    /// of another server. The previous certificates then stay in use.
-    #[cfg(feature = "tls")]
-    pub async fn replace_tls(&self, files: crate::tls::TlsFiles) -> Result<(), Error> {
-        let Some(tls) = self.renewal.tls.clone() else {
-            return Err(Error::Settings("this server runs without TLS: restart it with certificates".into()));
-        };
-        match tokio::task::spawn_blocking(move || tls.replace(files)).await {
-            Ok(replaced) => replaced.map_err(|error| Error::Settings(error.to_string())),
-            Err(error) => Err(Error::Stopped(error.to_string())),
-        }
-    }
-
-    /// Shows another token on new connections.
-    ///
-    /// # Errors
-    /// [`Error::Settings`] if the server was started without a token.
-    pub fn replace_token(&self, token: AccessToken) -> Result<(), Error> {
-        let Some(slot) = &self.renewal.token else {
-            return Err(Error::Settings("this server runs without a token: restart it with one".into()));
-        };
-        slot.replace(token);
-        Ok(())
-    }
-
-    /// Replaces the quota and the limits of clients, without a restart. A limit that is not among them gets its
-    /// default again. A lower limit refuses further use, and takes nothing away that a client has.
-    ///
-    /// # Errors
-    /// [`Error::Settings`] if a limit is zero. The earlier limits then stay.
-    pub fn replace_limits(&self, limits: impl IntoIterator<Item = (Limit, u64)>) -> Result<(), Error> {
-        let replaced = self.server.replace_limits(limits.into_iter().collect());
-        replaced.map_err(|error| Error::starting(self.data_dir.as_deref(), error))
-    }
-
-    /// Returns the maximum wait of a stop for the successor of a vote.
-    #[doc(hidden)]
-    #[must_use]
-    #[doc(alias = "hand_over_timeout")]
-    pub fn longest_hand_over(&self) -> Duration {
-        self.longest_hand_over
-    }
-
     /// Waits until the server stops by itself, and returns the reason, such as a failed disk, a duplicate
     /// identity or a panic. After a disk failure, the server still answers status requests, until it is shut
     /// down or dropped.
@@ -274,6 +186,105 @@ impl Replica {
         let _ = timeout(CLOSE_TIMEOUT, self.atomix().close()).await;
         let Replica { server, data_dir, .. } = self;
         server.leave().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
+    }
+
+    /// Returns the maximum wait of a stop for the successor of a vote.
+    #[doc(hidden)]
+    #[must_use]
+    #[doc(alias = "hand_over_timeout")]
+    pub fn longest_hand_over(&self) -> Duration {
+        self.longest_hand_over
+    }
+}
+
+/// # Status
+impl Replica {
+    /// Returns the status of the server. It is at most a few dozen milliseconds old.
+    ///
+    /// A server that has ended is not ready, knows no leader, and has the reason in [`Status::notice`]. Its
+    /// role is `stopped`, or `failed` after a failure of its disk, or `removed` after its removal.
+    ///
+    /// A replica that has [started](ReplicaBuilder::start) from seeds is also not ready while its client has ended
+    /// for good, or can't recover because the program keeps a lost guard.
+    #[must_use]
+    pub fn status(&self) -> Status {
+        self.server.status()
+    }
+
+    /// Returns the status and its changes. The channel closes after the status that reports the end.
+    #[must_use]
+    pub fn statuses(&self) -> watch::Receiver<Status> {
+        self.server.statuses()
+    }
+
+    /// Returns the address at which the server listens.
+    #[must_use]
+    pub fn address(&self) -> &Address {
+        self.server.address()
+    }
+
+    /// Returns a function that sets a gauge for `atomix doctor`, beside those of the server.
+    #[doc(hidden)]
+    pub fn gauge_setter(&self) -> impl Fn(&'static str, u64) + Send + Sync + use<> {
+        let remark = self.server.remark();
+        move |name, value| remark.set_gauge(name, value)
+    }
+}
+
+/// # Changing settings without a restart
+impl Replica {
+    /// Replaces the quota and the limits of clients, without a restart. A limit that is not among them gets its
+    /// default again. A lower limit refuses further use, and takes nothing away that a client has.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] if a limit is zero. The earlier limits then stay.
+    pub fn replace_limits(&self, limits: impl IntoIterator<Item = (Limit, u64)>) -> Result<(), Error> {
+        let replaced = self.server.replace_limits(limits.into_iter().collect());
+        replaced.map_err(|error| Error::starting(self.data_dir.as_deref(), error))
+    }
+
+    /// Uses other TLS files for new connections. Files that change in place need no call.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] if the server runs without TLS, if the files can't be used, or if they are those
+    /// of another server. The previous certificates then stay in use.
+    #[cfg(feature = "tls")]
+    pub async fn replace_tls(&self, files: crate::tls::TlsFiles) -> Result<(), Error> {
+        let Some(tls) = self.renewal.tls.clone() else {
+            return Err(Error::Settings("this server runs without TLS: restart it with certificates".into()));
+        };
+        match tokio::task::spawn_blocking(move || tls.replace(files)).await {
+            Ok(replaced) => replaced.map_err(|error| Error::Settings(error.to_string())),
+            Err(error) => Err(Error::Stopped(error.to_string())),
+        }
+    }
+
+    /// Shows another token on new connections.
+    ///
+    /// # Errors
+    /// [`Error::Settings`] if the server was started without a token.
+    pub fn replace_token(&self, token: AccessToken) -> Result<(), Error> {
+        let Some(slot) = &self.renewal.token else {
+            return Err(Error::Settings("this server runs without a token: restart it with one".into()));
+        };
+        slot.replace(token);
+        Ok(())
+    }
+}
+
+/// # Further clients and local reads
+impl Replica {
+    /// Returns a builder for a further client with the settings and the rights of [`Replica::atomix`], and
+    /// the addresses to connect it to. They name only this replica, and the builder knows the other members.
+    pub fn client_builder(&self) -> (AtomixBuilder, Vec<Address>) {
+        let builder = AtomixBuilder::with_options(self.client_options.clone());
+        (builder.transport(self.transport.clone()), self.client_options.servers.clone())
+    }
+
+    /// Returns a reader of this server's own copies of resources. It also works without a majority.
+    #[must_use]
+    pub fn local_reader(&self) -> LocalReader {
+        LocalReader(self.server.machine_reader())
     }
 }
 

@@ -1,0 +1,47 @@
+//! The beginning and the end of a client.
+
+use atomix_client::ClientOptions;
+use atomix_protocol::Address;
+
+use crate::{Atomix, AtomixBuilder, Credentials, Error, IntoAddresses};
+
+/// # Connecting and closing
+impl Atomix {
+    /// Returns a builder for a client with other settings.
+    pub fn builder() -> AtomixBuilder {
+        AtomixBuilder { options: ClientOptions::new::<Address>([]), credentials: Credentials::new() }
+    }
+
+    /// Connects with default settings, over TCP. Returns once the session is open. `servers` is one address,
+    /// or a list.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), atomix::Error> {
+    /// use atomix::{Atomix, DistributedMap};
+    ///
+    /// let atomix = Atomix::connect(["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"]).await?;
+    /// let users: DistributedMap<String, u32> = atomix.map("/users").await?;
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
+    /// belong to different clusters.
+    pub async fn connect<A>(servers: impl IntoAddresses<A>) -> Result<Self, Error> {
+        Self::builder().connect(servers).await
+    }
+
+    /// Closes the session after all submitted operations are answered. Later operations are refused. If the
+    /// cluster makes no progress for a session timeout, the call returns, and the cluster ends the session by
+    /// its timeout.
+    ///
+    /// # Errors
+    /// If the session has already ended.
+    pub async fn close(&self) -> Result<(), Error> {
+        match self.inner.client.get() {
+            Some(client) => Ok(client.close().await?),
+            None => Ok(()),
+        }
+    }
+}

@@ -1,0 +1,357 @@
+//! Methods that open the resources of Atomix. Each family has a feature.
+
+#[cfg(feature = "collections")]
+mod collections {
+    use atomix_collections::queue::QueueSettings;
+    use atomix_collections::{
+        DistributedMap, DistributedMultiMap, DistributedQueue, DistributedSet, DistributedTaskQueue,
+        MapError, QueueError, WatchEnd,
+    };
+    use atomix_resource::stream::StreamEnd;
+    use atomix_resource::{ResourceError, Sharing};
+    use serde::Serialize;
+    use serde::de::DeserializeOwned;
+
+    use crate::{Atomix, Error};
+
+    /// # Collections
+    impl Atomix {
+        /// Opens the [map](crate::collections::map) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn map<K, V>(&self, path: &str) -> Result<DistributedMap<K, V>, Error>
+        where
+            K: Serialize + DeserializeOwned,
+            V: Serialize + DeserializeOwned,
+        {
+            self.get(path).await
+        }
+
+        /// Opens the [set](crate::collections::set) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn set<T>(&self, path: &str) -> Result<DistributedSet<T>, Error> {
+            self.get(path).await
+        }
+
+        /// Opens the [multimap](crate::collections::multimap) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn multimap<K, V>(&self, path: &str) -> Result<DistributedMultiMap<K, V>, Error> {
+            self.get(path).await
+        }
+
+        /// Opens the [queue](crate::queue) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn queue<T>(&self, path: &str) -> Result<DistributedQueue<T>, Error> {
+            self.get(path).await
+        }
+
+        /// Opens the [task queue](crate::queue) at `path`, and creates it with these settings if there is
+        /// none.
+        ///
+        /// To change the settings of a queue that is in use, open it with [`Atomix::get`], and call
+        /// [`DistributedTaskQueue::configure`].
+        ///
+        /// # Errors
+        /// As [`Atomix::get`], and if it has other settings.
+        pub async fn task_queue<T>(
+            &self,
+            path: &str,
+            settings: QueueSettings,
+        ) -> Result<DistributedTaskQueue<T>, Error> {
+            self.open(path, &Some(settings), Sharing::Shared).await
+        }
+    }
+
+    impl From<QueueError> for Error {
+        fn from(error: QueueError) -> Self {
+            match error {
+                QueueError::Resource(error) => Error::Resource(error),
+                QueueError::Ended(end) => Error::StreamEnded(end),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<MapError> for Error {
+        fn from(error: MapError) -> Self {
+            match error {
+                MapError::Resource(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<WatchEnd> for Error {
+        fn from(end: WatchEnd) -> Self {
+            match end {
+                WatchEnd::Lagged => Error::StreamEnded(StreamEnd::Lagged),
+                WatchEnd::SessionEnded => Error::SessionEnded,
+                WatchEnd::Deleted => Error::Resource(ResourceError::Deleted),
+                WatchEnd::Undecodable => Error::Resource(ResourceError::Undecodable),
+                WatchEnd::Unread(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+}
+
+#[cfg(feature = "coordination")]
+mod coordination {
+    use atomix_coordination::shards::{DistributedShards, Layout, ShardsError};
+    use atomix_coordination::{
+        DistributedBarrier, DistributedCountDownLatch, DistributedLeaderElection, DistributedLock,
+        DistributedMembershipGroup, DistributedReadWriteLock, DistributedSemaphore, FenceError, GroupError,
+        LockError,
+    };
+    use atomix_resource::Sharing;
+    use serde::Serialize;
+    use serde::de::DeserializeOwned;
+
+    use crate::{Atomix, Error};
+
+    /// # Coordination
+    impl Atomix {
+        /// Opens the [lock](crate::coordination::lock) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn lock(&self, path: &str) -> Result<DistributedLock, Error> {
+            self.get(path).await
+        }
+
+        /// Opens the [election](crate::coordination::election) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn election(&self, path: &str) -> Result<DistributedLeaderElection, Error> {
+            self.get(path).await
+        }
+
+        /// Opens the [shards](crate::coordination::shards) at `path`, and creates them if there are none.
+        /// `layout` is their number, or [their names](Layout::names). Members have data of the type `M`.
+        ///
+        /// [`Atomix::get`] opens existing shards with the layout that they have.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`], and if they were created with another layout, unless the layout was
+        /// [set](DistributedShards::set_layout) since.
+        pub async fn shards<M>(
+            &self,
+            path: &str,
+            layout: impl Into<Layout>,
+        ) -> Result<DistributedShards<M>, Error> {
+            let layout = layout.into();
+            self.open_with(|session| DistributedShards::open(session, path, layout.clone())).await
+        }
+
+        /// Opens the [group](crate::coordination::group) at `path`, and creates it if there is none. Its
+        /// members have data of the type `M`.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn group<M>(&self, path: &str) -> Result<DistributedMembershipGroup<M>, Error>
+        where
+            M: Serialize + DeserializeOwned,
+        {
+            self.get(path).await
+        }
+
+        /// Opens the [read-write lock](crate::coordination::read_write_lock) at `path`, and creates it if
+        /// there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn read_write_lock(&self, path: &str) -> Result<DistributedReadWriteLock, Error> {
+            self.get(path).await
+        }
+
+        /// Opens the [semaphore](crate::coordination::semaphore) at `path`, and creates it with this number
+        /// of permits if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`], and if it was created with another number of permits, unless its number was
+        /// [set](DistributedSemaphore::set_permits) since.
+        pub async fn semaphore(&self, path: &str, permits: u32) -> Result<DistributedSemaphore, Error> {
+            self.open(path, &Some(permits), Sharing::Shared).await
+        }
+
+        /// Opens the semaphore at `path`, whatever its number of permits. If there is none, creates it with
+        /// this number.
+        ///
+        /// A release that changes the number starts with these two lines, while instances of the former
+        /// release still run:
+        ///
+        /// ```
+        /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
+        /// # let cluster = atomix::Cluster::dev(1).await?;
+        /// # let atomix = cluster.client().await?;
+        /// # let _former = atomix.semaphore("/downloads", 3).await?;
+        /// let downloads = atomix.semaphore_as_is("/downloads", 5).await?;
+        /// downloads.set_permits(5).await?;
+        /// # assert_eq!(downloads.available().await?, 5);
+        /// # Ok(()) }
+        /// ```
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn semaphore_as_is(&self, path: &str, permits: u32) -> Result<DistributedSemaphore, Error> {
+            self.open_with(|session| DistributedSemaphore::open_as_is(session, path, permits)).await
+        }
+
+        /// Opens the [barrier](crate::coordination::barrier) at `path`, and creates it for this number of
+        /// parties if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`], and if it has another number of parties.
+        pub async fn barrier(&self, path: &str, parties: u32) -> Result<DistributedBarrier, Error> {
+            self.open(path, &Some(parties), Sharing::Shared).await
+        }
+
+        /// Opens the [latch](crate::coordination::latch) at `path`, and creates it with this count if there
+        /// is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`], and if it was created with another count.
+        pub async fn latch(&self, path: &str, count: u64) -> Result<DistributedCountDownLatch, Error> {
+            self.open(path, &Some(count), Sharing::Shared).await
+        }
+    }
+
+    impl From<GroupError> for Error {
+        fn from(error: GroupError) -> Self {
+            match error {
+                GroupError::Resource(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<ShardsError> for Error {
+        fn from(error: ShardsError) -> Self {
+            match error {
+                ShardsError::Resource(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<FenceError> for Error {
+        fn from(refusal: FenceError) -> Self {
+            Error::with_effect_of(&refusal)
+        }
+    }
+
+    impl From<LockError> for Error {
+        fn from(error: LockError) -> Self {
+            match error {
+                LockError::Resource(error) => Error::Resource(error),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+}
+
+#[cfg(feature = "messaging")]
+mod messaging {
+    use atomix_messaging::{BusError, DistributedMessageBus, DistributedTopic, MessageError};
+    use atomix_resource::ResourceError;
+    use serde::Serialize;
+    use serde::de::DeserializeOwned;
+
+    use crate::{Atomix, Error};
+
+    /// # Messaging
+    impl Atomix {
+        /// Opens the [topic](crate::messaging::topic) at `path`, and creates it if there is none. Its
+        /// messages have the type `T`.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn topic<T>(&self, path: &str) -> Result<DistributedTopic<T>, Error>
+        where
+            T: Serialize + DeserializeOwned,
+        {
+            self.get(path).await
+        }
+
+        /// Opens the [message bus](crate::messaging::bus) at `path`, and creates it if there is none. Clients
+        /// of the bus connect to each other over the transport of this client.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn bus(&self, path: &str) -> Result<DistributedMessageBus, Error> {
+            let session = self.session().await?;
+            Ok(DistributedMessageBus::find_on(self.host(), &session, path, self.transport()).await?)
+        }
+    }
+
+    impl From<BusError> for Error {
+        fn from(error: BusError) -> Self {
+            match error {
+                BusError::Resource(error) => Error::Resource(error),
+                BusError::UnreadableAnswer(_) => Error::Resource(ResourceError::Undecodable),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+
+    impl From<MessageError> for Error {
+        fn from(error: MessageError) -> Self {
+            match error {
+                MessageError::Ended(end) => Error::StreamEnded(end),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+}
+
+#[cfg(feature = "variables")]
+mod variables {
+    use atomix_variables::{DistributedIdGenerator, DistributedLong, DistributedValue, ValueError};
+
+    use crate::{Atomix, Error};
+
+    /// # Variables
+    impl Atomix {
+        /// Opens the [value](crate::variables::value) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn value<T>(&self, path: &str) -> Result<DistributedValue<T>, Error> {
+            self.get(path).await
+        }
+
+        /// Opens the [long](crate::variables::long) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn long(&self, path: &str) -> Result<DistributedLong, Error> {
+            self.get(path).await
+        }
+
+        /// Opens the [id generator](crate::variables::ids) at `path`, and creates it if there is none.
+        ///
+        /// # Errors
+        /// As [`Atomix::get`].
+        pub async fn ids(&self, path: &str) -> Result<DistributedIdGenerator, Error> {
+            self.get(path).await
+        }
+    }
+
+    impl From<ValueError> for Error {
+        fn from(error: ValueError) -> Self {
+            match error {
+                ValueError::Resource(error) => Error::Resource(error),
+                ValueError::Ended(end) => Error::StreamEnded(end),
+                other => Error::with_effect_of(&other),
+            }
+        }
+    }
+}
