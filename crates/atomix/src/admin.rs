@@ -1,6 +1,13 @@
-//! Changes of the members and of the leader, as `atomix member` makes them.
+//! The status of servers, their limits, and changes of the members and of the leader.
 //!
-//! A request goes to the leader, and needs no session. [`ManageAction`] lists the requests.
+//! | to | use |
+//! |---|---|
+//! | read the [`Status`] of a server, as `atomix status` does | [`cluster_status`]; with TLS or a token, [`cluster_status_over`] |
+//! | change the members or the leader, as `atomix member` does | [`manage`]; with TLS or a token, [`manage_over`] |
+//! | set a quota, or limit each client | [`Limit`], with [`ReplicaBuilder::limit`](crate::ReplicaBuilder::limit) |
+//! | reach all members through one tunnel or load balancer | [`with_relays`] |
+//!
+//! These requests need no session. [`ManageAction`] lists the possible changes.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -10,11 +17,21 @@ use std::time::Duration;
 use atomix_transport::Transport;
 use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::{Error, IntoAddresses, Member, MemberKind};
+use crate::{Error, IntoAddresses};
 
+pub use atomix_client::{Limit, StatusLink};
 pub use atomix_protocol::change::{Change, ChangeRefused, NewMember, Plan, Tolerance, TransferRefused};
 pub use atomix_protocol::client::{ManageAction, ManageOutcome};
-pub use atomix_protocol::member::Configuration;
+pub use atomix_protocol::member::{Configuration, Member, MemberKind};
+pub use atomix_protocol::status::{Counters, Status};
+pub use atomix_protocol::{ClusterId, Incarnation, Index, ServerId, Term};
+
+pub use crate::credentials::new_token;
+pub use crate::error::DirectoryProblem;
+pub use crate::relays::{newcomer_status_through, with_relays};
+#[cfg(feature = "tcp")]
+pub use crate::status::cluster_status;
+pub use crate::status::{cluster_counters_over, cluster_status_over};
 
 /// Maximum wait for the resolver.
 const RESOLVING: Duration = Duration::from_secs(2);
@@ -62,7 +79,7 @@ pub async fn manage_over<A>(
 pub async fn manage_cluster_over<A>(
     transport: Arc<dyn Transport>,
     servers: impl IntoAddresses<A>,
-    cluster: crate::ClusterId,
+    cluster: ClusterId,
     action: ManageAction,
     timeout: Duration,
 ) -> Result<ManageOutcome, Error> {
@@ -132,7 +149,6 @@ async fn resolve(address: String) -> BTreeSet<SocketAddr> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::{Incarnation, ServerId};
 
     #[tokio::test]
     async fn an_address_finds_its_members_under_any_name() {
