@@ -42,6 +42,83 @@ use atomix_storage::StorageError;
 ///
 /// assert_eq!(advice(&ResourceError::Undecodable.into()), "do not repeat it");
 /// ```
+///
+/// # Your own error type
+///
+/// A handle returns an error of its own, such as `MapError`, and a transaction returns [`TransactionError`].
+/// Because `?` converts only once, `From<atomix::Error>` alone fits neither. Write one generic conversion
+/// instead. Your type then fits `?` on every call, and also [`try_run`](crate::Transaction::try_run):
+///
+/// ```
+/// # #[cfg(all(unix, feature = "tcp", feature = "collections"))]
+/// # #[tokio::main(flavor = "current_thread")]
+/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+/// use atomix::{DistributedMap, Transaction};
+///
+/// #[derive(Debug, thiserror::Error)]
+/// enum ShopError {
+///     #[error("sold out")]
+///     SoldOut,
+///     #[error(transparent)]
+///     Atomix(atomix::Error), // without `#[from]`
+/// }
+///
+/// impl<E: Into<atomix::Error>> From<E> for ShopError {
+///     fn from(error: E) -> Self {
+///         ShopError::Atomix(error.into())
+///     }
+/// }
+///
+/// async fn restock(stock: &DistributedMap<String, u32>, item: &str) -> Result<(), ShopError> {
+///     stock.put(item, &1).await?;
+///     Ok(())
+/// }
+///
+/// async fn sell(stock: &DistributedMap<String, u32>, item: &str) -> Result<(), ShopError> {
+///     Transaction::try_run(async |txn| {
+///         let count = stock.within(&txn).get(item).await?.unwrap_or(0);
+///         if count == 0 {
+///             return Err(ShopError::SoldOut);
+///         }
+///         stock.within(&txn).put(item, &(count - 1));
+///         Ok(())
+///     })
+///     .await
+/// }
+///
+/// # let cluster = atomix::Cluster::dev(1).await?;
+/// # let atomix = cluster.client().await?;
+/// let stock = atomix.map("/stock").await?;
+/// restock(&stock, "apples").await?;
+/// sell(&stock, "apples").await?;
+/// assert!(matches!(sell(&stock, "apples").await, Err(ShopError::SoldOut)));
+/// # Ok(cluster.shutdown().await?) }
+/// # #[cfg(not(all(unix, feature = "tcp", feature = "collections")))]
+/// # fn main() {}
+/// ```
+///
+/// If your type also converts from another crate's error, such as `std::io::Error`, the compiler refuses the
+/// generic conversion as a conflicting implementation (E0119). In that case, write one conversion for each error
+/// that your calls return. `try_run` and the reads in its closure need only this one:
+///
+/// ```
+/// #[derive(Debug, thiserror::Error)]
+/// enum ShopError {
+///     #[error(transparent)]
+///     Io(#[from] std::io::Error),
+///     #[error(transparent)]
+///     Atomix(#[from] atomix::Error),
+/// }
+///
+/// impl From<atomix::TransactionError> for ShopError {
+///     fn from(error: atomix::TransactionError) -> Self {
+///         ShopError::Atomix(error.into())
+///     }
+/// }
+/// ```
+///
+/// For a single call, `.map_err(atomix::Error::from)?` is shorter. `anyhow::Error` and
+/// `Box<dyn std::error::Error + Send + Sync>` need no conversion.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
