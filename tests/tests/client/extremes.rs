@@ -223,7 +223,7 @@ async fn a_state_that_shallow_commands_made_deep_is_backed_up_restored_and_delet
     assert!(whole.is_err_and(|error| error.to_string().contains("deep")));
     // The server takes a snapshot for the backup, and starts from it.
     let place = tempfile::tempdir().unwrap();
-    scene.client.back_up(place.path().join("backup")).await.unwrap();
+    scene.client.save_backup(place.path().join("backup")).await.unwrap();
     let Scene { replica, directory, .. } = scene;
     let address = replica.address().to_string();
     replica.shutdown().await.unwrap();

@@ -65,8 +65,8 @@ async fn each_backup_of_one_client_has_all_earlier_writes() {
     let cluster = on_disk(1, folder.path()).await;
     let atomix = cluster.client().await.expect("connected");
     let map: DistributedMap<String, u32> = atomix.map("/map").await.expect("opens");
-    let first = atomix.back_up(folder.path().join("backup")).await.expect("a backup");
+    let first = atomix.save_backup(folder.path().join("backup")).await.expect("a backup").index();
     map.put("later", &1).await.expect("done");
-    let second = atomix.back_up(folder.path().join("backup")).await.expect("a backup");
+    let second = atomix.save_backup(folder.path().join("backup")).await.expect("a backup").index();
     assert!(second > first, "the second backup ends at {second} too");
 }

@@ -37,7 +37,7 @@ use crate::{Error, join};
 /// | follow the [session](crate#sessions) | [`states`](Atomix::states), [`session_end`](Atomix::session_end) |
 /// | see other clients, holders and waiters | [`sessions`](Atomix::sessions), [`participants`](Atomix::participants) |
 /// | take a lock away, or end a session | [`revoke`](Atomix::revoke), [`end_session`](Atomix::end_session) |
-/// | operate the cluster | [`doctor`](Atomix::doctor), [`permissions`](Atomix::permissions), [`back_up`](Atomix::back_up) |
+/// | operate the cluster | [`doctor`](Atomix::doctor), [`permissions`](Atomix::permissions), [`save_backup`](Atomix::save_backup) |
 ///
 /// The session closes when the last clone and the last handle are dropped. Call [`Atomix::close`] before the
 /// program exits. Otherwise other clients may wait for its locks until the session timeout.

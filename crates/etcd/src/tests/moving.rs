@@ -92,7 +92,7 @@ async fn after_a_restore_the_revision_is_above_all_that_were_lost() {
     let (backup, restored) = (folder.path().join("backup"), folder.path().join("new"));
     let (old, door) = server(&folder.path().join("old")).await;
     door.etcd.put("a", "saved").await;
-    old.atomix().back_up(&backup).await.unwrap();
+    old.atomix().save_backup(&backup).await.unwrap();
     let lost = door.etcd.put("a", "lost").await;
 
     atomix::restore(&backup, &restored, register).unwrap();

@@ -211,7 +211,7 @@ async fn a_cluster_from_a_backup_serves_no_session_of_the_old_one() {
     http.with("atomix-session", id).put(LOCK, "").await.ok();
     let folder = tempfile::tempdir().unwrap();
     let (file, data) = (folder.path().join("backup"), folder.path().join("data"));
-    atomix.back_up(&file).await.unwrap();
+    atomix.save_backup(&file).await.unwrap();
     atomix::restore(&file, &data, |registry| registry).unwrap();
     let address = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().to_string();
     let replica = atomix::Replica::builder(&*address).data_dir(&data).bootstrap([&*address]).await.unwrap();

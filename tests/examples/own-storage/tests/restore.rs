@@ -35,7 +35,7 @@ async fn a_restored_instance_and_two_empty_ones_become_three_voters() {
     let replica = start(&old, &address[0], &address).await;
     let hall: DistributedHall = replica.atomix().get("/hall").await.unwrap();
     assert!(hall.hold(7).await.unwrap() && hall.buy(7, "Ada".into()).await.unwrap());
-    replica.atomix().back_up(&backup).await.unwrap();
+    replica.atomix().save_backup(&backup).await.unwrap();
     replica.shutdown().await.unwrap();
     let found = check(File::open(&backup).unwrap(), |kinds| kinds);
     assert_eq!(found, Ok(Checked::UnknownKinds(vec!["theatre/hall".into()])));
