@@ -38,11 +38,11 @@ const RESOLVING: Duration = Duration::from_secs(2);
 
 /// Asks the leader to plan or make a change of the members, or to hand leadership over.
 ///
-/// The call searches the leader over TCP: at the given addresses, and at those that the servers name. It
+/// The call looks for the leader over TCP, at the given addresses and at those that the servers name, and
 /// waits for the answer for at most `timeout`.
 ///
-/// A request whose answer is lost is not repeated, and returns [`ManageOutcome::Unknown`]. The configuration
-/// then shows whether it was done.
+/// If the answer is lost, the call does not retry, and returns [`ManageOutcome::Unknown`]. Read the leader's
+/// [`Status`] to see whether the change was made.
 ///
 /// # Errors
 /// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed.
@@ -56,7 +56,8 @@ pub async fn manage<A>(
     manage_over(crate::credentials::default_transport()?, servers, action, timeout).await
 }
 
-/// Sends a request to the leader as `manage` does, over TLS or another transport.
+/// Prefer this to `manage` when the cluster needs TLS, a token or a custom transport.
+/// [`Credentials`](crate::Credentials) makes the transport.
 ///
 /// # Errors
 /// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed.
@@ -71,8 +72,8 @@ pub async fn manage_over<A>(
     Ok(atomix_client::manage(transport, &servers, action, timeout).await?)
 }
 
-/// Does the same as [`manage_over`], but only a server of this cluster gets the request. Use it for addresses
-/// that servers have named: behind a tunnel, they may lead to another cluster.
+/// Prefer this to [`manage_over`] for addresses that servers have reported, because behind a tunnel such an
+/// address may lead to another cluster. Only a server of `cluster` gets the request.
 ///
 /// # Errors
 /// Those of [`manage_over`].
@@ -87,7 +88,7 @@ pub async fn manage_cluster_over<A>(
     Ok(atomix_client::manage_cluster(transport, &servers, cluster, action, timeout).await?)
 }
 
-/// Returns the members that an address stands for. No server is asked, so they may be down.
+/// Returns the members that have this address. No server is asked, so the members may be down.
 ///
 /// If no member has this very address, the call compares the socket addresses to which the names resolve.
 /// So `localhost:8701` finds the member at `127.0.0.1:8701`, and a name with several addresses may find

@@ -14,7 +14,7 @@ use crate::Error;
 
 /// Certificates and a token, for functions that take a transport.
 ///
-/// The builders of clients and replicas take both directly.
+/// A client or a replica needs no `Credentials`, because the builders have `tls` and `token` themselves.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -72,7 +72,7 @@ impl Credentials {
         self
     }
 
-    /// Shows a token to servers.
+    /// Authenticates with an access token.
     pub fn token(mut self, token: AccessToken) -> Self {
         self.token = Some(token);
         self
@@ -93,13 +93,13 @@ impl Credentials {
         Ok(name.map(|name| ExpectedName { name, accepts_unnamed: false }))
     }
 
-    /// Uses another transport than TCP.
+    /// Replaces TCP with a custom transport.
     pub fn over(mut self, transport: Arc<dyn Transport>) -> Self {
         self.inner = Some(OwnTransport(transport));
         self
     }
 
-    /// Returns a transport that shows these credentials.
+    /// Returns a transport that authenticates with these credentials.
     ///
     /// # Errors
     /// [`Error::Settings`] if a certificate, a key or the cluster's name can't be used.
@@ -143,7 +143,8 @@ impl Credentials {
     }
 }
 
-/// Draws a token for [`DistributedPermissions::add_token`](crate::DistributedPermissions::add_token).
+/// Generates a random token for
+/// [`DistributedPermissions::add_token`](crate::DistributedPermissions::add_token).
 ///
 /// # Errors
 /// If the operating system provides no random numbers.

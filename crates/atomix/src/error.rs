@@ -19,15 +19,15 @@ use atomix_storage::StorageError;
 
 /// Any error of a client, a handle or an embedded server.
 ///
-/// The errors of all handles convert to it with `?`. The conversion keeps their [`Effect`], which tells what
-/// to do next:
+/// `?` converts the errors of all handles to this type, and can also convert them to [your own error
+/// type](#your-own-error-type). The conversion keeps the [`Effect`], which tells what to do next:
 ///
 /// - [*Not done*](Error::is_not_done): the call has changed nothing, and never will. It is safe to repeat.
 /// - [*Unknown*](Error::is_unknown): the call may have taken effect, or may yet. After a write, a
 ///   linearizable read by the same client settles the question.
 /// - *Done*: the call has taken effect, and only its result is missing.
 ///
-/// To decide whether to repeat a call, use the effect, and not the variant.
+/// To decide whether to retry a call, use the effect, and not the variant.
 ///
 /// ```
 /// use atomix::{Effect, Error, HasEffect, ResourceError};
@@ -292,24 +292,25 @@ impl HasEffect for Error {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DirectoryProblem {
-    /// Another process uses it.
+    /// Another process uses the directory.
     InUse,
-    /// It can't be created, opened or written.
+    /// The directory can't be created, opened or written.
     Unusable,
-    /// The system refused to read or to write a file in it.
+    /// The operating system failed to read or write a file in the directory.
     Failing,
-    /// Its contents are corrupt, and no server can start with it. An empty directory can join as a new
+    /// The data is corrupt, so the server can't start. With an empty directory, the server can join as a new
     /// member.
     Corrupt,
-    /// Its log is corrupt, and its server is the only voter. So no other server can restore the lost entries.
+    /// The log is corrupt, and this server is the only voter, so no other server can restore the lost
+    /// entries.
     Irreparable,
-    /// It contains files of another program.
+    /// The directory contains files of another program.
     Foreign,
-    /// It is intact, but another version of Atomix wrote it in a format that this version can't read.
+    /// The data is intact, but has the format of another version of Atomix, which this version can't read.
     OtherVersion,
-    /// It belongs to another cluster than the servers listed.
+    /// The directory belongs to another cluster than the listed servers.
     OtherCluster,
-    /// It is intact, but this program can't read the state of a resource in it.
+    /// The data is intact, but this program can't decode the state of one of the resources.
     Unreadable,
 }
 

@@ -24,8 +24,8 @@ pub use atomix_storage_file::inspect::{
 
 use crate::{Error, Index};
 
-/// Opens a data directory for reading. It needs no permission to write, and changes nothing. No server can
-/// start in the directory while the result exists.
+/// Opens a data directory read-only, so the call needs no permission to write. No server can start in the
+/// directory until the result is dropped.
 ///
 /// # Errors
 /// [`Error::DataDirectory`] if a server uses the directory, if it can't be read, or if it has no files of a

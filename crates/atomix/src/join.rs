@@ -12,11 +12,11 @@ use tokio::task::coop;
 
 /// Waits for a call, in a program without async code.
 ///
-/// It works for all calls of Atomix whose error type can contain a [`ResourceError`]. Futures without an
-/// error have [a `join` of their own](atomix_resource::Joinable).
+/// `join` takes the place of `.await` for all calls of Atomix whose error type can contain a
+/// [`ResourceError`]. Futures without an error have [a `join` of their own](atomix_resource::Joinable).
 ///
-/// When a client that was connected with `join` is dropped, or one of its guards, the thread waits a moment
-/// until the release has left. So a program frees its locks when `main` returns.
+/// If a client was connected with `join`, dropping the client or one of its guards blocks briefly, until the
+/// release is sent. So a program frees its locks when `main` returns.
 ///
 /// ```no_run
 /// use atomix::{Atomix, Join};
@@ -30,9 +30,11 @@ use tokio::task::coop;
 /// }
 /// ```
 pub trait Join<T, E>: Future<Output = Result<T, E>> + Sized {
-    /// Blocks this thread until the future is ready. The first call starts a thread that drives all clients
-    /// that were connected with `join`. It also starts a thread for each core. Those run the tasks that the future
-    /// spawns, such as the handlers of `run_spawned`, so a task that computes delays no keep-alive.
+    /// Blocks this thread until the future is ready.
+    ///
+    /// The first call starts one thread that drives all clients that were connected with `join`, and a worker
+    /// thread for each core. The workers run the tasks that the future spawns, such as the handlers of
+    /// `run_spawned`, so a busy task delays no keep-alive.
     ///
     /// # Errors
     /// The errors of the call. [`ResourceError::Unknown`] in async code, because blocking would stop other

@@ -58,7 +58,7 @@ pub struct SessionDetails {
 pub struct Wait {
     /// The request.
     pub request: Participant,
-    /// The holders, then the earlier waiters, at most ten in all. It has no entry of this client.
+    /// The holders, then the earlier waiters, at most ten in all. This client's own entries are left out.
     pub ahead: Vec<Participant>,
 }
 
@@ -68,8 +68,8 @@ const TOO_OLD: ResourceError = ResourceError::NotUnderstood { kind: "list of cli
 impl Atomix {
     /// Returns the open sessions in the order of their ids, this client's among them.
     ///
-    /// In a cluster with rules, only a client with the right `manage` at `/` sees all sessions. Another one
-    /// sees those of its own name.
+    /// In a cluster with permission rules, only a client with the right `manage` at `/` sees all sessions.
+    /// Any other client sees only the sessions that have authenticated with the same name.
     ///
     /// # Errors
     /// If the cluster can't be reached, or its leader has an earlier version.
@@ -77,7 +77,7 @@ impl Atomix {
         self.sessions_between(SessionId(0), SessionId(u64::MAX)).await
     }
 
-    /// Returns whether [`Atomix::sessions`] has the sessions of other names too.
+    /// Returns whether this client may see the sessions of all clients in [`Atomix::sessions`].
     ///
     /// # Errors
     /// As [`Atomix::sessions`].
@@ -110,7 +110,7 @@ impl Atomix {
         self.select(Selection::Below(folder(under)?)).await
     }
 
-    /// As [`Atomix::participants`], but only for the resource at `path`.
+    /// Returns the holders and waiters of the resource at `path`, without those of resources below it.
     ///
     /// # Errors
     /// As [`Atomix::participants`].
@@ -128,8 +128,8 @@ impl Atomix {
         Ok(found.pop().map(|request| Wait { request, ahead: found }))
     }
 
-    /// Returns up to ten watchers of the resource at `path` that have owed an acknowledgement for 300 ms or
-    /// more. An atomic publication waits for them, and so does a member that joins a group.
+    /// Returns up to ten watchers of the resource at `path` that have left an event unacknowledged for 300 ms
+    /// or more. Such a watcher delays an atomic publication to a topic, or a member that joins a group.
     ///
     /// # Errors
     /// As [`Atomix::participants`].

@@ -12,8 +12,8 @@ use crate::{Address, Error, IntoAddresses, Status};
 /// If a member's address fails, leads to another cluster, or is silent for 250 ms, one of `servers` relays
 /// the connection. The member sees the certificate and the token of `transport`.
 ///
-/// Only requests to single servers need it. Sessions, backups and changes of the members find a relay by
-/// themselves.
+/// Only requests to a particular server, such as for its status, need this transport. Sessions, backups and
+/// changes of the members find a relay by themselves.
 ///
 /// ```no_run
 /// use atomix::{Credentials, cluster_status_over, with_relays};

@@ -17,7 +17,8 @@ pub async fn cluster_status(address: impl Into<Address>) -> Result<Status, Error
     cluster_status_over(crate::credentials::default_transport()?, address).await
 }
 
-/// Returns the status of one server, over TLS or another transport.
+/// Returns the status of one server that needs TLS, a token or a custom transport.
+/// [`Credentials`](crate::Credentials) makes the transport.
 ///
 /// # Errors
 /// [`Error::Unreachable`] if the server does not answer within 5 s.

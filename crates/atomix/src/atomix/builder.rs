@@ -15,7 +15,8 @@ use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 
 /// Settings of a client: timeouts, credentials, and recovery after a lost session.
 ///
-/// Begin with [`Atomix::builder`], and end with [`connect`](AtomixBuilder::connect).
+/// Begin with [`Atomix::builder`], and end with [`connect`](AtomixBuilder::connect). A service also calls
+/// [`recover`](AtomixBuilder::recover). The other defaults suit most programs.
 #[derive(Clone)]
 #[must_use]
 pub struct AtomixBuilder {
@@ -25,8 +26,8 @@ pub struct AtomixBuilder {
 
 /// # Everyday settings
 impl AtomixBuilder {
-    /// Opens a new session when the last one has ended, for example after a network failure. The program's
-    /// resources go on in it:
+    /// Lets the client open a new session when the last one has ended, for example after a network failure.
+    /// Set this in every long-running service. The program's handles work again in the new session:
     ///
     /// - Nothing is sent twice. Pending operations end as *not done* or *unknown*. Calls between two sessions
     ///   end as *not done*, unless they [wait](AtomixBuilder::wait_for_recovery).
@@ -62,8 +63,9 @@ impl AtomixBuilder {
         self
     }
 
-    /// Connects only to servers that have this cluster name, so that a wrong or stale address leads to no other
-    /// cluster. Name the servers first. By default the client takes any cluster.
+    /// Connects only to servers that have this cluster name. For example, a staging client with a stale
+    /// address then can't write to production. Give the servers their name before the clients. By default the
+    /// client accepts any cluster.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().cluster_name("shop-production");
@@ -73,8 +75,8 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets a text that [operators see](crate::overview) with this client's sessions, beside its program, host
-    /// and process id. They see the first 200 bytes. The label gives no rights.
+    /// Sets a text that [operators see](crate::overview) with this client's sessions, beside the program,
+    /// host and process id. Only the first 200 bytes are shown. The label gives no rights.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().label("invoices, shard 3");
@@ -121,7 +123,7 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets the token by which the cluster knows this client. Without TLS, it travels in the clear.
+    /// Sets the access token that authenticates this client. Without TLS, the token is sent unencrypted.
     pub fn token(mut self, token: AccessToken) -> Self {
         self.credentials = self.credentials.token(token);
         self
@@ -139,24 +141,25 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets the maximum wait of [`AtomixBuilder::connect`].
+    /// Sets the timeout of [`AtomixBuilder::connect`], 10 seconds by default.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.connect_timeout = timeout;
         self
     }
 
-    /// Sets the maximum wait for an operation. After that, a command ends as *unknown*, and a query as timed
-    /// out. A command that still waits for its turn is *not done*.
+    /// Sets the timeout of each operation, 30 seconds by default. After the timeout, a write ends as
+    /// *unknown*, and a read as timed out. A write that is still queued in the client ends as *not done*.
     pub fn operation_timeout(mut self, timeout: Duration) -> Self {
         self.options.operation_timeout = Some(timeout);
         self
     }
 
-    /// Sets how many bytes of calls may wait for their turn, 1 GiB by default. Each call counts its encoded
-    /// arguments and 256 bytes.
+    /// Limits the bytes of calls that are queued in the client under backpressure, to 1 GiB by default. Each
+    /// call counts as its encoded arguments plus 256 bytes.
     ///
-    /// Beyond the limit, calls end as [`NotDone::Busy`](crate::NotDone::Busy). With zero, they do so as soon
-    /// as 1,024 are in flight. What the library sends by itself, such as a release, always waits.
+    /// Beyond the limit, calls fail with [`NotDone::Busy`](crate::NotDone::Busy). With a limit of zero, they
+    /// fail as soon as 1,024 calls are in flight. The library's own requests, such as the release of a lock,
+    /// are always queued.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().waiting_bytes(16 << 20);
@@ -181,16 +184,19 @@ impl AtomixBuilder {
 
 /// # Other ways to recover
 impl AtomixBuilder {
-    /// As [`AtomixBuilder::recover`], and calls between two sessions wait for the next one, within the [time
-    /// limit of an operation](AtomixBuilder::operation_timeout). Reads and writes keep their order. Calls
-    /// that begin something in the session, such as a watch or the wait for a lock, follow them.
+    /// Prefer this to [`recover`](AtomixBuilder::recover) when calls should wait during a recovery instead of
+    /// failing, as in a batch job. This setting includes `recover`.
     ///
-    /// A call also goes on if the last session has ended before it was sent. A command that was sent still
-    /// ends as *unknown*.
+    /// A call between two sessions waits for the next session, within the [operation
+    /// timeout](AtomixBuilder::operation_timeout). Reads and writes keep their order. Calls that begin
+    /// something in the session, such as a watch or a lock request, are sent after the reads and writes.
+    ///
+    /// A call that was still unsent when the session ended also waits. A command that was already sent ends
+    /// as *unknown*.
     ///
     /// Locks still protect writes. A fenced command ends with its session, and so does each command that is
-    /// made while the client holds a guard. If a lost guard holds up the recovery for a second, all calls end
-    /// with an error that names it.
+    /// made while the client holds a guard. If a lost guard delays the recovery for a second, all calls fail
+    /// with an error that names the guard.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().wait_for_recovery();
@@ -200,8 +206,9 @@ impl AtomixBuilder {
         self.recover()
     }
 
-    /// As [`AtomixBuilder::recover`], and the next session opens while the program still holds guards of the
-    /// last one. One long download then stops no other handler of a service.
+    /// Prefer this to [`recover`](AtomixBuilder::recover) when a task that keeps a lost guard, such as a long
+    /// download, must not block the rest of a service. This setting includes `recover`, and the next session
+    /// opens without waiting for the program to drop its guards.
     ///
     /// The guards are lost all the same. But the plain writes of their holder succeed again in the new
     /// session. So write through `fenced` handles where a lock must protect the data.
@@ -234,8 +241,8 @@ impl AtomixBuilder {
     /// Reports the program, host, process id and version of `caller` instead of those of this process. Fields
     /// that `caller` leaves empty are not reported. The label comes from [`AtomixBuilder::label`].
     ///
-    /// A gateway needs this, because an operator may stop the process that a holder reports. The clients of a
-    /// [`Reception`](crate::guests::Reception) report no process without it.
+    /// A gateway needs this setting, because an operator may stop the process that is listed as a lock's
+    /// holder. By default, the clients of a [`Reception`](crate::guests::Reception) report no process.
     ///
     /// ```
     /// let mut caller = atomix::overview::Introduction::default();
@@ -248,13 +255,13 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets another transport than TCP.
+    /// Replaces TCP with a custom transport.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.credentials = self.credentials.over(transport);
         self
     }
 
-    /// Sets another clock and other random numbers than those of the operating system.
+    /// Replaces the operating system's clock and random numbers, for example in a simulation.
     pub fn host(mut self, host: Arc<dyn Host>) -> Self {
         self.options.host = host;
         self

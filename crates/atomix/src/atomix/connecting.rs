@@ -7,13 +7,26 @@ use crate::{Atomix, AtomixBuilder, Credentials, Error, IntoAddresses};
 
 /// # Connecting and closing
 impl Atomix {
-    /// Returns a builder for a client with other settings.
+    /// Returns a builder for a client. A service sets [`recover`](AtomixBuilder::recover), so that its client
+    /// works again after an outage that outlasts the session.
+    ///
+    /// ```no_run
+    /// # async fn example() -> Result<(), atomix::Error> {
+    /// use atomix::Atomix;
+    ///
+    /// let atomix = Atomix::builder().recover().connect(["db1:8701", "db2:8701", "db3:8701"]).await?;
+    /// # Ok(())
+    /// # }
+    /// ```
     pub fn builder() -> AtomixBuilder {
         AtomixBuilder { options: ClientOptions::new::<Address>([]), credentials: Credentials::new() }
     }
 
-    /// Connects with default settings, over TCP. Returns once the session is open. `servers` is one address,
-    /// or a list.
+    /// Connects a script or a short job, whose client may end with its session. A service uses
+    /// [`Atomix::builder`] with [`recover`](AtomixBuilder::recover) instead.
+    ///
+    /// The client has the default settings, and uses TCP. `servers` is one address, or a list. The call
+    /// returns once the session is open.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -32,9 +45,9 @@ impl Atomix {
         Self::builder().connect(servers).await
     }
 
-    /// Closes the session after all submitted operations are answered. Later operations are refused. If the
-    /// cluster makes no progress for a session timeout, the call returns, and the cluster ends the session by
-    /// its timeout.
+    /// Closes the session, and so releases the client's locks, after all submitted operations are answered.
+    /// Later operations are refused. If the cluster makes no progress for a session timeout, the call
+    /// returns, and the cluster lets the session expire.
     ///
     /// # Errors
     /// If the session has already ended.

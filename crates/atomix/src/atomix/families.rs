@@ -44,7 +44,8 @@ mod collections {
             self.get(path).await
         }
 
-        /// Opens the [queue](crate::queue) at `path`, and creates it if there is none.
+        /// Opens the [queue](crate::queue) at `path`, for items that your own loop takes out, and creates the
+        /// queue if there is none. For jobs that workers run and retry, use [`Atomix::task_queue`].
         ///
         /// # Errors
         /// As [`Atomix::get`].
@@ -59,7 +60,7 @@ mod collections {
         /// [`DistributedTaskQueue::configure`].
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if it has other settings.
+        /// As [`Atomix::get`], and if the queue exists with other settings.
         pub async fn task_queue<T>(
             &self,
             path: &str,
@@ -140,7 +141,7 @@ mod coordination {
         /// [`Atomix::get`] opens existing shards with the layout that they have.
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if they were created with another layout, unless the layout was
+        /// As [`Atomix::get`], and if the shards were created with another layout, unless the layout was
         /// [set](DistributedShards::set_layout) since.
         pub async fn shards<M>(
             &self,
@@ -176,17 +177,16 @@ mod coordination {
         /// of permits if there is none.
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if it was created with another number of permits, unless its number was
-        /// [set](DistributedSemaphore::set_permits) since.
+        /// As [`Atomix::get`], and if the semaphore was created with another number of permits, unless the
+        /// number was [set](DistributedSemaphore::set_permits) since.
         pub async fn semaphore(&self, path: &str, permits: u32) -> Result<DistributedSemaphore, Error> {
             self.open(path, &Some(permits), Sharing::Shared).await
         }
 
-        /// Opens the semaphore at `path`, whatever its number of permits. If there is none, creates it with
-        /// this number.
+        /// Prefer this to [`Atomix::semaphore`] in a release that changes the number of permits. The call
+        /// opens an existing semaphore with any number, and uses `permits` only to create a missing one.
         ///
-        /// A release that changes the number starts with these two lines, while instances of the former
-        /// release still run:
+        /// The new release starts with these two lines, while instances of the former release still run:
         ///
         /// ```
         /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -209,7 +209,7 @@ mod coordination {
         /// parties if there is none.
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if it has another number of parties.
+        /// As [`Atomix::get`], and if the barrier exists with another number of parties.
         pub async fn barrier(&self, path: &str, parties: u32) -> Result<DistributedBarrier, Error> {
             self.open(path, &Some(parties), Sharing::Shared).await
         }
@@ -218,7 +218,7 @@ mod coordination {
         /// is none.
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if it was created with another count.
+        /// As [`Atomix::get`], and if the latch was created with another count.
         pub async fn latch(&self, path: &str, count: u64) -> Result<DistributedCountDownLatch, Error> {
             self.open(path, &Some(count), Sharing::Shared).await
         }

@@ -25,9 +25,9 @@ use crate::{Error, join};
 
 /// A client of a cluster: it opens resources, and keeps their session alive.
 ///
-/// Get one from [`Atomix::connect`], from [`Atomix::builder`], or from a [`Replica`](crate::Replica) or
-/// [`Cluster`](crate::Cluster) in this process. A process usually needs only one. Clones are cheap, and share
-/// the session.
+/// A service gets its client from [`Atomix::builder`], or from a [`Replica`](crate::Replica) in the same
+/// process. A test gets one from a [`Cluster`](crate::Cluster). A process usually needs only one client,
+/// because clones are cheap and share the session.
 ///
 /// | to | call |
 /// |---|---|
@@ -40,7 +40,7 @@ use crate::{Error, join};
 /// | operate the cluster | [`doctor`](Atomix::doctor), [`permissions`](Atomix::permissions), [`save_backup`](Atomix::save_backup) |
 ///
 /// The session closes when the last clone and the last handle are dropped. Call [`Atomix::close`] before the
-/// program exits. Otherwise other clients may wait for its locks until the session timeout.
+/// program exits. Otherwise other clients may wait for this client's locks until the session timeout.
 #[derive(Clone)]
 pub struct Atomix {
     inner: Arc<Inner>,

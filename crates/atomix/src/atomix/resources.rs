@@ -13,8 +13,11 @@ use crate::{Atomix, DistributedPermissions, Error};
 
 /// # Opening a resource of any kind
 impl Atomix {
-    /// Opens the resource at `path`. If there is none, creates it with the default configuration. All calls
-    /// of one session share one instance.
+    /// Opens the resource at `path`, for example one of your own kind. The type of the handle selects the
+    /// kind. A missing resource is created with the default configuration.
+    ///
+    /// All handles that one session gets for a path share one *instance*, so the resource sees them as one
+    /// user.
     ///
     /// # Errors
     /// If the path is malformed or has a resource of another kind, or the cluster can't be reached.
@@ -25,7 +28,9 @@ impl Atomix {
         self.open(path, &Default::default(), Sharing::Shared).await
     }
 
-    /// As [`Atomix::get`] or [`Atomix::create`], with a configuration. An existing resource keeps its own.
+    /// Prefer this to [`Atomix::get`] when a new resource needs a configuration. An existing resource keeps
+    /// the configuration that it has. [`Sharing::Shared`] opens as `get` does, and [`Sharing::Own`] as
+    /// [`Atomix::create`] does.
     ///
     /// # Errors
     /// As [`Atomix::get`], and if the resource refuses the configuration.
@@ -38,8 +43,9 @@ impl Atomix {
         self.open_with(|session| open(session, path, configuration, sharing)).await
     }
 
-    /// As [`Atomix::get`], but with a new instance. For example, it competes for a lock with the other
-    /// instances of this session.
+    /// Prefer this to [`Atomix::get`] when the resource must see this handle as a separate user. The handle
+    /// gets a new instance, which for example competes for a lock with the other instances of this session.
+    /// An existing resource is opened, and keeps its content.
     ///
     /// # Errors
     /// As [`Atomix::get`].
@@ -87,7 +93,7 @@ impl Atomix {
         Ok(list(&self.session().await?, under).await?)
     }
 
-    /// As [`Atomix::keys`], but returns only the paths of resources that `R` can open.
+    /// Returns the paths at and below `under` that the handle `R` can open, for example those of all locks.
     ///
     /// # Errors
     /// As [`Atomix::get`].
@@ -98,11 +104,11 @@ impl Atomix {
         Ok(found.filter(|listed| listed.kind == kind).map(|listed| listed.path).collect())
     }
 
-    /// As [`Atomix::keys`], with the entries and bytes of each resource. The servers count both with each
-    /// change, so the call costs no more for large resources than for small ones.
+    /// Lists resources as [`Atomix::keys`] does, with the entries and bytes of each. The servers update both
+    /// counts with each change, so the call costs no more for large resources than for small ones.
     ///
-    /// A resource of a program's own kind is measured in the background once it has more than 64 KiB. Its
-    /// size then follows a change by a second, or by longer if it is very large.
+    /// A resource of your own kind is measured in the background once it has more than 64 KiB. The reported
+    /// size then lags by a second, or by longer for a very large resource.
     ///
     /// ```
     /// # async fn example(atomix: atomix::Atomix) -> Result<(), atomix::Error> {
@@ -119,8 +125,9 @@ impl Atomix {
         Ok(sizes(&self.session().await?, under).await?)
     }
 
-    /// Deletes the resource at `path` with its content. Returns whether there was one. Clients that have it
-    /// open get an error from their next operation. They never reach a later resource at the same path.
+    /// Deletes the resource at `path` with its content. Returns whether the resource existed. Handles of the
+    /// deleted resource fail from their next operation on, even if a new resource is created at the same
+    /// path.
     ///
     /// # Errors
     /// [`ResourceError::InUse`] if the resource has granted something, such as a
@@ -129,9 +136,12 @@ impl Atomix {
         Ok(delete(&self.session().await?, path, false).await? == Deleted::Gone)
     }
 
-    /// As [`Atomix::delete`], but revokes grants first. [`Deleted::Revoking`] means that a holder still has
-    /// its grant. The resource is deleted when the holder gives the grant back or its session ends. Until
-    /// then, nothing else is granted at this path.
+    /// Prefer this to [`Atomix::delete`] when the resource must go although it is in use, such as a lock that
+    /// a client holds. The call revokes such grants first.
+    ///
+    /// [`Deleted::Revoking`] means that a holder still has its grant. The resource is deleted when the holder
+    /// releases the grant, or when the holder's session ends. Until then, nothing else is granted at this
+    /// path.
     ///
     /// # Errors
     /// As [`Atomix::get`].

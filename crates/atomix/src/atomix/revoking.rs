@@ -7,12 +7,12 @@ use crate::{Atomix, Error};
 
 /// # Revoking locks and ending sessions
 impl Atomix {
-    /// Takes a lock, shares of it, permits or a leadership away from their holder. Waiting clients stay, and
-    /// the next one goes on. It needs the right `manage` at `path`.
+    /// Takes a lock, read locks, permits or a leadership away from the holder, for example from a job that
+    /// hangs. Waiting clients keep their places. The caller needs the right `manage` at `path`.
     ///
-    /// The holder's guard is lost at once, and the next client gets the grant when the holder drops it. If
-    /// the holder keeps it beyond the [grace period](Revocation::grace), the cluster ends the holder's
-    /// session as [`Atomix::end_session`] does. So two holders never overlap.
+    /// The holder's guard is lost at once, and the next client gets the grant when the holder drops the
+    /// guard. If the holder keeps the guard beyond the [grace period](Revocation::grace), the cluster ends
+    /// the holder's session as [`Atomix::end_session`] does. So two holders never overlap.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -41,12 +41,12 @@ impl Atomix {
         Ok(revoke(&self.session().await?, path, revocation).await?)
     }
 
-    /// Ends the session of another client. Returns `None` if no such session is open. It needs the right
-    /// `manage` at `/`.
+    /// Ends the session of another client. Returns `None` if no such session is open. The caller needs the
+    /// right `manage` at `/`.
     ///
-    /// The client learns of the end at once, as [`SessionEnd::EndedByOperator`](crate::SessionEnd). The
-    /// session keeps its grants until its timeout has passed, because a client that is out of reach counts on
-    /// them for that long. A client that recovers opens a new session.
+    /// A connected client learns of the end at once, as [`SessionEnd::EndedByOperator`](crate::SessionEnd).
+    /// The session keeps its locks and other grants until the session timeout has passed, because an
+    /// unreachable client relies on them for that long. A client that recovers opens a new session.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]

@@ -12,8 +12,8 @@ use crate::{Atomix, Error};
 
 /// # This client's session
 impl Atomix {
-    /// Returns the state of the client, and each change of it. The client is suspended until it has
-    /// connected.
+    /// Returns a channel with the state of the client, for example for a health check. The state is
+    /// [`ClientState::Suspended`] until the client has connected.
     #[must_use]
     pub fn states(&self) -> watch::Receiver<ClientState> {
         self.inner.states.subscribe()
@@ -22,8 +22,8 @@ impl Atomix {
     /// Returns why the session has ended, or `None` if it is open or was never opened. After a recovery,
     /// returns why the previous session has ended.
     ///
-    /// After [`SessionEnd::Restored`], the cluster's state is older than what this client has seen. Read
-    /// again what matters.
+    /// After [`SessionEnd::Restored`], the cluster's state is older than what this client has seen, so reload
+    /// any data that the program has cached.
     #[must_use]
     pub fn session_end(&self) -> Option<SessionEnd> {
         let client = self.inner.client.get()?;
@@ -34,9 +34,9 @@ impl Atomix {
         client.last_end().filter(is_final).or_else(|| client.session().end()).or_else(|| client.last_end())
     }
 
-    /// Returns the right and the path for whose lack the cluster has last refused a request of this session.
-    /// Call it after [`NotDone::Forbidden`](crate::NotDone::Forbidden), or after [`SessionEnd::Denied`].
-    /// Servers of earlier versions name neither.
+    /// Returns the right that the last refused request of this session lacked, and the path at which it is
+    /// needed. Call this after [`NotDone::Forbidden`](crate::NotDone::Forbidden) or [`SessionEnd::Denied`].
+    /// Returns `None` with servers of earlier versions, which report neither.
     ///
     /// ```no_run
     /// # async fn example(atomix: atomix::Atomix) {
@@ -50,8 +50,8 @@ impl Atomix {
         self.inner.client.get()?.session().missing_right()
     }
 
-    /// Returns the session, and connects first if necessary. If the client recovers, the returned object
-    /// stands for all its sessions, one after the other. The call then waits until one is open.
+    /// Returns the session, and connects first if necessary. For a client that recovers, the returned object
+    /// always stands for the current session, and the call waits until a session is open.
     ///
     /// # Errors
     /// If no session opens in time.

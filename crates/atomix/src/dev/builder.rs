@@ -20,7 +20,7 @@ use crate::credentials::default_transport;
 use crate::families::families;
 use crate::{Error, Join, ReplicaBuilder};
 
-/// Settings of a [`Cluster`]. Awaiting it starts the servers.
+/// Settings of a [`Cluster`]. Await the builder to start the servers.
 ///
 /// The wait ends when clients can open resources.
 #[derive(Debug)]
@@ -65,27 +65,28 @@ impl ClusterBuilder {
         }
     }
 
-    /// Adds kinds of resources to those of Atomix.
+    /// Registers your own kinds of resources on all servers, as [`ReplicaBuilder::registry`] does.
     pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.registry = add(self.registry);
         self
     }
 
-    /// Changes the settings of servers. The closure gets the number of a server, and runs at each of its
-    /// starts. So it can also give a restarted server other settings, as a deployment would.
+    /// Changes the settings of servers. The closure gets the number of a server, and runs each time that
+    /// server starts. So a test can restart a server with other settings, as a deployment would.
     ///
     /// A [storage](ReplicaBuilder::storage) that the closure sets replaces the cluster's. A restarted server
     /// has the data of that storage, so an empty one stands for a lost disk. If the servers get TLS, connect
     /// clients through [`Cluster::client_builder`], with their own files.
     ///
-    /// The cluster sets host, transport and data directory itself, because its faults and its ports depend on
-    /// them. The start fails if the closure sets one of the last two: use this builder's methods for them.
+    /// The cluster sets host, transport and data directory itself, because fault injection and ports depend
+    /// on them. The start fails if the closure sets a transport or a data directory: set those on this
+    /// builder.
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
     /// use atomix::{Cluster, Limit};
     ///
-    /// let cluster = Cluster::dev(3).configure(|_, server| server.limit(Limit::StateBytes, 1 << 20)).await?;
+    /// let cluster = Cluster::dev(3).configure(|_, server| server.limit(Limit::StateMemory, 1 << 30)).await?;
     /// # cluster.shutdown().await }
     /// ```
     pub fn configure(

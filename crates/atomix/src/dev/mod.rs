@@ -87,8 +87,8 @@ impl Instance {
 
 /// # Starting, using and stopping
 impl Cluster {
-    /// Returns a builder for 1 to 7 servers, with data in memory and on free ports. Await it to start the
-    /// cluster.
+    /// Returns a builder for 1 to 7 servers, with data in memory and on free ports. Await the builder to
+    /// start the cluster: `Cluster::dev(3).await?`.
     pub fn dev(servers: usize) -> ClusterBuilder {
         ClusterBuilder::new(servers)
     }
@@ -195,8 +195,9 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a server, if it is running. A leader hands over first. The server keeps its address and its
-    /// data, also in memory.
+    /// Stops a server gracefully, as a deployment would: a leader hands over first. The server keeps its
+    /// address and its data for [`Cluster::restart`], even without a data directory. Does nothing if the
+    /// server is not running.
     ///
     /// # Errors
     /// If there is no such server, or if it had stopped by itself.
@@ -241,8 +242,8 @@ impl Cluster {
         Ok(())
     }
 
-    /// Lets a server stand still until [`Cluster::heal`], as `SIGSTOP` would. Its connections stay open, and
-    /// it notices nothing. So a leader still believes that it leads when it goes on.
+    /// Pauses a server until [`Cluster::heal`], as `SIGSTOP` would. The connections stay open, and the server
+    /// does not notice the pause. So a frozen leader resumes in the belief that it still leads.
     ///
     /// # Errors
     /// If there is no such server, or it is not running.
@@ -250,8 +251,8 @@ impl Cluster {
         self.set(server, Condition::Frozen)
     }
 
-    /// Cuts a server and its own client off from the network until [`Cluster::heal`]. The server goes on
-    /// running. Its connections stay open and silent, and deliver their frames afterwards.
+    /// Cuts a server and its own client off from the network until [`Cluster::heal`], as a partition would.
+    /// The server keeps running. The connections stay open, and deliver the delayed messages after `heal`.
     ///
     /// # Errors
     /// If there is no such server, or it is not running.

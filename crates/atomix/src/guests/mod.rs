@@ -41,11 +41,11 @@ use crate::doctor::Doctor;
 use crate::overview::Introduction;
 use crate::{AccessToken, Address, Atomix, AtomixBuilder, Error, IntoAddresses};
 
-/// What a caller has shown to the gateway.
+/// The credentials that a caller has presented to the gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Guest {
-    /// Nothing. With TLS, the cluster refuses such a client.
+    /// No credentials. With TLS, the cluster refuses such a client.
     Anonymous,
     /// A token. The cluster checks it.
     Token(AccessToken),
@@ -55,7 +55,8 @@ pub enum Guest {
 }
 
 impl Guest {
-    /// Returns a text that only guests with the same token or certificate have. It contains the token.
+    /// Returns a key that only guests with the same token or certificate share. The key contains the token,
+    /// so don't log it.
     #[doc(hidden)]
     #[must_use]
     pub fn identity(&self) -> String {
@@ -112,8 +113,8 @@ impl GuestRoutes {
     }
 }
 
-/// Makes clients for guests. It takes addresses, CA and transport from a client of the gateway, but neither
-/// that client's certificate nor its token.
+/// Makes clients for guests. A reception takes the addresses, the CA and the transport from a client of the
+/// gateway, but never that client's certificate or token.
 #[derive(Clone)]
 pub struct Reception {
     /// Settings that all guests begin with.

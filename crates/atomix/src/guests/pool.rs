@@ -27,7 +27,8 @@ pub enum PoolError {
     Connecting,
 }
 
-/// What a gateway keeps for each guest. An entry stays while a request has it.
+/// The state that a gateway keeps for each guest, such as a client. An entry is never dropped while a request
+/// uses it.
 pub struct Pool<T> {
     maximum: usize,
     wait_timeout: Duration,
@@ -37,14 +38,15 @@ pub struct Pool<T> {
 }
 
 impl<T> Pool<T> {
-    /// Returns an empty pool. A new guest waits for its turn for at most `wait_timeout`.
+    /// Returns an empty pool. A new guest waits at most `wait_timeout` for earlier admissions.
     #[must_use]
     pub fn new(maximum: usize, wait_timeout: Duration) -> Self {
         Pool { maximum, wait_timeout, entries: Mutex::default(), admissions: Semaphore::new(MAX_ADMISSIONS) }
     }
 
-    /// Returns the entry of a guest. `admit` checks a new guest, and makes its entry. New guests take turns, so
-    /// that a burst of requests can't use up descriptors. In a full pool, the longest idle guest gives way.
+    /// Returns the entry of a guest. `admit` checks a new guest, and makes the entry. Concurrent admissions
+    /// are limited, so that a burst of requests can't use up file descriptors. A full pool evicts the guest
+    /// that has been idle longest.
     ///
     /// # Errors
     /// That of `admit`, or a [`PoolError`].
@@ -109,7 +111,7 @@ pub struct OnDemand<C> {
 }
 
 impl<C> OnDemand<C> {
-    /// Returns a place without a client.
+    /// Returns an `OnDemand` that has no client yet.
     #[must_use]
     pub fn new(has_ended: fn(&C) -> bool) -> Self {
         OnDemand { has_ended, client: Mutex::default(), connecting: tokio::sync::Mutex::default() }

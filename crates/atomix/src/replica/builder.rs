@@ -17,20 +17,17 @@ use crate::{AccessToken, Credentials, Error, IntoAddresses, Limit};
 
 /// Settings of a [`Replica`], and its start.
 ///
-/// Begin with [`Replica::builder`], and set a [`data_dir`](Self::data_dir). Then [`start`](Self::start) it from
-/// seeds. For members with fixed roles, [`bootstrap`](Self::bootstrap) a cluster, or [`join`](Self::join) one. All
-/// other settings have defaults.
+/// Begin with [`Replica::builder`], set a [`cluster_name`](Self::cluster_name) and a
+/// [`data_dir`](Self::data_dir), and [`start`](Self::start) the replica from seeds. All other settings have
+/// defaults.
 ///
 /// | subject | main settings |
 /// |---|---|
-/// | addresses | [`advertise`](Self::advertise), [`client_address`](Self::client_address) |
-/// | resources of your own | [`registry`](Self::registry) |
-/// | automatic roles | [`voters`](Self::voters), [`zone`](Self::zone), [`replace_after`](Self::replace_after) |
-/// | a fixed role | [`member_kind`](Self::member_kind), [`priority`](Self::priority) |
-/// | timing | [`heartbeat`](Self::heartbeat), [`election_timeout`](Self::election_timeout), [`lease_reads`](Self::lease_reads) |
-/// | security | `tls`, [`token`](Self::token), [`require_auth`](Self::require_auth), [`limit`](Self::limit) |
-/// | the replica's own client | [`session_timeout`](Self::session_timeout), [`recover`](Self::recover) |
-/// | other devices | [`storage`](Self::storage), [`transport`](Self::transport), [`host`](Self::host) |
+/// | [everyday settings](#everyday-settings) | [`advertise`](Self::advertise), [`registry`](Self::registry), [`limit`](Self::limit) |
+/// | [security](#security) | `tls`, [`require_auth`](Self::require_auth) |
+/// | [voters and standbys](#voters-and-standbys) | [`voters`](Self::voters), [`zone`](Self::zone), [`ephemeral_disk`](Self::ephemeral_disk) |
+/// | [the replica's own client](#the-replicas-own-client) | [`session_timeout`](Self::session_timeout), [`label`](Self::label) |
+/// | [timing](#timing) | [`heartbeat`](Self::heartbeat), [`election_timeout`](Self::election_timeout), [`lease_reads`](Self::lease_reads) |
 #[must_use]
 pub struct ReplicaBuilder {
     pub(super) server: ServerOptions,
@@ -56,12 +53,12 @@ impl ReplicaBuilder {
         }
     }
 
-    /// Sets the name of the cluster. The replica then forms or joins only a cluster of this name, wherever its
-    /// addresses lead. Give each service and each environment its own. The name guards against mistakes, and is
-    /// no secret.
+    /// Sets the name of the cluster. The replica then forms or joins only a cluster of this name, even if a
+    /// stale seed leads to another cluster. Give each service and each environment its own name. The name
+    /// guards against mistakes, and is no secret.
     ///
-    /// A name has up to 128 ASCII letters, digits and `-_.:/`, and its case does not matter. A running cluster can
-    /// get one in a rolling restart that keeps the data directories.
+    /// A name has up to 128 ASCII letters, digits and `-_.:/`, and is case-insensitive. To name a running
+    /// cluster, do a rolling restart that keeps the data directories.
     ///
     /// ```
     /// let builder = atomix::Replica::builder("10.0.0.7:8701").cluster_name("shop-production");
@@ -71,8 +68,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the directory for log and snapshots. It is created if there is none. Only one process at a time
-    /// can use it.
+    /// Sets the directory for the log and the snapshots. The server creates a missing directory, and only one
+    /// process at a time can use it.
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.data_dir = Some(path.into());
         self
@@ -86,10 +83,11 @@ impl ReplicaBuilder {
     /// of [voters](Self::voters). The replica's client [recovers](Self::recover). The call returns when the server
     /// has recovered its data and listens.
     ///
-    /// A new cluster forms only when all seeds, and all servers that they know of, have answered that they are
-    /// empty. So there is only one cluster, as long as the seeds of each empty instance name an instance that has
-    /// data, if there is one. Before the first start, the seeds of any two instances must have a running instance
-    /// in common.
+    /// A new cluster forms only when all seeds, and all servers that the seeds know of, have answered that
+    /// they are empty. Two conditions rule out a second cluster. Before the first start, the seeds of any two
+    /// instances must have a running instance in common. Afterwards, the seeds of each empty instance must
+    /// name an instance that has data; [`expect_cluster`](Self::expect_cluster) guards against seeds that
+    /// don't.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -113,30 +111,42 @@ impl ReplicaBuilder {
         Box::pin(self.recover().launch()).await
     }
 
-    /// Sets the address at which other servers and clients reach this server, if it listens at another one.
-    /// Use it behind a mapped port, or if the server listens on all addresses of its machine. Lists of
-    /// servers contain this address.
+    /// Sets the address at which other servers and clients reach this server, if that differs from the
+    /// listening address. For example, a server behind a mapped port needs this, and so does one that listens
+    /// at `0.0.0.0:8701`. Use the advertised address in seeds and other lists of servers.
     pub fn advertise(mut self, address: impl Into<Address>) -> Self {
         let listen = std::mem::replace(&mut self.server.address, address.into());
         self.server.listen.get_or_insert(listen);
         self
     }
 
-    /// Adds kinds of resources to those of Atomix. All servers of a cluster should have the same kinds.
+    /// Registers your own kinds of resources, as in `.registry(|registry| registry.with::<Seats>())`. All
+    /// servers of a cluster should have the same kinds.
     pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.registry = add(self.registry);
         self
     }
 
-    /// Sets a limit of clients. All servers of a cluster should have the same limits.
+    /// Sets a quota, or a limit for each client. All servers of a cluster should have the same limits.
+    ///
+    /// For a quota, use [`Limit::StateMemory`], which is the setting `max-state-memory`, and give the server
+    /// three times as much memory. At the quota, the leader refuses writes that may add data. By default
+    /// there is no quota.
+    ///
+    /// ```
+    /// use atomix::{Limit, Replica};
+    ///
+    /// let builder = Replica::builder("10.0.0.7:8701").limit(Limit::StateMemory, 2 << 30); // 2 GiB
+    /// ```
     pub fn limit(mut self, limit: Limit, max: u64) -> Self {
         self.server.limits.insert(limit, max);
         self
     }
 
     /// Keeps each [upgrade](crate::upgrade) open, so that a deployment can be rolled back. New features,
-    /// kinds, operations and revisions stay off meanwhile. The time counts from when all voters and learners
-    /// run the new release, and the longest hold among them counts. By default an upgrade finishes at once.
+    /// kinds, operations and revisions stay off meanwhile. The hold begins when all voters and learners run
+    /// the new release. If their settings differ, the longest hold applies. By default an upgrade finishes at
+    /// once.
     pub fn hold_upgrades(mut self, hold: crate::upgrade::Hold) -> Self {
         self.server.hold_upgrades = Some(hold);
         self
@@ -153,21 +163,22 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the token with which the server joins, and its own client connects. A cluster with rules and
-    /// without TLS needs it. With TLS, a server needs it only to join at the address of a removed member.
+    /// Sets the access token with which the server joins and the replica's own client connects. A cluster
+    /// with permission rules and without TLS needs the token. With TLS, a server needs a token only to join
+    /// at the address of a removed member.
     pub fn token(mut self, token: AccessToken) -> Self {
         self.credentials = self.credentials.token(token);
         self
     }
 
-    /// Refuses to start if the server listens beyond loopback without TLS. By default it only warns. A
-    /// transport of your own must implement `Listener::is_exposed` to pass.
+    /// Refuses to start if the server listens beyond loopback without TLS. By default the server only logs a
+    /// warning. A custom transport must implement `Listener::is_exposed` to pass this check.
     pub fn require_auth(mut self) -> Self {
         self.server.require_auth = true;
         self
     }
 
-    /// Sets another address for clients than for servers.
+    /// Sets a separate address for clients. By default, clients and servers connect to the same address.
     pub fn client_address(mut self, address: impl Into<Address>) -> Self {
         self.server.client_address = Some(address.into());
         self
@@ -183,8 +194,8 @@ impl ReplicaBuilder {
 
 /// # Voters and standbys
 impl ReplicaBuilder {
-    /// Sets the number of voters of a cluster that [starts](Self::start) from seeds, from 1 to 7. The default is
-    /// 3. The highest number among the members counts.
+    /// Sets the number of voters of a cluster that [starts](Self::start) from seeds, from 1 to 7. The default
+    /// is 3. If the members' settings differ, the highest number applies.
     pub fn voters(mut self, voters: usize) -> Self {
         self.server.voters = voters;
         self
@@ -197,8 +208,9 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Declares that the data directory is lost when this replica stops, as in a container without a volume. The
-    /// replica must [start](Self::start) from seeds. By default, disks are taken to last.
+    /// Declares that the data directory is lost when this replica stops, as in a container without a volume.
+    /// The replica must [start](Self::start) from seeds. By default, the directory is assumed to be
+    /// persistent.
     ///
     /// [`Replica::shutdown`] then leaves the cluster, so the remaining instances keep a majority, down to a single
     /// one. The last member [waits](Self::hand_over_timeout) for a successor, because the data ends with it.
@@ -211,8 +223,9 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Forbids a replica that [starts](Self::start) from seeds to form a new cluster. Set it after the first start,
-    /// if the seeds may at some time name only empty instances.
+    /// Forbids a replica that [starts](Self::start) from seeds to form a new cluster. Set this after the
+    /// cluster's first start. Otherwise a second, empty cluster can form, for example while a DNS name lists
+    /// only new instances.
     pub fn expect_cluster(mut self) -> Self {
         self.server.expects_cluster = true;
         self
@@ -229,15 +242,15 @@ impl ReplicaBuilder {
     /// Sets the time after which a standby replaces a voter that does not answer, in a cluster that
     /// [starts](Self::start) from seeds. The default is 30 seconds, and the leader's setting counts.
     ///
-    /// The standby must have answered for a fifth of this time. After ten times this time, a silent member without
-    /// a vote leaves the list.
+    /// The standby must have answered for a fifth of this time, by default 6 seconds. A member without a vote
+    /// is removed after a silence of ten times this time, by default 5 minutes.
     pub fn replace_after(mut self, time: Duration) -> Self {
         self.server.replace_after = time;
         self
     }
 
-    /// Sets the maximum wait of [`Replica::shutdown`] for the successor of this replica's vote. The default
-    /// is 20 seconds. Choose more than a new instance needs to copy the data.
+    /// Sets how long [`Replica::shutdown`] waits for another member to take over this replica's vote. The
+    /// default is 20 seconds. Choose more time than a new instance needs to copy the data.
     pub fn hand_over_timeout(mut self, timeout: Duration) -> Self {
         self.server.hand_over_timeout = timeout;
         self
@@ -246,7 +259,8 @@ impl ReplicaBuilder {
 
 /// # The replica's own client
 impl ReplicaBuilder {
-    /// Sets the session timeout of this replica's own client.
+    /// Sets the [session timeout](crate::AtomixBuilder::session_timeout) of this replica's own client, 5
+    /// seconds by default.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.client.session_timeout = timeout;
         self
@@ -258,19 +272,23 @@ impl ReplicaBuilder {
         self
     }
 
-    /// See [`AtomixBuilder::wait_for_recovery`](crate::AtomixBuilder::wait_for_recovery).
+    /// Set this when calls should wait during a recovery instead of failing. See
+    /// [`AtomixBuilder::wait_for_recovery`](crate::AtomixBuilder::wait_for_recovery).
     pub fn wait_for_recovery(mut self) -> Self {
         self.client.wait_for_recovery = true;
         self.recover()
     }
 
-    /// See [`AtomixBuilder::recover_despite_guards`](crate::AtomixBuilder::recover_despite_guards).
+    /// Set this when a task that keeps a lost guard must not delay the next session. Writes under a lock then
+    /// need fencing: see
+    /// [`AtomixBuilder::recover_despite_guards`](crate::AtomixBuilder::recover_despite_guards).
     pub fn recover_despite_guards(mut self) -> Self {
         self.client.recover_despite_guards = true;
         self.recover()
     }
 
-    /// See [`AtomixBuilder::waiting_bytes`](crate::AtomixBuilder::waiting_bytes).
+    /// Limits the bytes of calls that are queued in the replica's own client. See
+    /// [`AtomixBuilder::waiting_bytes`](crate::AtomixBuilder::waiting_bytes).
     pub fn waiting_bytes(mut self, bytes: usize) -> Self {
         self.client.waiting_bytes = bytes;
         self
@@ -279,8 +297,11 @@ impl ReplicaBuilder {
 
 /// # Members with fixed roles
 impl ReplicaBuilder {
-    /// Starts the server as one of those listed. At the first start, they form a cluster together. Later
-    /// starts use the stored configuration. The call returns when the server has recovered and listens.
+    /// Prefer this to [`start`](Self::start) only when an operator, and not the leader, should choose the
+    /// voters. Starts the server as one of a fixed list, in which no failed voter is replaced automatically.
+    ///
+    /// At the first start, the listed servers form a cluster together. Later starts use the stored
+    /// configuration. The call returns when the server has recovered its data and listens.
     ///
     /// # Errors
     /// If the settings don't fit together, the data directory can't be used, or the server can't listen at
@@ -290,16 +311,20 @@ impl ReplicaBuilder {
         Box::pin(self.launch()).await
     }
 
-    /// Starts the server as a new member of an existing cluster, which it reaches at any of these addresses.
-    /// The server is a learner until it has caught up, and then gets its vote. [`Replica::status`] shows its
-    /// progress. [`Replica::ready`] waits for both, unless the cluster has the maximum number of voters
-    /// already.
+    /// Prefer this to [`start`](Self::start) only to add a member with a fixed role, as to a cluster from
+    /// [`bootstrap`](Self::bootstrap). `servers` are addresses of any members of that cluster.
     ///
-    /// A server whose data directory was emptied returns in this way, and takes the place of its former self.
-    /// A server that is a member already keeps its role, and only compares the addresses.
+    /// The server is a learner until it has caught up, and then becomes a voter. [`Replica::status`] shows
+    /// the progress. [`Replica::ready`] waits for both steps, unless the cluster already has the maximum
+    /// number of voters.
     ///
-    /// A server that was stopped before it got its role asks again. It does not ask if its log can't show
-    /// that it never had the role, because an operator may have removed it. [`Replica::status`] reports that.
+    /// A server whose data directory was emptied also returns with `join`, and replaces its former entry in
+    /// the list of members. A server that is already a member keeps its role, and only compares the
+    /// addresses.
+    ///
+    /// A server that was stopped before it got its role requests the role again, but only if its log proves
+    /// that it never had the role. Otherwise an operator may have taken the role away, so the server does not
+    /// ask, and [`Replica::status`] reports that.
     ///
     /// The call returns when the server has recovered and listens.
     ///
@@ -343,8 +368,9 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Lets [`Replica::atomix`] open a new session when the last one has ended. See
-    /// [`AtomixBuilder::recover`](crate::AtomixBuilder::recover).
+    /// Only needed with [`bootstrap`](Self::bootstrap) or [`join`](Self::join), because
+    /// [`start`](Self::start) includes it. Lets the replica's own client open a new session when the last one
+    /// has ended: see [`AtomixBuilder::recover`](crate::AtomixBuilder::recover).
     pub fn recover(mut self) -> Self {
         self.client.recover = true;
         self

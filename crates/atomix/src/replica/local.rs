@@ -7,11 +7,12 @@ use atomix_server::MachineReader;
 
 use crate::{Error, Index};
 
-/// Reads the copies of resources that a [`Replica`](crate::Replica) has. It sends no message, so it also
-/// works without a leader or a majority. The cluster's rules do not apply to it.
+/// Reads a [`Replica`](crate::Replica)'s own copies of resources. A read sends no request, so it also works
+/// without a leader or a majority. The cluster's permission rules do not apply to local reads.
 ///
-/// A copy contains only committed commands, but it may lack the latest ones. After a restart it begins at
-/// the server's last snapshot. To see a command, pass its index to [`read_from`](LocalReader::read_from).
+/// A copy contains only committed commands, but may be stale. After a restart, the copy begins at the
+/// server's last snapshot. To read your own write, pass the write's index to
+/// [`read_from`](LocalReader::read_from).
 ///
 /// ```
 /// # #[cfg(feature = "tcp")]
@@ -68,10 +69,11 @@ impl LocalReader {
     }
 }
 
-/// A replica's copy of a resource after one entry. It never changes, and any thread can read it.
+/// An immutable copy of a resource's state after one log entry. Any thread can read the copy.
 ///
-/// While it exists, the next command to the resource clones the state, as during a snapshot. That is cheap if
-/// the large parts are in an [`OrdMap`](crate::resource::OrdMap). [`LocalReader`] has an example.
+/// While the program keeps a `LocalState`, the next command to the resource clones the state, as during a
+/// snapshot. The clone is cheap if the large parts are in an [`OrdMap`](crate::resource::OrdMap).
+/// [`LocalReader`] has an example.
 pub struct LocalState<R> {
     index: Index,
     state: Option<SharedState<R>>,

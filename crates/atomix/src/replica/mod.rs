@@ -44,15 +44,16 @@ const SILENCE: Duration = Duration::from_secs(3);
 /// use atomix::Replica;
 ///
 /// let replica = Replica::builder("127.0.0.1:8701")
+///     .cluster_name("shop-production")
 ///     .data_dir("data/1")
 ///     .start(["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"])
-///     .await?; // it has recovered its data, and listens
-/// replica.ready().await?; // it has caught up with a leader
+///     .await?; // the server has recovered its data, and listens
+/// replica.ready().await?; // the server has caught up with a leader
 ///
 /// let users = replica.atomix().map::<String, u32>("/users").await?;
 /// users.put("ada", &36).await?;
 ///
-/// replica.shutdown().await?; // it hands over its vote and its leadership first
+/// replica.shutdown().await?; // the server hands over its vote and its leadership first
 /// # Ok(())
 /// # }
 /// ```
@@ -63,9 +64,9 @@ const SILENCE: Duration = Duration::from_secs(3);
 ///
 /// # Stopping
 ///
-/// Dropping a replica stops its server. [`Replica::shutdown`] also waits until it has stopped. Handles from
-/// [`Replica::atomix`] whose session is still open go on with the other servers. If there are none, calls
-/// fail after 30 seconds.
+/// Stop a replica with [`Replica::shutdown`], which waits until the server has stopped. Dropping the replica
+/// also stops the server, but does not wait. Handles from [`Replica::atomix`] whose session is still open
+/// continue with the other servers. If no server is left, their calls fail after 30 seconds.
 ///
 /// A server can also stop by itself, for example after a failure of its disk. [`Replica::failed`] reports
 /// that.
@@ -134,13 +135,13 @@ impl Replica {
         }
     }
 
-    /// Returns the client of this replica's cluster. It connects when it is first used, unless
-    /// [`Replica::ready`] has done so. If the session of the last client has ended, this returns a new
-    /// client.
+    /// Returns the replica's own client. The client connects at its first use, or in [`Replica::ready`]. If
+    /// the last client has ended for good, the call returns a new client.
     ///
-    /// The client waits until this replica's server belongs to a cluster, and takes the members from that server.
-    /// It never dials the seeds, which may name another cluster's server. If a server with a
-    /// [list](ReplicaBuilder::bootstrap) has lost its directory, the client uses the cluster of most listed servers.
+    /// The client waits until this replica's server belongs to a cluster, and learns the members from that
+    /// server. The client never connects to the seeds, because a seed may name another cluster's server. If a
+    /// server with a [fixed list](ReplicaBuilder::bootstrap) has lost its directory, the client uses the
+    /// cluster to which most listed servers belong.
     ///
     /// This replica answers the client's linearizable reads from its own copy, after it has asked the leader for a
     /// read index. If the copy lags, the leader answers.
@@ -162,9 +163,9 @@ impl Replica {
     /// When the call returns, the address and the data directory are free.
     ///
     /// A voter that has [started](ReplicaBuilder::start) from seeds also hands its vote to a standby, and
-    /// [waits](ReplicaBuilder::hand_over_timeout) for one that still copies the state. Without a standby it stays a
-    /// voter. The log has a warning if the stop takes the majority away.
-    /// With an [ephemeral disk](ReplicaBuilder::ephemeral_disk), the server leaves the cluster instead.
+    /// [waits](ReplicaBuilder::hand_over_timeout) if the standby is still copying the state. Without a
+    /// standby, the stopped server stays a voter, and logs a warning if the cluster loses its majority. With
+    /// an [ephemeral disk](ReplicaBuilder::ephemeral_disk), the server leaves the cluster instead.
     ///
     /// # Errors
     /// The reason, if the server has already stopped by itself.
@@ -175,9 +176,11 @@ impl Replica {
         server.shutdown().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
     }
 
-    /// As [`Replica::shutdown`], but the server also leaves the cluster. Without a standby, the cluster then has one
-    /// voter less. The last member stays. If the server starts again, it sets its data aside and joins as a new
-    /// member.
+    /// Prefer this to [`Replica::shutdown`] when the instance will not return, as when a service scales down.
+    /// The server stops, and also leaves the cluster.
+    ///
+    /// Without a standby, the cluster then has one voter less. The last member never leaves. If the server
+    /// starts again, it sets its data aside and joins as a new member.
     ///
     /// # Errors
     /// If the replica has not [started](ReplicaBuilder::start) from seeds, or no leader has removed it in time. The
@@ -233,8 +236,9 @@ impl Replica {
 
 /// # Changing settings without a restart
 impl Replica {
-    /// Replaces the quota and the limits of clients, without a restart. A limit that is not among them gets its
-    /// default again. A lower limit refuses further use, and takes nothing away that a client has.
+    /// Replaces the quota and the limits of clients, without a restart. A limit that is missing from `limits`
+    /// returns to its default. A lower limit only refuses further use: for example, a lower quota deletes no
+    /// data.
     ///
     /// # Errors
     /// [`Error::Settings`] if a limit is zero. The earlier limits then stay.
@@ -259,7 +263,7 @@ impl Replica {
         }
     }
 
-    /// Shows another token on new connections.
+    /// Uses another access token for new connections.
     ///
     /// # Errors
     /// [`Error::Settings`] if the server was started without a token.
@@ -274,14 +278,16 @@ impl Replica {
 
 /// # Further clients and local reads
 impl Replica {
-    /// Returns a builder for a further client with the settings and the rights of [`Replica::atomix`], and
-    /// the addresses to connect it to. They name only this replica, and the builder knows the other members.
+    /// Prefer this to [`Replica::atomix`] when a part of the program needs a separate session. Returns a
+    /// builder with the settings and the rights of the replica's own client, and the addresses to pass to
+    /// `connect`. The addresses name only this replica, because the builder knows the other members.
     pub fn client_builder(&self) -> (AtomixBuilder, Vec<Address>) {
         let builder = AtomixBuilder::with_options(self.client_options.clone());
         (builder.transport(self.transport.clone()), self.client_options.servers.clone())
     }
 
-    /// Returns a reader of this server's own copies of resources. It also works without a majority.
+    /// Returns a reader of this server's own copies of resources. Prefer it to a handle when reads must work
+    /// without a majority, and may be stale.
     #[must_use]
     pub fn local_reader(&self) -> LocalReader {
         LocalReader(self.server.machine_reader())

@@ -11,13 +11,14 @@ use crate::Host;
 
 /// # Timing
 impl ReplicaBuilder {
-    /// Sets the time between two heartbeats of a leader.
+    /// Sets the interval between a leader's heartbeats, 50 ms by default.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
         self.server.heartbeat = heartbeat;
         self
     }
 
-    /// Sets the minimum and the maximum election timeout.
+    /// Sets the minimum and the maximum election timeout, 300 and 600 ms by default. Longer timeouts tolerate
+    /// more latency, but make a failover slower.
     pub fn election_timeout(mut self, shortest: Duration, longest: Duration) -> Self {
         self.server.election_timeout = (shortest, longest);
         self
@@ -33,23 +34,27 @@ impl ReplicaBuilder {
     /// Reads stay linearizable if no machine's clock runs more than 5 % faster or slower than real time.
     /// Without a lease, they depend on no clock.
     ///
-    /// Set no lease on virtual machines that their host can pause or move. Meanwhile, the clock of such a
-    /// machine stands still. So a leader that resumes can answer with old data until its lease has passed.
+    /// Set no lease on virtual machines that their host can pause or migrate, because the clock of a paused
+    /// machine stands still. A leader that resumes could answer with stale data until its lease expires.
     pub fn lease_reads(mut self, lease: Duration) -> Self {
         self.server.lease = lease;
         self
     }
 
-    /// Sets the maximum session timeout that the server grants to clients. If all servers are put back to an
-    /// older copy of their data, no lock is granted for this time. A client of the lost history may still
-    /// count on its lock. Without this limit, servers know only the timeouts in the copy.
+    /// Sets the maximum session timeout that the server grants to clients.
+    ///
+    /// If all servers are put back to an older copy of their data, they grant no lock for this time, because
+    /// a client may still rely on a lock that it got after the copy was made. Without this setting, the
+    /// servers know only the timeouts of the sessions in the copy.
     #[doc(alias = "max_session_timeout")]
     pub fn longest_session_timeout(mut self, longest: Duration) -> Self {
         self.server.session_timeouts.1 = longest;
         self
     }
 
-    /// Sets the minimum and the maximum session timeout that the server grants to clients.
+    /// Prefer this to [`longest_session_timeout`](Self::longest_session_timeout) when the minimum must change
+    /// too. Sets the range of session timeouts that the server grants to clients, 200 ms to 24 hours by
+    /// default.
     pub fn session_timeouts(mut self, shortest: Duration, longest: Duration) -> Self {
         self.server.session_timeouts = (shortest, longest);
         self
@@ -101,7 +106,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets how long the log must be for a snapshot. It must also be longer than the last snapshot.
+    /// Sets the size of the log at which the server takes a snapshot, 64 MiB by default. The log must also be
+    /// larger than the last snapshot.
     pub fn snapshot_log_bytes(mut self, bytes: u64) -> Self {
         self.server.snapshot_log_bytes = bytes;
         self
@@ -114,7 +120,7 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the size of a segment of the log.
+    /// Sets the size of a segment file of the log, 64 MiB by default.
     pub fn segment_bytes(mut self, bytes: u64) -> Self {
         self.segment_bytes = Some(bytes);
         self
@@ -130,19 +136,19 @@ impl ReplicaBuilder {
 
 /// # A custom disk, network or clock
 impl ReplicaBuilder {
-    /// Sets another storage than files in a data directory.
+    /// Replaces the data directory with a custom storage. Set either this or [`data_dir`](Self::data_dir).
     pub fn storage(mut self, storage: Box<dyn Storage>) -> Self {
         self.storage = Some(storage);
         self
     }
 
-    /// Sets another transport than TCP.
+    /// Replaces TCP with a custom transport.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.credentials = self.credentials.over(transport);
         self
     }
 
-    /// Sets another clock, other random numbers and other threads than those of the operating system.
+    /// Replaces the operating system's clock, random numbers and threads, for example in a simulation.
     pub fn host(mut self, host: Arc<dyn Host>) -> Self {
         self.client.host = host.clone();
         self.server_host(host)
