@@ -97,11 +97,12 @@ pub enum Limit {
     BytesInFlight,
     /// Bytes per second that one client adds to the log.
     LogRate,
-    /// Bytes of all resources together: the quota of the state. At the quota, a leader refuses commands that
-    /// may add data, from every client. By default there is none.
+    /// Add this quota to [`Limit::StateMemory`] only if the disk is smaller than three times that quota. This
+    /// one limits the bytes of all resources in a snapshot. By default there is none.
     StateBytes,
-    /// Memory of all resources together, by an estimate that is equal on all servers. It is a second quota, which
-    /// also refuses small things that outlast their session. By default there is none.
+    /// The usual quota: the memory of all resources together, by an estimate that is equal on all servers. By
+    /// default there is none. At either quota, the leader refuses commands that may add data, from every
+    /// client. This quota also refuses small things that outlast their session.
     ///
     /// Clients are told of [`Limit::StateBytes`] for both quotas, because earlier ones can't decode this one.
     StateMemory,

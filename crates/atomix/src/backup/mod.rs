@@ -2,7 +2,7 @@
 //!
 //! | task | with a path | with a stream |
 //! |---|---|---|
-//! | write a backup | [`Atomix::back_up`], [`Atomix::save_backup`] | [`Atomix::back_up_to`] |
+//! | write a backup | [`Atomix::save_backup`] | [`Atomix::back_up_to`] |
 //! | check a backup | | [`verify`]; [`check`] if the program may lack a kind |
 //! | make a new cluster | [`restore`] | [`restore_from`] |
 //! | the same in a storage of your own | [`restore_between`], from another storage | [`restore_into`] |
@@ -11,7 +11,7 @@
 //! # async fn example(atomix: atomix::Atomix) -> Result<(), Box<dyn std::error::Error>> {
 //! use std::fs::File;
 //!
-//! let index = atomix.back_up("atomix.backup").await?;
+//! let index = atomix.save_backup("atomix.backup").await?.index();
 //! let summary = atomix::backup::verify(File::open("atomix.backup")?, |registry| registry)?;
 //! assert_eq!(summary.index(), index);
 //! atomix::backup::restore_from(File::open("atomix.backup")?, "data/new", |registry| registry)?;
@@ -19,7 +19,6 @@
 //! # }
 //! ```
 //!
-//! [`Atomix::back_up`]: crate::Atomix::back_up
 //! [`Atomix::save_backup`]: crate::Atomix::save_backup
 //! [`Atomix::back_up_to`]: crate::Atomix::back_up_to
 

@@ -62,15 +62,26 @@ impl Drop for Discard {
 /// # Backups
 impl Atomix {
     /// Writes the cluster's state to a file while the cluster works. The file contains every write that was
-    /// acknowledged before the call. Returns the index of the last log entry in it.
+    /// acknowledged before the call. [`Saved::index`] is the index of the last log entry in the file.
     /// [`restore`](crate::restore) makes a new cluster from the file. Only the owner can read a new file. An
-    /// existing one keeps its owner, group and mode.
+    /// existing one keeps its owner, group and mode, unless [`Saved::lost_access`] reports otherwise.
     ///
     /// The backup replaces an existing file after it was synced and verified. Several calls and processes may
     /// write to the same file at once. A backup of another history is kept: see [`Saved::set_aside`].
     ///
     /// # Errors
     /// If no server sends its state. [`Error::Settings`] if the file can't be written.
+    pub async fn save_backup(&self, file: impl AsRef<Path>) -> Result<Saved, Error> {
+        let (saved, cluster) = self.save_unreported(file.as_ref()).await?;
+        self.report_backup(cluster).await;
+        Ok(saved)
+    }
+
+    /// Calls [`Atomix::save_backup`], logs the warnings of its result, and returns only the index.
+    ///
+    /// # Errors
+    /// Those of [`Atomix::save_backup`].
+    #[deprecated(note = "use `save_backup`; its result has `index()`, and the warnings that this call logs")]
     pub async fn back_up(&self, file: impl AsRef<Path>) -> Result<Index, Error> {
         let saved = self.save_backup(file).await?;
         if let Some(aside) = saved.set_aside() {
@@ -80,16 +91,6 @@ impl Atomix {
             tracing::warn!("{loss}");
         }
         Ok(saved.index())
-    }
-
-    /// Does the same as [`Atomix::back_up`], and also returns what happened to other backups in the file.
-    ///
-    /// # Errors
-    /// Those of [`Atomix::back_up`].
-    pub async fn save_backup(&self, file: impl AsRef<Path>) -> Result<Saved, Error> {
-        let (saved, cluster) = self.save_unreported(file.as_ref()).await?;
-        self.report_backup(cluster).await;
-        Ok(saved)
     }
 
     /// Saves a backup that the caller checks further, before it calls [`Atomix::report_backup`].
@@ -102,7 +103,9 @@ impl Atomix {
         self.save(file).await.map_err(|fault| explained(fault).into_error(file.display()))
     }
 
-    /// Writes a backup to a stream, and flushes it. The stream may block. Returns the index of the last log
+    /// Prefer this to [`Atomix::save_backup`] when the backup goes to a stream, such as a compressor.
+    ///
+    /// Writes a backup to the stream, and flushes it. The stream may block. Returns the index of the last log
     /// entry.
     ///
     /// # Errors

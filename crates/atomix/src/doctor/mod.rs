@@ -76,6 +76,7 @@ struct Thresholds {
     requests_per_second: Option<u64>,
 }
 
+/// # Diagnosis
 impl Atomix {
     /// Returns a doctor for the cluster of this client, with the client's rights. It opens its own session.
     pub fn doctor(&self) -> Doctor {

@@ -153,7 +153,12 @@ impl Transaction {
         running::run(closure).await
     }
 
-    /// As [`Transaction::run`], for a closure with an error type of the program.
+    /// Prefer this to [`Transaction::run`] when the closure returns an error type of your own, for example to
+    /// abandon an order that is sold out.
+    ///
+    /// The type needs `From<TransactionError>`, so `From<atomix::Error>` alone is not enough. Write
+    /// `impl<E: Into<atomix::Error>> From<E> for YourError` instead, which also fits `?` on the calls of all
+    /// handles. The page of `atomix::Error` has an example.
     ///
     /// # Errors
     /// As [`Transaction::run`].
