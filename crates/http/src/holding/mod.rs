@@ -6,16 +6,16 @@
 //! | module | job |
 //! |---|---|
 //! | `delegated` | sessions that the cluster keeps |
-//! | `bound` | sessions that this gateway keeps, until an upgrade is final |
+//! | `legacy` | bound sessions, which this gateway keeps until an upgrade from 0.1.2 is final |
 //! | `session_request`, `session_permits` | opening a session, and the way of a request to it |
 //! | `grant`, `refusals`, `rejection` | requests and answers |
 //! | the others | routes |
 
-mod bound;
 mod delegated;
 mod elections;
 mod grant;
 mod groups;
+mod legacy;
 mod locks;
 mod refusals;
 mod rejection;

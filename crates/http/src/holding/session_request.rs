@@ -20,7 +20,7 @@ use utoipa::IntoParams;
 use super::grant::{Ending, Grant, Kind, Renewal, Wanted};
 use super::rejection::Rejection;
 use super::session_permits::{Account, MAX_OPENINGS, SessionPermit, SessionPermits};
-use super::{bound, delegated, refusals};
+use super::{delegated, legacy, refusals};
 use crate::Limits;
 use crate::callers::Caller;
 use crate::problem::{Code, Problem, Result};
@@ -45,7 +45,7 @@ pub(crate) struct Sessions {
     openings: Semaphore,
     /// The number of the next poll in a delegated session.
     pub(super) next_poll: AtomicU64,
-    bound: bound::Table,
+    bound: legacy::Table,
 }
 
 /// A new session in the cluster, with the rights of its caller.
@@ -76,7 +76,7 @@ impl Sessions {
             permits,
             openings: Semaphore::new(MAX_OPENINGS),
             next_poll: AtomicU64::new(0),
-            bound: bound::Table::new(gateway),
+            bound: legacy::Table::new(gateway),
         }
     }
 
@@ -136,7 +136,7 @@ pub(super) struct SessionHeader {
 /// One request in a session.
 pub(super) enum SessionRequest {
     Delegated(delegated::SessionRequest),
-    Bound(bound::SessionRequest),
+    Bound(legacy::SessionRequest),
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for SessionRequest {
@@ -193,7 +193,7 @@ impl SessionRequest {
     pub(super) async fn withdraw(&self, kind: Kind, path: &str) -> Result<(), Rejection> {
         match self {
             SessionRequest::Delegated(request) => request.withdraw(kind, path).await,
-            SessionRequest::Bound(request) => request.withdraw(&bound::Name::new(kind, path.into())),
+            SessionRequest::Bound(request) => request.withdraw(&legacy::Name::new(kind, path.into())),
         }
     }
 
