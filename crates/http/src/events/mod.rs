@@ -111,6 +111,7 @@ where
     let feed = match client.kept::<Feed>(name).filter(|feed| !feed.ring.lock().has_ended()) {
         // A server that is cut off must not call its ring the present, nor trust an old token.
         Some(feed) => match client.atomix.sees_all_sessions().await {
+            // Servers up to 0.1.1 lack the query.
             Ok(_) | Err(Error::Resource(ResourceError::NotUnderstood { .. })) => feed,
             Err(error) => return Err(error.into()),
         },

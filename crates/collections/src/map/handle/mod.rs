@@ -36,11 +36,11 @@ use serde::de::DeserializeOwned;
 use self::backend::{MapBackend, PendingWrite};
 use self::dispatch::SessionWatches;
 use self::range::{KeyRange, Read};
-use self::set::SetSupport;
 use super::Version;
 use super::error::MapError;
 use super::table::op::{Entry, Write};
 use super::table::{Span, Table, When};
+use crate::legacy::set_support::SetSupport;
 
 /// Makes a complete doc example out of some lines. The lines can use an empty `map` over a loop-back session.
 macro_rules! example {

@@ -1,13 +1,8 @@
 //! A write that does not return the previous value.
-//!
-//! Servers before 0.1.3 lack its operation. A handle can't try it and then fall back, because its later writes would
-//! overtake the second attempt. So it uses the ordinary write until a query has shown that all servers know it.
 
 use std::borrow::Borrow;
-use std::sync::atomic::Ordering::Relaxed;
-use std::sync::atomic::{AtomicBool, AtomicU32};
 
-use atomix_resource::{Consistency, ResourceError};
+use atomix_resource::ResourceError;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -16,17 +11,7 @@ use super::backend::{MapBackend, WriteFuture, sent};
 use super::{DistributedMap, example};
 use crate::map::error::MapError;
 use crate::map::table::When;
-use crate::map::table::op::{KnowsSet, Set};
-
-/// Ordinary writes between two queries, while an upgrade is not finished.
-const WRITES_PER_QUERY: u32 = 1_024;
-
-/// What the clones of a handle know of [`Set`].
-#[derive(Default)]
-pub(super) struct SetSupport {
-    is_known: AtomicBool,
-    ordinary_writes: AtomicU32,
-}
+use crate::map::table::op::Set;
 
 impl<K, V> DistributedMap<K, V>
 where
@@ -67,22 +52,10 @@ assert_eq!(map.get("a").await?, Some(1));
             MapBackend::Table(table) if !self.lifetime.keeps_deadline && !table.is_keyed() => Some(table),
             _ => None,
         };
-        if let Some(table) = table.filter(|_| self.set_support.is_known.load(Relaxed)) {
+        if let Some(table) = table.filter(|_| self.set_support.is_known()) {
             return sent(table, self.fence, Set { key, value, keep_ms: self.lifetime.keep_ms }, |done| done);
         }
         let write = self.submit(key, Some(value), When::Always).reply;
-        let support = self.set_support.clone();
-        // A handle that writes only once would gain nothing from the answer.
-        let is_due = support.ordinary_writes.fetch_add(1, Relaxed) % WRITES_PER_QUERY == 1;
-        let query = table.filter(|_| is_due).map(|table| table.query(&KnowsSet {}, Consistency::Causal));
-        Box::pin(async move {
-            let (index, _) = write.await?;
-            if let Some(query) = query
-                && query.await.is_ok()
-            {
-                support.is_known.store(true, Relaxed);
-            }
-            Ok((index, ()))
-        })
+        self.set_support.clone().probe_after(write, table)
     }
 }

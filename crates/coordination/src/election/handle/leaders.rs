@@ -15,8 +15,9 @@ use futures_core::Stream;
 use parking_lot::Mutex;
 use serde::de::DeserializeOwned;
 
-use crate::election::op::{Inspect, Leader, ReadLeader};
+use crate::election::op::{Leader, ReadLeader};
 use crate::election::state::Election;
+use crate::legacy;
 use crate::token::Token;
 
 /// A leader, and the data of its candidate.
@@ -56,10 +57,8 @@ pub(super) fn read(
     let handle = handle.clone();
     async move {
         let leader = match answer.await {
-            // No candidate has data before all servers know it.
             Err(ResourceError::NotUnderstood { .. }) => {
-                let (_, inspection) = handle.query(&Inspect {}, Consistency::Linearizable).await?;
-                inspection.leader.map(|leader| (leader, None))
+                Box::pin(legacy::election::read_leader(&handle)).await?
             }
             answer => answer?.1,
         };

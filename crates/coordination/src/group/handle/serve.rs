@@ -20,13 +20,12 @@ use super::schedule::{Assignment, Schedule, TICK};
 use crate::group::error::GroupError;
 use crate::group::op::{Finish, GroupEvent, Report, Serve, Stalls, StopServing, TaskEnd, TaskRefusal};
 use crate::group::state::Group;
+use crate::legacy;
 
 /// Maximum number of polls of tasks before a driver yields to its runtime.
 const POLLS_IN_A_ROW: usize = 256;
 /// Time for which a handler may block its thread before another thread polls the other tasks.
 const BLOCKED: Duration = Duration::from_millis(500);
-/// Pause before a report is sent again to servers of an earlier version.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(10);
 /// Name of the report in the pool. No task has this index.
 const REPORT: Index = Index::ZERO;
 
@@ -294,7 +293,7 @@ impl Driver {
             loop {
                 match call.await {
                     Err(ResourceError::NotUnderstood { .. }) => {
-                        session.sleep_until(session.now() + UPGRADE_PAUSE).await;
+                        legacy::group::pause_reports(&**session).await
                     }
                     Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {}
                     _ => return,

@@ -42,7 +42,7 @@ async fn conflicting_number(handle: &Handle<Semaphore>, wanted: u32) -> Result<O
     }
     match handle.query(&IsSet {}, Consistency::Linearizable).await {
         Ok((_, true)) => Ok(None),
-        // A cluster that does not know the query can't have set the number.
+        // Servers up to 0.1.1 lack the query, and can't set the number either.
         Ok((_, false)) | Err(ResourceError::NotUnderstood { .. }) => Ok(Some(found.permits)),
         Err(error) => Err(error),
     }

@@ -7,19 +7,17 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use atomix_resource::grant::Requests;
-use atomix_resource::{Consistency, Handle, Index, ResourceError, Sequence, Subscription};
+use atomix_resource::{Handle, Index, ResourceError, Sequence, Subscription};
 use tokio::sync::{mpsc, watch};
 
 use super::shard::Signals;
 use super::tenure::{ALL_GRANTS, Tenure};
+use crate::legacy;
 use crate::shards::error::ShardsError;
 use crate::shards::layout::ShardId;
-use crate::shards::op::{Departure, JoinWith, Leave, SetTerms, ShardsEvent, Suspensions};
+use crate::shards::op::{Departure, JoinWith, Leave, ShardsEvent};
 use crate::shards::state::Shards;
 use crate::waiting::unless;
-
-/// Pause between two looks whether the servers know terms by now.
-const UPGRADE_PAUSE: Duration = Duration::from_secs(30);
 
 /// A process. Dropping it leaves for a restart.
 pub(super) struct Membership {
@@ -73,12 +71,9 @@ impl Membership {
             Err(ResourceError::NotUnderstood { .. }) => {}
             joined => return Ok(joined?.1?),
         }
-        let is_active = handle.command_numbered(&join.join, |number| self.process = Some(number)).await?.1?;
-        if let Some(process) = self.process {
-            let command = SetTerms { process, terms: join.terms.clone() };
-            self.later_terms =
-                Some(handle.session().spawn(Box::pin(set_terms_later(handle.clone(), command))));
-        }
+        let (is_active, later_terms) =
+            Box::pin(legacy::shards::join(&handle, join, &mut self.process)).await?;
+        self.later_terms = later_terms;
         Ok(is_active)
     }
 
@@ -161,18 +156,6 @@ impl Membership {
             }
         };
         unless(lapsed, left).await;
-    }
-}
-
-async fn set_terms_later(handle: Handle<Shards>, command: SetTerms) {
-    let session = handle.session();
-    while !session.state().is_final() {
-        session.sleep_until(session.now() + UPGRADE_PAUSE).await;
-        // A query comes first, because a command that the servers lack would still enter their log.
-        let is_known = handle.query(&Suspensions {}, Consistency::Linearizable).await.is_ok();
-        if is_known && handle.command(&command).await.is_ok() {
-            return;
-        }
     }
 }
 

@@ -125,6 +125,7 @@ assert!(shards.owner(3).await?.is_none());
         async move {
             let (_, mut inspection) = inspection.await?;
             let mut suspensions = match suspensions.await {
+                // Servers up to 0.1.2 suspend no member.
                 Err(ResourceError::NotUnderstood { .. }) => BTreeMap::new(),
                 suspensions => BTreeMap::from_iter(suspensions?.1),
             };

@@ -116,7 +116,7 @@ impl Request {
         })
     }
 
-    /// Returns the request for a lock that the first release has created, if the path has that kind.
+    /// Returns the request for a lock that 0.1.0 has created, if the path has that kind.
     pub(super) fn legacy(path: &str, wanted: &Wanted, wait: Wait, found: &str) -> Option<Self> {
         let (acquire, cancel) = (legacy::op::Acquire { wait }, legacy::op::Cancel { contender: REQUEST });
         let is_legacy = matches!(wanted, Wanted::Lock { is_shared: false }) && found == LegacyLock::KIND;

@@ -1,5 +1,6 @@
-//! Bound sessions, which only the gateway that has opened them serves. Gateways open them until an upgrade from a
-//! version without delegated sessions is final.
+//! Bound sessions, which only the gateway that has opened them serves. Gateways open them until an upgrade from
+//! 0.1.2, the last release without delegated sessions, is final. This module is frozen: new features go into
+//! `delegated`.
 //!
 //! Each session is a client of the cluster, which keeps the caller's guards. Until a promise has passed, only the
 //! caller can make the gateway give a grant back or close the session (L25).

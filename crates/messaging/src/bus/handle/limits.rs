@@ -18,8 +18,6 @@ pub(in crate::bus) const ABANDONED_BYTES: usize = 64 << 10;
 pub(in crate::bus) const UNREAD_BYTES: usize = 16 << 20;
 /// A client that leaves more bytes of its connection unread is disconnected.
 pub(in crate::bus) const LINK_BYTES: usize = 256 << 20;
-/// Requests that the queue of a legacy consumer holds.
-pub(in crate::bus) const LEGACY_QUEUE: usize = 1_024;
 
 /// Returns the bytes that a request counts for: its message, and its entries in tables.
 pub(in crate::bus) fn charge(message: &[u8]) -> usize {

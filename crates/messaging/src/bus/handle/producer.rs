@@ -42,13 +42,6 @@ impl Producer {
         self
     }
 
-    /// Sets how long a request may take.
-    #[must_use]
-    #[deprecated(since = "0.1.3", note = "use `with_timeout`; elsewhere, `within` takes a transaction")]
-    pub fn within(self, limit: Duration) -> Self {
-        self.with_timeout(limit)
-    }
-
     /// Sets the bytes of unfinished requests beyond which this producer's calls end as [`BusError::Busy`].
     /// The requests of all producers of the open bus count. The default is 256 MiB.
     ///

@@ -10,7 +10,8 @@ use tokio::time::sleep;
 
 use super::*;
 use crate::bus::handle::frame::{Body, End, Frame, VERSION};
-use crate::bus::handle::limits::{LEGACY_QUEUE, QUEUE_BYTES, QUEUE_BYTES_PER_CALLER};
+use crate::bus::handle::limits::{QUEUE_BYTES, QUEUE_BYTES_PER_CALLER};
+use crate::legacy::LEGACY_QUEUE;
 
 const MS: Duration = Duration::from_millis(1);
 

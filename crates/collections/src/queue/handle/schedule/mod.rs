@@ -308,7 +308,7 @@ async fn run(
     }
 }
 
-/// Sends a tick. It uses the command of earlier servers if that suffices, or if they lack the other one.
+/// Sends a tick. `Tick` serves a tick without extras or a local time, and servers up to 0.1.2.
 async fn send(
     handle: &Handle<Queue>,
     tick: LocalTick,

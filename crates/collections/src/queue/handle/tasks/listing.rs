@@ -9,12 +9,12 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::DistributedTaskQueue;
+use crate::legacy;
 use crate::queue::error::QueueError;
 use crate::queue::handle::read;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
 use crate::queue::op::{
-    AttemptEnd, Count, Extras, Find, FindExtras, List, ListExtras, Returned, Selector, Summary, TaskCounts,
-    TaskState,
+    AttemptEnd, Count, Extras, FindExtras, ListExtras, Returned, Selector, Summary, TaskCounts, TaskState,
 };
 
 /// A task, and what has happened to it.
@@ -144,8 +144,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move {
             let tasks = match list.await {
                 Err(ResourceError::NotUnderstood { .. }) => {
-                    let (_, tasks) = handle.query(&List { state, after }, Consistency::Linearizable).await?;
-                    tasks.into_iter().map(|task| (task, Extras::default())).collect()
+                    Box::pin(legacy::queue::list(&handle, state, after)).await?
                 }
                 listed => listed?.1,
             };
@@ -193,8 +192,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move {
             let found = match find.await {
                 Err(ResourceError::NotUnderstood { .. }) => {
-                    let (_, found) = handle.query(&Find { task }, Consistency::Linearizable).await?;
-                    found.map(|task| (task, Extras::default()))
+                    Box::pin(legacy::queue::find(&handle, task)).await?
                 }
                 found => found?.1,
             };

@@ -26,8 +26,9 @@ pub use self::submitting::TaskOptions;
 use super::worker;
 use super::worker::{LostAttempts, Shortage, Worker};
 use super::{DistributedQueue, encoded};
+use crate::legacy;
 use crate::queue::error::QueueError;
-use crate::queue::op::{Configure, Given, Inspection, Outcome, Pause, Reader, Reconfigure, Submit};
+use crate::queue::op::{Given, Inspection, Outcome, Pause, Reader, Reconfigure, Submit};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
@@ -170,7 +171,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move {
             match configuring.await {
                 Err(ResourceError::NotUnderstood { .. }) if settings.rate.is_none() => {
-                    handle.command(&Configure { settings: settings.into() }).reply().await
+                    legacy::queue::configure(&handle, settings).reply().await
                 }
                 configured => Ok(configured.map(drop)?),
             }

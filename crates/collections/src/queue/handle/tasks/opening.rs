@@ -5,7 +5,8 @@ use std::sync::Arc;
 use atomix_resource::text::brief;
 use atomix_resource::{Consistency, Handle, NotDone, ResourceError, Session, Sharing, open_checked};
 
-use crate::queue::op::{Agree, Declare, Inspect, Overview, QueueStatus, Status, Survey};
+use crate::legacy;
+use crate::queue::op::{Agree, Declare, QueueStatus, Status};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
@@ -43,8 +44,8 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     Ok(())
 }
 
-/// Returns whether a client has declared the settings since the queue was last empty and unused. Earlier servers
-/// can't tell.
+/// Returns whether a client has declared the settings since the queue was last empty and unused. Servers up to
+/// 0.1.2 can't tell.
 async fn are_insisted_on(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
     match handle.query(&Status {}, Consistency::Linearizable).reply().await {
         Err(ResourceError::NotUnderstood { .. }) => Ok(false),
@@ -67,8 +68,8 @@ async fn declare(
     }
     match send(handle, wanted).await {
         Ok(settings) => Ok(settings),
-        // Earlier servers, a client that may only read, and a full disk: all can open a queue that has the
-        // wanted settings.
+        // With servers up to 0.1.2, only the right to read, or a full disk, a client can still open a queue
+        // that has the wanted settings.
         Err(
             error @ (ResourceError::NotUnderstood { .. }
             | ResourceError::NotDone(NotDone::Forbidden | NotDone::Full)),
@@ -80,7 +81,7 @@ async fn declare(
     }
 }
 
-/// Sends the wanted settings, with the command that the servers know.
+/// Sends the wanted settings. `Declare` serves a client that wants none, and servers up to 0.1.2.
 async fn send(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<QueueSettings, ResourceError> {
     if let Some(wanted) = wanted {
         match handle.command(&Agree { settings: wanted.into() }).await {
@@ -99,28 +100,8 @@ pub(in crate::queue::handle) fn status(
     let handle = handle.clone();
     async move {
         match status.reply().await {
-            Err(ResourceError::NotUnderstood { .. }) => {
-                let overview = survey(&handle).await?;
-                let settings = QueueSettings::from(overview.settings).into();
-                Ok(QueueStatus { overview, settings, is_paused: false, longest_wait_ms: 0 })
-            }
+            Err(ResourceError::NotUnderstood { .. }) => Box::pin(legacy::queue::status(&handle)).await,
             status => status,
         }
-    }
-}
-
-async fn survey(handle: &Handle<Queue>) -> Result<Overview, ResourceError> {
-    match handle.query(&Survey {}, Consistency::Linearizable).reply().await {
-        Err(ResourceError::NotUnderstood { .. }) => {
-            let found = handle.query(&Inspect {}, Consistency::Linearizable).await?.1;
-            Ok(Overview {
-                settings: found.settings.into(),
-                is_extended: false,
-                is_timing_declared: false,
-                is_configured: false,
-                tasks: [found.ready, found.in_hand, found.dead],
-            })
-        }
-        overview => overview,
     }
 }

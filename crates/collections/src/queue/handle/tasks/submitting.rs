@@ -217,7 +217,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 }
 
-/// Immediately submits one command. Without extras, it is one that earlier servers know.
+/// Immediately submits one command. Without extras, it is one that servers of 0.1.2 know too.
 fn add(queue: &Handle<Queue>, tasks: Vec<FullTask>) -> EnqueueCall {
     if tasks.iter().all(|(_, extras)| extras.is_empty()) {
         queue.command(&Enqueue { tasks: tasks.into_iter().map(|(task, _)| task).collect() })

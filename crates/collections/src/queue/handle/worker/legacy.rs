@@ -1,5 +1,5 @@
-//! The worker of [`work`](crate::DistributedTaskQueue::work) while a server has an earlier version. It uses
-//! the released operations.
+//! The worker of [`work`](crate::DistributedTaskQueue::work) for servers up to 0.1.1. It takes each task
+//! as an item of a plain queue.
 
 use std::panic::Location;
 use std::time::Duration;

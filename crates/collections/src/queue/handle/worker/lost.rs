@@ -44,6 +44,7 @@ impl LostAttempts {
         });
         async move {
             let Some((report, mut unconfirmed)) = report else { return };
+            // Servers up to 0.1.2 lack the command, so a retry would not help.
             if matches!(report.await, Ok(_) | Err(ResourceError::NotUnderstood { .. })) {
                 unconfirmed.attempts.clear();
             }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::bus::handle::limits::{LEGACY_QUEUE, SENT_BYTES};
+use crate::bus::handle::limits::SENT_BYTES;
+use crate::legacy::LEGACY_QUEUE;
 
 /// Smallest window of a consumer whose last request was answered.
 const PROVEN_WINDOW: usize = 4;
