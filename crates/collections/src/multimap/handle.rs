@@ -26,49 +26,12 @@ use crate::set::SetStream;
 #[derive(Debug)]
 pub struct DistributedMultiMap<K, V>(pub(super) DistributedMap<(K, V), ()>);
 
+/// # Writing and reading
 impl<K, V> DistributedMultiMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Opens the multimap at a path, and creates it if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<K, V> {
-        open(session, path, &(), Sharing::Shared)
-    }
-
-    /// The path of the multimap.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.path()
-    }
-
-    /// Returns the same multimap with another consistency for reads.
-    #[must_use]
-    pub fn with_consistency(&self, consistency: Consistency) -> Self {
-        DistributedMultiMap(self.0.with_consistency(consistency))
-    }
-
-    /// Returns the same multimap, but pairs that it adds are removed after this time: see
-    /// [`DistributedMap::with_ttl`].
-    #[must_use]
-    pub fn with_ttl(&self, ttl: Duration) -> Self {
-        DistributedMultiMap(self.0.with_ttl(ttl))
-    }
-
-    /// Returns the same multimap, but with writes that carry a lock's fencing token: see
-    /// [`DistributedMap::fenced`].
-    #[must_use]
-    pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        DistributedMultiMap(self.0.fenced(guard))
-    }
-
     /// Adds a value to a key. Returns whether it is new. A pair that is there stays as it is, with its time
     /// to live. [`DistributedMultiMap::put_for`] renews that.
     ///
@@ -89,6 +52,124 @@ where
         async move { Ok(put?.reply.await?.1.done) }
     }
 
+    /// Returns all values of a key. They are read in pages: see [`DistributedMap::entries`].
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] names the first value that does not decode; *not done*.
+    pub fn get<Q>(&self, key: &Q) -> impl Future<Output = Result<Vec<V>, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.0.of_span(pairs_of(key), read_value::<V>).all()
+    }
+
+    /// Removes a value of a key. Returns whether it was there.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn remove<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let remove = self.0.unset(&(key, value), When::Present);
+        async move { Ok(remove?.reply.await?.1.done) }
+    }
+
+    /// Removes a key, and returns its values. Up to 1,000 values and 256 KiB are removed at once, more of
+    /// them in steps.
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] for a value that does not decode. All values were removed then.
+    /// [`ResourceError::PartlyDone`]; *not done*; *unknown*.
+    pub fn remove_all<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<Vec<V>, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.0.remove_span(pairs_of(key), read_value::<V>)
+    }
+
+    /// Returns whether a key has a value.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn contains<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        self.0.contains(selecting_key(&(key, value)))
+    }
+
+    /// Returns whether a key has any values.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn contains_key<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let first = self.0.of_span(pairs_of(key), |_, _, _| Ok(())).limit(1).all();
+        async move { Ok(!first.await?.is_empty()) }
+    }
+
+    /// Returns the number of pairs.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn len(&self) -> impl Future<Output = Result<u64, MapError>> + Send + use<K, V> {
+        self.0.len()
+    }
+
+    /// Returns whether the multimap is empty.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn is_empty(&self) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V> {
+        self.0.is_empty()
+    }
+
+    /// Returns all pairs in their order, read in pages.
+    pub fn pairs(&self) -> Entries<(K, V)> {
+        self.0.of_span(Ok(Span::default()), read_key)
+    }
+
+    /// Removes all pairs at once.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<K, V> {
+        self.0.clear()
+    }
+}
+
+/// # Time to live
+impl<K, V> DistributedMultiMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
     /// Adds a pair if it is absent, and lets it live for `ttl` from now in either case. Returns whether it is
     /// new.
     ///
@@ -127,6 +208,13 @@ where
     {
         let put = self.0.with_lifetime(Lifetime::of(ttl)).submit_write(&(key, value), &(), When::Always);
         async move { Ok(put?.reply.await?.1.before.is_none()) }
+    }
+
+    /// Returns the same multimap, but pairs that it adds are removed after this time: see
+    /// [`DistributedMap::with_ttl`].
+    #[must_use]
+    pub fn with_ttl(&self, ttl: Duration) -> Self {
+        DistributedMultiMap(self.0.with_ttl(ttl))
     }
 
     /// Returns how long a pair will still live.
@@ -183,118 +271,14 @@ where
     {
         self.0.set_deadline(selecting_key(&(key, value)), None)
     }
+}
 
-    /// Returns all values of a key. They are read in pages: see [`DistributedMap::entries`].
-    ///
-    /// # Errors
-    /// [`MapError::Unreadable`] names the first value that does not decode; *not done*.
-    pub fn get<Q>(&self, key: &Q) -> impl Future<Output = Result<Vec<V>, MapError>> + Send + use<K, V, Q>
-    where
-        K: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        self.0.of_span(pairs_of(key), read_value::<V>).all()
-    }
-
-    /// Returns whether a key has a value.
-    ///
-    /// # Errors
-    /// *not done*.
-    pub fn contains<Q, W>(
-        &self,
-        key: &Q,
-        value: &W,
-    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q, W>
-    where
-        K: Borrow<Q>,
-        V: Borrow<W>,
-        Q: Serialize + ?Sized,
-        W: Serialize + ?Sized,
-    {
-        self.0.contains(selecting_key(&(key, value)))
-    }
-
-    /// Returns whether a key has any values.
-    ///
-    /// # Errors
-    /// *not done*.
-    pub fn contains_key<Q>(
-        &self,
-        key: &Q,
-    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q>
-    where
-        K: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let first = self.0.of_span(pairs_of(key), |_, _, _| Ok(())).limit(1).all();
-        async move { Ok(!first.await?.is_empty()) }
-    }
-
-    /// Removes a value of a key. Returns whether it was there.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn remove<Q, W>(
-        &self,
-        key: &Q,
-        value: &W,
-    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q, W>
-    where
-        K: Borrow<Q>,
-        V: Borrow<W>,
-        Q: Serialize + ?Sized,
-        W: Serialize + ?Sized,
-    {
-        let remove = self.0.unset(&(key, value), When::Present);
-        async move { Ok(remove?.reply.await?.1.done) }
-    }
-
-    /// Removes a key, and returns its values. Up to 1,000 values and 256 KiB are removed at once, more of
-    /// them in steps.
-    ///
-    /// # Errors
-    /// [`MapError::Unreadable`] for a value that does not decode. All values were removed then.
-    /// [`ResourceError::PartlyDone`]; *not done*; *unknown*.
-    pub fn remove_all<Q>(
-        &self,
-        key: &Q,
-    ) -> impl Future<Output = Result<Vec<V>, MapError>> + Send + use<K, V, Q>
-    where
-        K: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        self.0.remove_span(pairs_of(key), read_value::<V>)
-    }
-
-    /// Returns the number of pairs.
-    ///
-    /// # Errors
-    /// *not done*.
-    pub fn len(&self) -> impl Future<Output = Result<u64, MapError>> + Send + use<K, V> {
-        self.0.len()
-    }
-
-    /// Returns whether the multimap is empty.
-    ///
-    /// # Errors
-    /// *not done*.
-    pub fn is_empty(&self) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V> {
-        self.0.is_empty()
-    }
-
-    /// Removes all pairs at once.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<K, V> {
-        self.0.clear()
-    }
-
-    /// Returns all pairs in their order, read in pages.
-    pub fn pairs(&self) -> Entries<(K, V)> {
-        self.0.of_span(Ok(Span::default()), read_key)
-    }
-
+/// # Watching for changes
+impl<K, V> DistributedMultiMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
     /// Watches all pairs. Once this has returned the stream, every later change arrives.
     ///
     /// # Errors
@@ -318,6 +302,51 @@ where
     {
         let changes = self.0.watch_scope(pairs_of(key).map(Scope::Span));
         async move { Ok(SetStream(changes.await?)) }
+    }
+}
+
+/// # Fencing and other options of a handle
+impl<K, V> DistributedMultiMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Returns the same multimap, but with writes that carry a lock's fencing token: see
+    /// [`DistributedMap::fenced`].
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        DistributedMultiMap(self.0.fenced(guard))
+    }
+
+    /// Returns the same multimap with another consistency for reads.
+    #[must_use]
+    pub fn with_consistency(&self, consistency: Consistency) -> Self {
+        DistributedMultiMap(self.0.with_consistency(consistency))
+    }
+}
+
+/// # Path and opening
+impl<K, V> DistributedMultiMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// The path of the multimap.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.path()
+    }
+
+    /// Opens the multimap at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<K, V> {
+        open(session, path, &(), Sharing::Shared)
     }
 }
 

@@ -12,6 +12,7 @@ use crate::map::MapWithin;
 use crate::map::handle::encoding::selecting_key;
 use crate::map::table::When;
 
+/// # Transactions
 impl<K, V> DistributedMultiMap<K, V> {
     /// Returns this multimap as a part of a [transaction](atomix_resource::transaction), as
     /// [`DistributedMap::within`](crate::DistributedMap::within) does for a map.

@@ -29,44 +29,8 @@ use crate::map::{
 #[derive(Debug)]
 pub struct DistributedSet<T>(pub(super) DistributedMap<T, ()>);
 
+/// # Writing and reading
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
-    /// Opens the set at a path, and creates it if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
-        open(session, path, &(), Sharing::Shared)
-    }
-
-    /// The path of the set.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.path()
-    }
-
-    /// Returns the same set with another consistency for reads.
-    #[must_use]
-    pub fn with_consistency(&self, consistency: Consistency) -> Self {
-        DistributedSet(self.0.with_consistency(consistency))
-    }
-
-    /// Returns the same set, but what it adds is removed after this time: see [`DistributedMap::with_ttl`].
-    #[must_use]
-    pub fn with_ttl(&self, ttl: Duration) -> Self {
-        DistributedSet(self.0.with_ttl(ttl))
-    }
-
-    /// Returns the same set, but with writes that carry a lock's fencing token: see
-    /// [`DistributedMap::fenced`].
-    #[must_use]
-    pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        DistributedSet(self.0.fenced(guard))
-    }
-
     /// Adds a value. Returns whether it is new. A value that is there stays as it is, with its time to live.
     /// [`DistributedSet::add_for`] renews that.
     ///
@@ -79,83 +43,6 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     {
         let add = self.0.put_if_absent(value, &());
         async move { Ok(add.await?.is_none()) }
-    }
-
-    /// Adds a value if it is absent, and lets it live for `ttl` from now in either case. Returns whether it
-    /// is new.
-    ///
-    /// This is a heartbeat: the value stays while the calls follow each other within `ttl`.
-    ///
-    /// ```
-    /// # use atomix_collections::{DistributedSet, Ttl, register};
-    /// # use std::time::Duration;
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let session = atomix_testkit::loopback::Loopback::new(register(Default::default())).session();
-    /// # let online: DistributedSet<String> = DistributedSet::open(&session, "/online").await?;
-    /// let ttl = Duration::from_secs(10);
-    /// assert!(online.add_for("web-1", ttl).await?);
-    /// assert!(!online.add_for("web-1", ttl).await?); // renewed
-    /// assert!(!online.renew("web-2", ttl).await?); // not added
-    /// assert!(online.persist("web-1").await?);
-    /// assert_eq!(online.ttl("web-1").await?, Ttl::Unlimited);
-    /// # Ok(())
-    /// # }
-    /// ```
-    ///
-    /// # Errors
-    /// As [`DistributedSet::add`].
-    pub fn add_for<Q>(
-        &self,
-        value: &Q,
-        ttl: Duration,
-    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let add = self.0.with_lifetime(Lifetime::of(ttl)).submit_write(value, &(), When::Always);
-        async move { Ok(add?.reply.await?.1.before.is_none()) }
-    }
-
-    /// Returns how long a value will still live.
-    ///
-    /// # Errors
-    /// As [`DistributedMap::ttl`].
-    pub fn ttl<Q>(&self, value: &Q) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        self.0.time_left(selecting_key(value))
-    }
-
-    /// Lets a value live for `ttl` from now. Returns whether it is there. An absent one is not added.
-    ///
-    /// # Errors
-    /// As [`DistributedMap::renew`].
-    pub fn renew<Q>(
-        &self,
-        value: &Q,
-        ttl: Duration,
-    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        self.0.set_deadline(selecting_key(value), Some(ttl))
-    }
-
-    /// Ends the deadline of a value, so that it stays. Returns whether it is there.
-    ///
-    /// # Errors
-    /// As [`DistributedMap::renew`].
-    pub fn persist<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        self.0.set_deadline(selecting_key(value), None)
     }
 
     /// Removes a value. Returns whether it was there.
@@ -199,6 +86,11 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         self.0.is_empty()
     }
 
+    /// Returns the values of a range in their order, read in pages. `..` stands for all.
+    pub fn range<R: KeyRange>(&self, values: R) -> Entries<T> {
+        self.0.of_span(values.span(), read_key)
+    }
+
     /// Removes all values at once.
     ///
     /// # Errors
@@ -206,12 +98,96 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<T> {
         self.0.clear()
     }
+}
 
-    /// Returns the values of a range in their order, read in pages. `..` stands for all.
-    pub fn range<R: KeyRange>(&self, values: R) -> Entries<T> {
-        self.0.of_span(values.span(), read_key)
+/// # Time to live
+impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
+    /// Adds a value if it is absent, and lets it live for `ttl` from now in either case. Returns whether it
+    /// is new.
+    ///
+    /// This is a heartbeat: the value stays while the calls follow each other within `ttl`.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedSet, Ttl, register};
+    /// # use std::time::Duration;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(Default::default())).session();
+    /// # let online: DistributedSet<String> = DistributedSet::open(&session, "/online").await?;
+    /// let ttl = Duration::from_secs(10);
+    /// assert!(online.add_for("web-1", ttl).await?);
+    /// assert!(!online.add_for("web-1", ttl).await?); // renewed
+    /// assert!(!online.renew("web-2", ttl).await?); // not added
+    /// assert!(online.persist("web-1").await?);
+    /// assert_eq!(online.ttl("web-1").await?, Ttl::Unlimited);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// # Errors
+    /// As [`DistributedSet::add`].
+    pub fn add_for<Q>(
+        &self,
+        value: &Q,
+        ttl: Duration,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let add = self.0.with_lifetime(Lifetime::of(ttl)).submit_write(value, &(), When::Always);
+        async move { Ok(add?.reply.await?.1.before.is_none()) }
     }
 
+    /// Returns the same set, but what it adds is removed after this time: see [`DistributedMap::with_ttl`].
+    #[must_use]
+    pub fn with_ttl(&self, ttl: Duration) -> Self {
+        DistributedSet(self.0.with_ttl(ttl))
+    }
+
+    /// Returns how long a value will still live.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::ttl`].
+    pub fn ttl<Q>(&self, value: &Q) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.0.time_left(selecting_key(value))
+    }
+
+    /// Lets a value live for `ttl` from now. Returns whether it is there. An absent one is not added.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::renew`].
+    pub fn renew<Q>(
+        &self,
+        value: &Q,
+        ttl: Duration,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.0.set_deadline(selecting_key(value), Some(ttl))
+    }
+
+    /// Ends the deadline of a value, so that it stays. Returns whether it is there.
+    ///
+    /// # Errors
+    /// As [`DistributedMap::renew`].
+    pub fn persist<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.0.set_deadline(selecting_key(value), None)
+    }
+}
+
+/// # Watching for changes
+impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Watches all values. Once this has returned the stream, every later change arrives.
     ///
     /// # Errors
@@ -227,6 +203,43 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// As [`DistributedMap::view`].
     pub fn view(&self) -> impl Future<Output = Result<MapView<T, ()>, MapError>> + Send + use<T> {
         self.0.view()
+    }
+}
+
+/// # Fencing and other options of a handle
+impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
+    /// Returns the same set, but with writes that carry a lock's fencing token: see
+    /// [`DistributedMap::fenced`].
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        DistributedSet(self.0.fenced(guard))
+    }
+
+    /// Returns the same set with another consistency for reads.
+    #[must_use]
+    pub fn with_consistency(&self, consistency: Consistency) -> Self {
+        DistributedSet(self.0.with_consistency(consistency))
+    }
+}
+
+/// # Path and opening
+impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
+    /// The path of the set.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.path()
+    }
+
+    /// Opens the set at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
+        open(session, path, &(), Sharing::Shared)
     }
 }
 

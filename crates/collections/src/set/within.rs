@@ -12,6 +12,7 @@ use crate::map::handle::encoding::selecting_key;
 use crate::map::table::{Span, When};
 use crate::map::{MapWithin, read_key};
 
+/// # Transactions
 impl<T> DistributedSet<T> {
     /// Returns this set as a part of a [transaction](atomix_resource::transaction), as
     /// [`DistributedMap::within`](crate::DistributedMap::within) does for a map.

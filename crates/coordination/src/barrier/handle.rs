@@ -33,27 +33,8 @@ pub struct Passage {
     pub is_last: bool,
 }
 
+/// # Waiting for the other parties
 impl DistributedBarrier {
-    /// Opens the barrier at a path, and creates it for this number of parties if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it has another number of parties;
-    /// [`ResourceError::BadConfiguration`] if they are none or more than 1,024; [`ResourceError::WrongKind`]
-    /// if the path holds something else; *not done* or *unknown*, after which the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-        parties: u32,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        open(session, path, &Some(parties), Sharing::Shared)
-    }
-
-    /// The path of the barrier.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.handle().path()
-    }
-
     /// Arrives, and waits for the other parties. Dropping the future breaks the round, unless all parties
     /// have arrived.
     ///
@@ -86,7 +67,32 @@ impl DistributedBarrier {
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
+}
 
+/// # Path and opening
+impl DistributedBarrier {
+    /// The path of the barrier.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.handle().path()
+    }
+
+    /// Opens the barrier at a path, and creates it for this number of parties if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::OtherConfiguration`] if it has another number of parties;
+    /// [`ResourceError::BadConfiguration`] if they are none or more than 1,024; [`ResourceError::WrongKind`]
+    /// if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+        parties: u32,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &Some(parties), Sharing::Shared)
+    }
+}
+
+impl DistributedBarrier {
     fn arrive(
         &self,
         WaitLimit { wait, until }: WaitLimit,

@@ -21,27 +21,8 @@ use crate::guard::wait_limit::{WaitLimit, attempt};
 #[derive(Clone, Debug)]
 pub struct DistributedCountDownLatch(Arc<Contender<Latch>>);
 
+/// # Counting down and waiting
 impl DistributedCountDownLatch {
-    /// Opens the latch at a path, and creates it with this count if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it was created with another count;
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-        count: u64,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        open(session, path, &Some(count), Sharing::Shared)
-    }
-
-    /// The path of the latch.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.handle().path()
-    }
-
     /// Counts down, never below zero. Returns what is left. At zero the latch opens for ever.
     ///
     /// # Errors
@@ -94,6 +75,29 @@ impl DistributedCountDownLatch {
     /// As [`DistributedCountDownLatch::count`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
+    }
+}
+
+/// # Path and opening
+impl DistributedCountDownLatch {
+    /// The path of the latch.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.handle().path()
+    }
+
+    /// Opens the latch at a path, and creates it with this count if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::OtherConfiguration`] if it was created with another count;
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+        count: u64,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &Some(count), Sharing::Shared)
     }
 }
 

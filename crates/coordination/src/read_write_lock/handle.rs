@@ -23,25 +23,8 @@ use crate::lock::operations::{Acquire, Share, Shares};
 #[derive(Clone, Debug)]
 pub struct DistributedReadWriteLock(Arc<Contender<Lock>>);
 
+/// # Locking
 impl DistributedReadWriteLock {
-    /// Opens the lock at a path, and creates it if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else, also a lock that the first release of
-    /// Atomix created; *not done* or *unknown*, after which the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        open(session, path, &(), Sharing::Shared)
-    }
-
-    /// The path of the lock.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.handle().path()
-    }
-
     /// Waits until this client can read, behind earlier requests.
     ///
     /// # Errors
@@ -52,6 +35,16 @@ impl DistributedReadWriteLock {
         async move { Ok(ReadGuard(request.await?)) }
     }
 
+    /// Waits until this client can write, behind earlier requests.
+    ///
+    /// # Errors
+    /// As [`DistributedReadWriteLock::read`].
+    #[track_caller]
+    pub fn write(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
+        let request = self.acquire(WaitLimit::FOREVER);
+        async move { Ok(LockGuard(request.await?)) }
+    }
+
     /// Returns `None` if another client writes, or waits to write.
     ///
     /// # Errors
@@ -60,6 +53,16 @@ impl DistributedReadWriteLock {
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(WaitLimit::NONE));
         async move { Ok(request.await?.map(ReadGuard)) }
+    }
+
+    /// Returns `None` if another client reads or writes.
+    ///
+    /// # Errors
+    /// As [`DistributedReadWriteLock::read`].
+    #[track_caller]
+    pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
+        let request = attempt(self.acquire(WaitLimit::NONE));
+        async move { Ok(request.await?.map(LockGuard)) }
     }
 
     /// Waits at most this long, from this call on. Returns `None` if the time was up. A limit of zero is
@@ -76,26 +79,6 @@ impl DistributedReadWriteLock {
         async move { Ok(request.await?.map(ReadGuard)) }
     }
 
-    /// Waits until this client can write, behind earlier requests.
-    ///
-    /// # Errors
-    /// As [`DistributedReadWriteLock::read`].
-    #[track_caller]
-    pub fn write(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
-        let request = self.acquire(WaitLimit::FOREVER);
-        async move { Ok(LockGuard(request.await?)) }
-    }
-
-    /// Returns `None` if another client reads or writes.
-    ///
-    /// # Errors
-    /// As [`DistributedReadWriteLock::read`].
-    #[track_caller]
-    pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
-        let request = attempt(self.acquire(WaitLimit::NONE));
-        async move { Ok(request.await?.map(LockGuard)) }
-    }
-
     /// Waits at most this long, from this call on. Returns `None` if the time was up. A limit of zero is
     /// [`DistributedReadWriteLock::try_write`].
     ///
@@ -109,7 +92,10 @@ impl DistributedReadWriteLock {
         let request = attempt(self.acquire(self.wait_limit(limit)));
         async move { Ok(request.await?.map(LockGuard)) }
     }
+}
 
+/// # Inspecting
+impl DistributedReadWriteLock {
     /// Returns the number of readers. Linearizable, but it can change before the program sees the answer.
     ///
     /// # Errors
@@ -117,7 +103,30 @@ impl DistributedReadWriteLock {
     pub fn readers(&self) -> impl Future<Output = Result<u32, LockError>> + Send + use<> {
         self.0.handle().query(&Shares {}, Consistency::Linearizable).reply()
     }
+}
 
+/// # Path and opening
+impl DistributedReadWriteLock {
+    /// The path of the lock.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.handle().path()
+    }
+
+    /// Opens the lock at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else, also a lock that the first release of
+    /// Atomix created; *not done* or *unknown*, after which the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &(), Sharing::Shared)
+    }
+}
+
+impl DistributedReadWriteLock {
     fn wait_limit(&self, limit: Duration) -> WaitLimit {
         WaitLimit::of(limit, &**self.0.handle().session())
     }

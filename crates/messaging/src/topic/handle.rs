@@ -43,46 +43,8 @@ pub struct DistributedTopic<T> {
     messages: PhantomData<fn() -> T>,
 }
 
+/// # Publishing and subscribing
 impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
-    /// Opens the topic at a path, and creates it if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
-        open(session, path, &(), Sharing::Shared)
-    }
-
-    /// The path of the topic.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.handle.path()
-    }
-
-    /// Returns a handle whose [`publish`](DistributedTopic::publish) completes at this moment. The default is
-    /// [`Delivery::Sequential`].
-    #[must_use]
-    pub fn with(&self, delivery: Delivery) -> Self {
-        DistributedTopic { delivery, ..self.clone() }
-    }
-
-    /// Subscribes to the messages that are published from now on. When the future completes, the client is
-    /// subscribed.
-    ///
-    /// # Errors
-    /// [`ResourceError::Deleted`]; *not done* or *unknown*.
-    pub fn on_message(&self) -> impl Future<Output = Result<Messages<T>, ResourceError>> + Send + use<T> {
-        let messages =
-            ValueWatch::later::<_, _, Unsubscribe>(&self.handle, &Subscribe {}, |event| match event {
-                TopicEvent::Message(message) => WatchEvent::Value(message),
-                TopicEvent::Deleted => WatchEvent::End,
-            });
-        async move { Ok(Messages { messages: messages.await?, is_over: false, types: PhantomData }) }
-    }
-
     /// Sends a message to all subscribers. Returns the number of subscriptions.
     ///
     /// The message can have any type whose encoding reads as a `T`, such as `&str` for `String`. This call
@@ -115,12 +77,54 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
         async move { Ok(sent.map_err(EncodingError::not_sent)?.await?.1) }
     }
 
+    /// Subscribes to the messages that are published from now on. When the future completes, the client is
+    /// subscribed.
+    ///
+    /// # Errors
+    /// [`ResourceError::Deleted`]; *not done* or *unknown*.
+    pub fn on_message(&self) -> impl Future<Output = Result<Messages<T>, ResourceError>> + Send + use<T> {
+        let messages =
+            ValueWatch::later::<_, _, Unsubscribe>(&self.handle, &Subscribe {}, |event| match event {
+                TopicEvent::Message(message) => WatchEvent::Value(message),
+                TopicEvent::Deleted => WatchEvent::End,
+            });
+        async move { Ok(Messages { messages: messages.await?, is_over: false, types: PhantomData }) }
+    }
+
+    /// Returns a handle whose [`publish`](DistributedTopic::publish) completes at this moment. The default is
+    /// [`Delivery::Sequential`].
+    #[must_use]
+    pub fn with(&self, delivery: Delivery) -> Self {
+        DistributedTopic { delivery, ..self.clone() }
+    }
+
     /// Returns the number of subscriptions. Linearizable.
     ///
     /// # Errors
     /// [`ResourceError::Deleted`]; *not done*.
     pub fn subscriptions(&self) -> impl Future<Output = Result<u64, ResourceError>> + Send + use<T> {
         self.handle.query(&Subscriptions {}, Consistency::Linearizable).reply()
+    }
+}
+
+/// # Path and opening
+impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
+    /// The path of the topic.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.handle.path()
+    }
+
+    /// Opens the topic at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
+        open(session, path, &(), Sharing::Shared)
     }
 }
 

@@ -12,6 +12,7 @@ use super::op::Publish;
 use super::state::Topic;
 use super::{Delivery, DistributedTopic};
 
+/// # Transactions
 impl<T> DistributedTopic<T> {
     /// Returns this topic as a part of a [transaction](atomix_resource::transaction). Subscribers get its
     /// messages only if the transaction commits. With [`Delivery::Atomic`], the commit waits for them.

@@ -31,25 +31,8 @@ struct Reservation {
     ids: Mutex<Range<u64>>,
 }
 
+/// # Generating ids
 impl DistributedIdGenerator {
-    /// Opens the generator at a path, and creates it if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        open(session, path, &(), Sharing::Shared)
-    }
-
-    /// The path of the generator.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.handle.path()
-    }
-
     /// Returns an id that no other call gets. Only one call in 4,096 sends a command to the cluster.
     ///
     /// # Errors
@@ -64,6 +47,27 @@ impl DistributedIdGenerator {
         let first = index.0 << BLOCK_BITS;
         *reserved = first + 1..first + (1 << BLOCK_BITS);
         Ok(first)
+    }
+}
+
+/// # Path and opening
+impl DistributedIdGenerator {
+    /// The path of the generator.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.handle.path()
+    }
+
+    /// Opens the generator at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &(), Sharing::Shared)
     }
 }
 

@@ -25,36 +25,34 @@ pub struct DistributedLong {
     consistency: Consistency,
 }
 
+/// # Counting and reading
 impl DistributedLong {
-    /// Opens the number at a path, and creates it if there is none.
+    /// Adds to the number, and returns the sum.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        open(session, path, &(), Sharing::Shared)
+    /// [`CallError::Refused`] with [`Overflow`]; *not done*; *unknown*.
+    pub fn add_and_get(
+        &self,
+        delta: i64,
+    ) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
+        let add = self.writer.command(&Add { delta });
+        async move { add.await?.1.map_err(CallError::Refused) }
     }
 
-    /// The path of the number.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.handle.path()
+    /// Adds one, and returns the sum.
+    ///
+    /// # Errors
+    /// As [`DistributedLong::add_and_get`].
+    pub fn increment_and_get(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
+        self.add_and_get(1)
     }
 
-    /// Returns the same number with another consistency for reads.
-    #[must_use]
-    pub fn with_consistency(&self, consistency: Consistency) -> Self {
-        DistributedLong { consistency, ..self.clone() }
-    }
-
-    /// Returns the same number, but with writes that carry the fencing token of a lock's guard. Once the lock
-    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
-    #[must_use]
-    pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        DistributedLong { writer: self.writer.fenced(guard), ..self.clone() }
+    /// Subtracts one, and returns the difference.
+    ///
+    /// # Errors
+    /// As [`DistributedLong::add_and_get`].
+    pub fn decrement_and_get(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
+        self.add_and_get(-1)
     }
 
     /// Returns the number.
@@ -74,14 +72,6 @@ impl DistributedLong {
         async move { set.await.map(drop) }
     }
 
-    /// Sets the number, and returns the one before.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn get_and_set(&self, value: i64) -> impl Future<Output = Result<i64, ResourceError>> + Send + use<> {
-        self.writer.command(&Set { value, when: None }).reply()
-    }
-
     /// Sets the number if it is `old`. Returns whether it was.
     ///
     /// # Errors
@@ -95,18 +85,25 @@ impl DistributedLong {
         async move { Ok(set.await?.1 == old) }
     }
 
-    /// Adds to the number, and returns the sum.
-    ///
+    /// Follows the number. The stream begins with the present one.
+    #[doc = example!(r#"
+let stock = DistributedLong::open(&session, "/stock").await?;
+let mut numbers = stock.watch().await?;
+stock.add_and_get(5).await?;
+assert_eq!((numbers.next().await?, numbers.next().await?), (0, 5));
+"#)]
     /// # Errors
-    /// [`CallError::Refused`] with [`Overflow`]; *not done*; *unknown*.
-    pub fn add_and_get(
-        &self,
-        delta: i64,
-    ) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
-        let add = self.writer.command(&Add { delta });
-        async move { add.await?.1.map_err(CallError::Refused) }
+    /// *not done*; *unknown*.
+    pub fn watch(&self) -> impl Future<Output = Result<ValueWatch<i64>, ResourceError>> + Send + use<> {
+        ValueWatch::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
+            LongEvent::Value(value) => WatchEvent::Value(value),
+            LongEvent::Deleted => WatchEvent::End,
+        })
     }
+}
 
+/// # Writes that return the previous number
+impl DistributedLong {
     /// Adds to the number, and returns the one before.
     ///
     /// # Errors
@@ -117,22 +114,6 @@ impl DistributedLong {
     ) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         let add = self.add_and_get(delta);
         async move { Ok(add.await? - delta) }
-    }
-
-    /// Adds one, and returns the sum.
-    ///
-    /// # Errors
-    /// As [`DistributedLong::add_and_get`].
-    pub fn increment_and_get(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
-        self.add_and_get(1)
-    }
-
-    /// Subtracts one, and returns the difference.
-    ///
-    /// # Errors
-    /// As [`DistributedLong::add_and_get`].
-    pub fn decrement_and_get(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
-        self.add_and_get(-1)
     }
 
     /// Adds one, and returns the number before.
@@ -151,20 +132,49 @@ impl DistributedLong {
         self.get_and_add(-1)
     }
 
-    /// Follows the number. The stream begins with the present one.
-    #[doc = example!(r#"
-let stock = DistributedLong::open(&session, "/stock").await?;
-let mut numbers = stock.watch().await?;
-stock.add_and_get(5).await?;
-assert_eq!((numbers.next().await?, numbers.next().await?), (0, 5));
-"#)]
+    /// Sets the number, and returns the one before.
+    ///
     /// # Errors
     /// *not done*; *unknown*.
-    pub fn watch(&self) -> impl Future<Output = Result<ValueWatch<i64>, ResourceError>> + Send + use<> {
-        ValueWatch::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
-            LongEvent::Value(value) => WatchEvent::Value(value),
-            LongEvent::Deleted => WatchEvent::End,
-        })
+    pub fn get_and_set(&self, value: i64) -> impl Future<Output = Result<i64, ResourceError>> + Send + use<> {
+        self.writer.command(&Set { value, when: None }).reply()
+    }
+}
+
+/// # Fencing and other options of a handle
+impl DistributedLong {
+    /// Returns the same number, but with writes that carry the fencing token of a lock's guard. Once the lock
+    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        DistributedLong { writer: self.writer.fenced(guard), ..self.clone() }
+    }
+
+    /// Returns the same number with another consistency for reads.
+    #[must_use]
+    pub fn with_consistency(&self, consistency: Consistency) -> Self {
+        DistributedLong { consistency, ..self.clone() }
+    }
+}
+
+/// # Path and opening
+impl DistributedLong {
+    /// The path of the number.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.handle.path()
+    }
+
+    /// Opens the number at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &(), Sharing::Shared)
     }
 }
 

@@ -7,6 +7,7 @@ use super::DistributedLong;
 use super::op::{Add, Get, Overflow, Set};
 use super::state::Long;
 
+/// # Transactions
 impl DistributedLong {
     /// Returns this number as a part of a [transaction](atomix_resource::transaction). If the handle is
     /// fenced, its writes require that the guard is held.

@@ -10,6 +10,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{DistributedMap, example};
+use crate::map::Version;
 use crate::map::error::{MapError, read_entry};
 use crate::map::table::When;
 use crate::map::table::op::Entry;
@@ -22,6 +23,8 @@ enum Next<T> {
     Keep(T),
 }
 
+/// # Updating a value
+///
 /// Writes that depend on the value before. Each takes a read and a write, and both again if another client
 /// has written in between. They are not done before they are awaited.
 ///
@@ -141,7 +144,76 @@ assert!(map.remove_value("a", &1).await?);
         let old = self.backend.encoding().value::<V, V>(old)?;
         self.exchange_equal(key, old, None).await
     }
+}
 
+/// # Writing by version
+impl<K, V> DistributedMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
+    /// Sets a key if its entry still has this `version` (compare-and-set). Returns the new version. If the
+    /// entry was written or removed since, nothing changes, and this returns `None`.
+    ///
+    #[doc = example!(r#"
+map.put("a", &1).await?;
+let seen = map.get_versioned("a").await?.unwrap();
+assert!(map.replace_if("a", seen.version, &(seen.value + 1)).await?.is_some());
+assert_eq!(map.replace_if("a", seen.version, &9).await?, None); // seen is out of date
+assert_eq!(map.get("a").await?, Some(2));
+"#)]
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn replace_if<Q, W>(
+        &self,
+        key: &Q,
+        version: Version,
+        value: &W,
+    ) -> impl Future<Output = Result<Option<Version>, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let replace = self.submit_write(key, value, When::Version(version.index()));
+        async move {
+            let (index, written) = replace?.reply.await?;
+            Ok(written.done.then_some(index.into()))
+        }
+    }
+
+    /// Removes a key if its entry still has this `version`. Returns whether it was removed.
+    ///
+    #[doc = example!(r#"
+map.put("a", &1).await?;
+let seen = map.get_versioned("a").await?.unwrap();
+map.put("a", &2).await?;
+assert!(!map.remove_if("a", seen.version).await?);
+"#)]
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn remove_if<Q>(
+        &self,
+        key: &Q,
+        version: Version,
+    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let remove = self.unset(key, When::Version(version.index()));
+        async move { Ok(remove?.reply.await?.1.done) }
+    }
+}
+
+impl<K, V> DistributedMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
     async fn exchange_equal<Q>(&self, key: &Q, old: Bytes, new: Option<Bytes>) -> Result<bool, MapError>
     where
         Q: Serialize + ?Sized,

@@ -20,6 +20,7 @@ use crate::map::table::op::Entry;
 /// Maximum number of writes in progress.
 const MAX_OUTSTANDING: usize = 256;
 
+/// # Migrating from another map
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,

@@ -3,27 +3,39 @@
 
 pub(crate) mod backend;
 pub(super) mod changes;
-mod compare_and_set;
 mod dispatch;
 pub(crate) mod encoding;
-pub(super) mod migration;
 mod opening;
 pub(super) mod range;
-pub(super) mod read;
-mod set;
-mod ttl;
 pub(super) mod versioned;
-pub(super) mod view;
-mod watch;
+
+// Rustdoc shows the methods of these modules in this order. Blank lines keep rustfmt from sorting them.
+mod write;
+
+pub(super) mod read;
+
+mod compare_and_set;
+
+mod ttl;
+
 pub(super) mod within;
 
-use std::borrow::Borrow;
+mod watch;
+
+pub(super) mod view;
+
+mod options;
+
+mod set;
+
+pub(super) mod migration;
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::Arc;
 
 pub use atomix_resource::Versioned;
-use atomix_resource::fencing::{Fencing, FencingToken};
+use atomix_resource::fencing::FencingToken;
 use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
@@ -35,8 +47,7 @@ use serde::de::DeserializeOwned;
 
 use self::backend::{MapBackend, PendingWrite};
 use self::dispatch::SessionWatches;
-use self::range::{KeyRange, Read};
-use super::Version;
+use self::range::Read;
 use super::error::MapError;
 use super::table::op::{Entry, Write};
 use super::table::{Span, Table, When};
@@ -84,11 +95,18 @@ pub struct DistributedMap<K, V> {
     types: PhantomData<fn() -> (K, V)>,
 }
 
+/// # Path and opening
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
+    /// Returns the path of the map.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.backend.path()
+    }
+
     /// Opens the map at a path, and creates it if there is none. Handles of one session share the instance.
     ///
     /// ```
@@ -113,299 +131,13 @@ where
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<K, V> {
         open(session, path, &(), Sharing::Shared)
     }
+}
 
-    /// Returns the same map with another consistency for reads. Writes are not affected.
-    ///
-    #[doc = example!(r#"
-let replica = map.with_consistency(Consistency::Sequential);
-map.put("a", &1).await?;
-assert_eq!(replica.get("a").await?, Some(1)); // sees at least what this client did before
-"#)]
-    #[must_use]
-    pub fn with_consistency(&self, consistency: Consistency) -> Self {
-        DistributedMap { consistency, ..self.clone() }
-    }
-
-    /// Returns the same map with another queue size for the streams that it creates from then on. A queue has
-    /// room for at least one change, and by default for
-    /// [`STREAM_EVENTS`](atomix_resource::limits::STREAM_EVENTS). It never holds more than
-    /// [`STREAM_BYTES`](atomix_resource::limits::STREAM_BYTES) of them.
-    ///
-    #[doc = example!(r#"
-let mut changes = map.with_queue(16).watch().await?;
-# drop(changes);
-"#)]
-    #[must_use]
-    pub fn with_queue(&self, changes: usize) -> Self {
-        DistributedMap { queue: changes.max(1), ..self.clone() }
-    }
-
-    /// Returns the same map, but with writes that carry the fencing token of a lock's guard. Once the lock
-    /// has a later holder, the servers refuse them with [`MapError::Fenced`]. This holds even if the earlier
-    /// holder does not know yet that it has lost the lock: see [`fencing`](atomix_resource::fencing). Reads
-    /// are not affected. The returned map ends with the present session, also if the client recovers.
-    ///
-    #[doc = example!(r#"
-# let session = Loopback::new(atomix_coordination::register(register(Default::default()))).session();
-# let map: DistributedMap<String, u64> = DistributedMap::open(&session, "/map").await?;
-# let lock = atomix_coordination::DistributedLock::open(&session, "/lock").await?;
-let guard = lock.lock().await?;
-let fenced = map.fenced(&guard);
-fenced.put("a", &2).await?;
-guard.unlock().await?;
-let _later_guard = lock.lock().await?;
-let refused = fenced.put("a", &3).await.unwrap_err();
-assert!(refused.is_not_done());
-assert_eq!(map.get("a").await?, Some(2));
-"#)]
-    #[must_use]
-    pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        // The lock is lost with the session. An earlier server would notice that only after a write of the
-        // next holder.
-        let backend = self.backend.for_fencing();
-        DistributedMap { fence: Some(guard.fencing_token()), backend, ..self.clone() }
-    }
-
-    /// Returns the path of the map.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.backend.path()
-    }
-
-    /// Sets a key. Returns its previous value. If you don't need that, [`DistributedMap::set`] costs less.
-    ///
-    /// A program that has changed its types can replace any entry with this. So a previous value that does
-    /// not decode is returned as `None`. [`DistributedMap::get_and_put`] tells it from an absent key.
-    ///
-    #[doc = example!(r#"
-assert_eq!(map.put("a", &1).await?, None);
-assert_eq!(map.put("a", &2).await?, Some(1));
-"#)]
-    ///
-    /// # Errors
-    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong); *not done*; *unknown*.
-    pub fn put<Q, W>(
-        &self,
-        key: &Q,
-        value: &W,
-    ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q, W>
-    where
-        K: Borrow<Q>,
-        V: Borrow<W>,
-        Q: Serialize + ?Sized,
-        W: Serialize + ?Sized,
-    {
-        let put = self.submit_write(key, value, When::Always);
-        async move {
-            // The key was written. So it is no error if only another release of the program can read the
-            // previous value.
-            put?.before().await.or_else(|error| match error {
-                MapError::Unreadable(_) => Ok(None),
-                other => Err(other),
-            })
-        }
-    }
-
-    /// As [`DistributedMap::put`], but a previous value that does not decode is an error.
-    ///
-    #[doc = example!(r#"
-# use atomix_collections::MapError;
-let names: DistributedMap<String, String> = DistributedMap::open(&session, "/map").await?;
-names.put("a", "one").await?;
-assert!(matches!(map.get_and_put("a", &1).await, Err(MapError::Unreadable(old)) if old.value() == "\"one\""));
-assert_eq!(map.get_and_put("a", &2).await?, Some(1));
-"#)]
-    ///
-    /// # Errors
-    /// [`MapError::Unreadable`] holds the previous value. The key is set then. Otherwise as
-    /// [`DistributedMap::put`].
-    pub fn get_and_put<Q, W>(
-        &self,
-        key: &Q,
-        value: &W,
-    ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q, W>
-    where
-        K: Borrow<Q>,
-        V: Borrow<W>,
-        Q: Serialize + ?Sized,
-        W: Serialize + ?Sized,
-    {
-        let put = self.submit_write(key, value, When::Always);
-        async move { put?.before().await }
-    }
-
-    /// Sets a key if it is absent, and returns `None`. Otherwise nothing changes, and this returns the key's
-    /// value.
-    ///
-    #[doc = example!(r#"
-assert_eq!(map.put_if_absent("a", &1).await?, None);
-assert_eq!(map.put_if_absent("a", &2).await?, Some(1));
-assert_eq!(map.get("a").await?, Some(1));
-"#)]
-    ///
-    /// # Errors
-    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong); [`MapError::Occupied`]; *not done*;
-    /// *unknown*.
-    pub fn put_if_absent<Q, W>(
-        &self,
-        key: &Q,
-        value: &W,
-    ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q, W>
-    where
-        K: Borrow<Q>,
-        V: Borrow<W>,
-        Q: Serialize + ?Sized,
-        W: Serialize + ?Sized,
-    {
-        let put = self.submit_write(key, value, When::Absent);
-        async move {
-            put?.before().await.map_err(|error| match error {
-                MapError::Unreadable(entry) => MapError::Occupied(entry),
-                other => other,
-            })
-        }
-    }
-
-    /// Sets a key if it is present. Returns its previous value, or `None` if the key is absent and stays so.
-    ///
-    #[doc = example!(r#"
-assert_eq!(map.replace("a", &1).await?, None);
-assert!(!map.contains_key("a").await?);
-map.put("a", &1).await?;
-assert_eq!(map.replace("a", &2).await?, Some(1));
-"#)]
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn replace<Q, W>(
-        &self,
-        key: &Q,
-        value: &W,
-    ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q, W>
-    where
-        K: Borrow<Q>,
-        V: Borrow<W>,
-        Q: Serialize + ?Sized,
-        W: Serialize + ?Sized,
-    {
-        let replace = self.submit_write(key, value, When::Present);
-        async move { replace?.before().await }
-    }
-
-    /// Sets a key if its entry still has this `version` (compare-and-set). Returns the new version. If the
-    /// entry was written or removed since, nothing changes, and this returns `None`.
-    ///
-    #[doc = example!(r#"
-map.put("a", &1).await?;
-let seen = map.get_versioned("a").await?.unwrap();
-assert!(map.replace_if("a", seen.version, &(seen.value + 1)).await?.is_some());
-assert_eq!(map.replace_if("a", seen.version, &9).await?, None); // seen is out of date
-assert_eq!(map.get("a").await?, Some(2));
-"#)]
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn replace_if<Q, W>(
-        &self,
-        key: &Q,
-        version: Version,
-        value: &W,
-    ) -> impl Future<Output = Result<Option<Version>, MapError>> + Send + use<K, V, Q, W>
-    where
-        K: Borrow<Q>,
-        V: Borrow<W>,
-        Q: Serialize + ?Sized,
-        W: Serialize + ?Sized,
-    {
-        let replace = self.submit_write(key, value, When::Version(version.index()));
-        async move {
-            let (index, written) = replace?.reply.await?;
-            Ok(written.done.then_some(index.into()))
-        }
-    }
-
-    /// Removes a key. Returns its previous value.
-    ///
-    #[doc = example!(r#"
-map.put("a", &1).await?;
-assert_eq!(map.remove("a").await?, Some(1));
-assert_eq!(map.remove("a").await?, None);
-"#)]
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn remove<Q>(
-        &self,
-        key: &Q,
-    ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q>
-    where
-        K: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let remove = self.unset(key, When::Always);
-        async move { remove?.before().await }
-    }
-
-    /// Removes a key if its entry still has this `version`. Returns whether it was removed.
-    ///
-    #[doc = example!(r#"
-map.put("a", &1).await?;
-let seen = map.get_versioned("a").await?.unwrap();
-map.put("a", &2).await?;
-assert!(!map.remove_if("a", seen.version).await?);
-"#)]
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn remove_if<Q>(
-        &self,
-        key: &Q,
-        version: Version,
-    ) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q>
-    where
-        K: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let remove = self.unset(key, When::Version(version.index()));
-        async move { Ok(remove?.reply.await?.1.done) }
-    }
-
-    /// Removes the keys of a range, and returns their number. Up to 1,000 keys and 256 KiB are removed at
-    /// once, more of them in steps. If the future is dropped, no further step follows.
-    ///
-    #[doc = example!(r#"
-# use atomix_collections::map::Prefix;
-map.put("eu/paris", &1).await?;
-map.put("us/boston", &2).await?;
-assert_eq!(map.remove_range(Prefix("eu/")).await?, 1);
-"#)]
-    ///
-    /// # Errors
-    /// [`MapError::EarlierMap`]; *not done*; *unknown*. [`ResourceError::PartlyDone`] if a step after the
-    /// first fails.
-    pub fn remove_range<R: KeyRange>(
-        &self,
-        keys: R,
-    ) -> impl Future<Output = Result<usize, MapError>> + Send + use<K, V, R> {
-        let removed = self.remove_in_steps(keys.span(), drop);
-        async move { Ok(removed.await?.len()) }
-    }
-
-    /// Removes all keys at once.
-    ///
-    #[doc = example!(r#"
-map.put("a", &1).await?;
-map.clear().await?;
-assert!(map.is_empty().await?);
-"#)]
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<K, V> {
-        let clear = self.backend.clear(self.fence);
-        async move { clear.await.map(|_| ()) }
-    }
-
+impl<K, V> DistributedMap<K, V>
+where
+    K: Serialize + DeserializeOwned,
+    V: Serialize + DeserializeOwned,
+{
     /// Encodes key and value, and submits the write immediately.
     pub(crate) fn submit_write<Q, W>(
         &self,

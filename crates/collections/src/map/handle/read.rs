@@ -15,7 +15,9 @@ use crate::map::error::{MapError, read_entry, unreadable};
 use crate::map::table::Span;
 use crate::map::table::op::{Entry, Get};
 
-/// Reads, with the consistency of the handle.
+/// # Reading
+///
+/// Reads are linearizable, unless the handle has a [weaker consistency](DistributedMap::with_consistency).
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -38,55 +40,6 @@ assert_eq!(map.get("a").await?, Some(1));
     {
         let get = self.entry(key);
         async move { Ok(get?.await?.map(|found| found.value)) }
-    }
-
-    /// Returns the value of a key, or `default` if the key is absent.
-    ///
-    #[doc = example!(r#"
-assert_eq!(map.get_or_default("a", 7).await?, 7);
-map.put("a", &1).await?;
-assert_eq!(map.get_or_default("a", 7).await?, 1);
-"#)]
-    ///
-    /// # Errors
-    /// *not done*.
-    pub fn get_or_default<Q>(
-        &self,
-        key: &Q,
-        default: V,
-    ) -> impl Future<Output = Result<V, MapError>> + use<K, V, Q>
-    where
-        K: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let get = self.entry(key);
-        async move { Ok(get?.await?.map_or(default, |found| found.value)) }
-    }
-
-    /// Returns the value of a key with its version, for [`DistributedMap::replace_if`] and
-    /// [`DistributedMap::remove_if`].
-    ///
-    #[doc = example!(r#"
-map.put("a", &1).await?;
-let first = map.get_versioned("a").await?.unwrap();
-map.put("a", &1).await?;
-let second = map.get_versioned("a").await?.unwrap();
-assert_eq!(first.value, second.value);
-assert!(first.version < second.version);
-"#)]
-    ///
-    /// # Errors
-    /// *not done*.
-    pub fn get_versioned<Q>(
-        &self,
-        key: &Q,
-    ) -> impl Future<Output = Result<Option<Versioned<V>>, MapError>> + Send + use<K, V, Q>
-    where
-        K: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let get = self.entry(key);
-        async move { get?.await }
     }
 
     /// Returns whether a key is present.
@@ -185,6 +138,55 @@ assert_eq!(map.starting_with("eu/").all().await?, [("eu/paris".to_owned(), 1)]);
         K: Borrow<str>,
     {
         self.range(Prefix(prefix))
+    }
+
+    /// Returns the value of a key with its version, for [`DistributedMap::replace_if`] and
+    /// [`DistributedMap::remove_if`].
+    ///
+    #[doc = example!(r#"
+map.put("a", &1).await?;
+let first = map.get_versioned("a").await?.unwrap();
+map.put("a", &1).await?;
+let second = map.get_versioned("a").await?.unwrap();
+assert_eq!(first.value, second.value);
+assert!(first.version < second.version);
+"#)]
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn get_versioned<Q>(
+        &self,
+        key: &Q,
+    ) -> impl Future<Output = Result<Option<Versioned<V>>, MapError>> + Send + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let get = self.entry(key);
+        async move { get?.await }
+    }
+
+    /// Returns the value of a key, or `default` if the key is absent.
+    ///
+    #[doc = example!(r#"
+assert_eq!(map.get_or_default("a", 7).await?, 7);
+map.put("a", &1).await?;
+assert_eq!(map.get_or_default("a", 7).await?, 1);
+"#)]
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn get_or_default<Q>(
+        &self,
+        key: &Q,
+        default: V,
+    ) -> impl Future<Output = Result<V, MapError>> + use<K, V, Q>
+    where
+        K: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let get = self.entry(key);
+        async move { Ok(get?.await?.map_or(default, |found| found.value)) }
     }
 
     /// Returns whether an encoded key is present.

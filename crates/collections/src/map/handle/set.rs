@@ -1,4 +1,4 @@
-//! A write that does not return the previous value.
+//! Variants of `put`, which differ in what they do with the previous value.
 
 use std::borrow::Borrow;
 
@@ -13,6 +13,7 @@ use crate::map::error::MapError;
 use crate::map::table::When;
 use crate::map::table::op::Set;
 
+/// # Variants of `put`
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -44,6 +45,34 @@ assert_eq!(map.get("a").await?, Some(1));
             .new_key::<K, Q>(key)
             .and_then(|key| Ok(self.submit_set(key, encoding.value::<V, W>(value)?)));
         async move { set?.await.map(drop) }
+    }
+
+    /// As [`DistributedMap::put`], but a previous value that does not decode is an error.
+    ///
+    #[doc = example!(r#"
+# use atomix_collections::MapError;
+let names: DistributedMap<String, String> = DistributedMap::open(&session, "/map").await?;
+names.put("a", "one").await?;
+assert!(matches!(map.get_and_put("a", &1).await, Err(MapError::Unreadable(old)) if old.value() == "\"one\""));
+assert_eq!(map.get_and_put("a", &2).await?, Some(1));
+"#)]
+    ///
+    /// # Errors
+    /// [`MapError::Unreadable`] holds the previous value. The key is set then. Otherwise as
+    /// [`DistributedMap::put`].
+    pub fn get_and_put<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+    ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let put = self.submit_write(key, value, When::Always);
+        async move { put?.before().await }
     }
 
     fn submit_set(&self, key: Bytes, value: Bytes) -> WriteFuture<()> {

@@ -14,12 +14,34 @@ use crate::legacy::map::handle::unsupported;
 use crate::map::error::MapError;
 use crate::map::table::op::{Renew, TimeLeft};
 
-/// The time to live of entries. The [module](crate::map#time-to-live) compares these methods.
+/// # Time to live
+///
+/// The [module](crate::map#time-to-live) compares these methods.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
+    /// Sets a key for at least this long from now, whichever deadline it had: see
+    /// [`DistributedMap::with_ttl`]. Returns its previous value.
+    ///
+    /// # Errors
+    /// [`MapError::EarlierMap`]; otherwise as [`DistributedMap::put`].
+    pub fn put_for<Q, W>(
+        &self,
+        key: &Q,
+        value: &W,
+        ttl: Duration,
+    ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q, W>
+    where
+        K: Borrow<Q>,
+        V: Borrow<W>,
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        self.with_lifetime(Lifetime::of(ttl)).put(key, value)
+    }
+
     /// Returns the same map, but with writes whose entries live at least this long. Then the servers remove
     /// them, and watches get a [`MapChange::Removed`](crate::map::MapChange::Removed). While the cluster has
     /// no leader, time stands still.
@@ -53,26 +75,6 @@ assert!(calls <= Some(100), "retry in {:?}", windows.ttl("ada").await?.remaining
     #[must_use]
     pub fn keeping_ttl(&self) -> Self {
         self.with_lifetime(self.lifetime.keeping_ttl())
-    }
-
-    /// Sets a key for at least this long from now, whichever deadline it had: see
-    /// [`DistributedMap::with_ttl`]. Returns its previous value.
-    ///
-    /// # Errors
-    /// [`MapError::EarlierMap`]; otherwise as [`DistributedMap::put`].
-    pub fn put_for<Q, W>(
-        &self,
-        key: &Q,
-        value: &W,
-        ttl: Duration,
-    ) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q, W>
-    where
-        K: Borrow<Q>,
-        V: Borrow<W>,
-        Q: Serialize + ?Sized,
-        W: Serialize + ?Sized,
-    {
-        self.with_lifetime(Lifetime::of(ttl)).put(key, value)
     }
 
     /// Returns how long the entry of a key will still live.

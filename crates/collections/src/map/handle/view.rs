@@ -19,6 +19,7 @@ use crate::map::error::{MapError, read_entry};
 use crate::map::table::Table;
 use crate::map::table::op::Entry;
 
+/// # A local copy
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,

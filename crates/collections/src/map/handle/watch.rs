@@ -19,7 +19,7 @@ use crate::map::error::MapError;
 use crate::map::table::Span;
 use crate::map::table::op::{Entry, Page, Range, Scope};
 
-/// Watching for changes.
+/// # Watching for changes
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,

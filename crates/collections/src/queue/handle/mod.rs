@@ -20,7 +20,8 @@ use atomix_resource::fencing::Fencing;
 use atomix_resource::grant::{Denied, Refusal, Requests, Wait};
 use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::{
-    Consistency, Effect, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, open,
+    Consistency, Effect, Handle, LocalTime, ResourceError, ResourceHandle, Session, Sharing, Transaction,
+    open,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -29,7 +30,7 @@ use serde::de::DeserializeOwned;
 use self::taken::{Lease, Taken};
 use self::tasks::status;
 use self::watch::QueueStream;
-use self::within::Completion;
+use self::within::{Completion, QueueWithin};
 use super::error::QueueError;
 use super::op::{
     Clear, Contains, Given, Inspect, Inspection, Item, Peek, Pop, Push, QueueStatus, Remove, Returned, Take,
@@ -49,35 +50,8 @@ pub struct DistributedQueue<T> {
     types: PhantomData<fn() -> T>,
 }
 
+/// # Adding and taking items
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Opens the queue at a path, and creates it if there is none. An existing one keeps its settings.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
-        open(session, path, &None, Sharing::Shared)
-    }
-
-    /// The path of the queue.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.queue.handle().path()
-    }
-
-    /// Returns the same queue, but with writes that carry the fencing token of a lock's guard. Once the lock
-    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
-    ///
-    /// [`take`](DistributedQueue::take) still hands out an item, but [`Taken::done`] is refused. The item
-    /// then returns to its place.
-    #[must_use]
-    pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        DistributedQueue { writer: self.writer.fenced(guard), ..self.clone() }
-    }
-
     /// Adds an item at the end.
     ///
     /// # Errors
@@ -91,28 +65,6 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         let push =
             encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Push { value }));
         async move { push?.await?.1.map_err(|_| QueueError::Full) }
-    }
-
-    /// Removes the first item, and returns it. `None` if there is none.
-    ///
-    /// As every write, it takes effect even if its future is dropped. With a timeout or in `select!`, call
-    /// [`DistributedQueue::take_for`], which loses no item.
-    ///
-    /// # Errors
-    /// [`QueueError::Unreadable`] has what it has removed; *not done*. After *unknown*, an item can be lost:
-    /// use [`DistributedQueue::take`] if that matters.
-    pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
-        let pop = self.writer.command(&Pop {});
-        async move { pop.await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }
-    }
-
-    /// Returns the first item, and leaves it there.
-    ///
-    /// # Errors
-    /// [`QueueError::Unreadable`]; *not done*.
-    pub fn peek(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
-        let peek = self.queue.handle().query(&Peek {}, Consistency::Linearizable);
-        async move { peek.await?.1.map(|value| read(&value)).transpose() }
     }
 
     /// Waits for an item, and takes it. Clients get items in the order of their calls. If the future is
@@ -151,43 +103,22 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         }
     }
 
-    /// Returns whether an item has this value. Items that are in a client's hands do not count.
+    /// Removes the first item, and returns it. `None` if there is none.
+    ///
+    /// As every write, it takes effect even if its future is dropped. With a timeout or in `select!`, call
+    /// [`DistributedQueue::take_for`], which loses no item.
     ///
     /// # Errors
-    /// *not done*.
-    pub fn contains<Q>(&self, item: &Q) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let contains = encoded::<T, Q>(self.queue.handle(), item)
-            .map(|value| self.queue.handle().query(&Contains { value }, Consistency::Linearizable));
-        async move { Ok(contains?.await?.1) }
+    /// [`QueueError::Unreadable`] has what it has removed; *not done*. After *unknown*, an item can be lost:
+    /// use [`DistributedQueue::take`] if that matters.
+    pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
+        let pop = self.writer.command(&Pop {});
+        async move { pop.await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }
     }
+}
 
-    /// Removes the first item with this value. Returns whether there was one. Items that are in a client's
-    /// hands do not count.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn remove<Q>(&self, item: &Q) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let remove =
-            encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Remove { value }));
-        async move { Ok(remove?.await?.1) }
-    }
-
-    /// Removes all items. Those that are in a client's hands stay.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn clear(&self) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
-        self.writer.command(&Clear {}).reply()
-    }
-
+/// # Reading and watching
+impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Returns the number of items that wait.
     ///
     /// # Errors
@@ -204,6 +135,29 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     pub fn is_empty(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         let len = self.len();
         async move { Ok(len.await? == 0) }
+    }
+
+    /// Returns the first item, and leaves it there.
+    ///
+    /// # Errors
+    /// [`QueueError::Unreadable`]; *not done*.
+    pub fn peek(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
+        let peek = self.queue.handle().query(&Peek {}, Consistency::Linearizable);
+        async move { peek.await?.1.map(|value| read(&value)).transpose() }
+    }
+
+    /// Returns whether an item has this value. Items that are in a client's hands do not count.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn contains<Q>(&self, item: &Q) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let contains = encoded::<T, Q>(self.queue.handle(), item)
+            .map(|value| self.queue.handle().query(&Contains { value }, Consistency::Linearizable));
+        async move { Ok(contains?.await?.1) }
     }
 
     /// Returns the settings, and how many items there are.
@@ -227,7 +181,100 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     pub fn watch(&self) -> impl Future<Output = Result<QueueStream<T>, QueueError>> + Send + use<T> {
         QueueStream::start(self.queue.handle())
     }
+}
 
+/// # Removing items
+impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
+    /// Removes the first item with this value. Returns whether there was one. Items that are in a client's
+    /// hands do not count.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn remove<Q>(&self, item: &Q) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let remove =
+            encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Remove { value }));
+        async move { Ok(remove?.await?.1) }
+    }
+
+    /// Removes all items. Those that are in a client's hands stay.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn clear(&self) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
+        self.writer.command(&Clear {}).reply()
+    }
+}
+
+/// # Transactions
+impl<T> DistributedQueue<T> {
+    /// Returns this queue as a part of a [transaction](atomix_resource::transaction).
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedQueue, register};
+    /// # use atomix_resource::Transaction;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// # let new: DistributedQueue<u32> = DistributedQueue::open(&session, "/new").await?;
+    /// # let seen: DistributedQueue<u32> = DistributedQueue::open(&session, "/seen").await?;
+    /// new.push(&7).await?;
+    /// Transaction::run(async |txn| {
+    ///     if let Some(item) = new.within(&txn).peek().await? {
+    ///         new.within(&txn).pop();
+    ///         seen.within(&txn).push(&item);
+    ///     }
+    ///     Ok(())
+    /// })
+    /// .await?;
+    /// assert_eq!((new.len().await?, seen.peek().await?), (0, Some(7)));
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> QueueWithin<'a, T> {
+        QueueWithin { scope: self.writer.within(transaction), queue: &self.writer, types: PhantomData }
+    }
+}
+
+/// # Fencing
+impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
+    /// Returns the same queue, but with writes that carry the fencing token of a lock's guard. Once the lock
+    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    ///
+    /// [`take`](DistributedQueue::take) still hands out an item, but [`Taken::done`] is refused. The item
+    /// then returns to its place.
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        DistributedQueue { writer: self.writer.fenced(guard), ..self.clone() }
+    }
+}
+
+/// # Path and opening
+impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
+    /// The path of the queue.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.queue.handle().path()
+    }
+
+    /// Opens the queue at a path, and creates it if there is none. An existing one keeps its settings.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
+        open(session, path, &None, Sharing::Shared)
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Requests an item, for the program's call at `location`.
     fn request(
         &self,

@@ -12,46 +12,16 @@ use atomix_resource::{Handle, Index, ResourceError, Sequence, Transaction, Trans
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::tasks::{DistributedTaskQueue, TaskOptions};
-use super::{DistributedQueue, encoded, read};
+use super::tasks::TaskOptions;
+use super::{encoded, read};
 use crate::queue::op::{Add, Cancel, Done, Enqueue, Inspect, Peek, Pop, Rejected, Selector, Submitted};
 use crate::queue::state::Queue;
 
-impl<T> DistributedQueue<T> {
-    /// Returns this queue as a part of a [transaction](atomix_resource::transaction).
-    ///
-    /// ```
-    /// # use atomix_collections::{DistributedQueue, register};
-    /// # use atomix_resource::Transaction;
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// # let new: DistributedQueue<u32> = DistributedQueue::open(&session, "/new").await?;
-    /// # let seen: DistributedQueue<u32> = DistributedQueue::open(&session, "/seen").await?;
-    /// new.push(&7).await?;
-    /// Transaction::run(async |txn| {
-    ///     if let Some(item) = new.within(&txn).peek().await? {
-    ///         new.within(&txn).pop();
-    ///         seen.within(&txn).push(&item);
-    ///     }
-    ///     Ok(())
-    /// })
-    /// .await?;
-    /// assert_eq!((new.len().await?, seen.peek().await?), (0, Some(7)));
-    /// # Ok(())
-    /// # }
-    /// ```
-    #[must_use]
-    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> QueueWithin<'a, T> {
-        QueueWithin { scope: self.writer.within(transaction), queue: &self.writer, types: PhantomData }
-    }
-}
-
 /// A queue as a part of a [transaction](atomix_resource::transaction). Its reads must precede its effects.
 pub struct QueueWithin<'a, T> {
-    scope: Scope<'a, Queue>,
-    queue: &'a Handle<Queue>,
-    types: PhantomData<fn() -> T>,
+    pub(super) scope: Scope<'a, Queue>,
+    pub(super) queue: &'a Handle<Queue>,
+    pub(super) types: PhantomData<fn() -> T>,
 }
 
 impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
@@ -112,18 +82,9 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
     }
 }
 
-impl<T> DistributedTaskQueue<T> {
-    /// Returns this queue as a part of a [transaction](atomix_resource::transaction). So a service can store
-    /// an order together with its task.
-    #[must_use]
-    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TaskQueueWithin<'a, T> {
-        TaskQueueWithin(self.queue.within(transaction))
-    }
-}
-
 /// A task queue as a part of a [transaction](atomix_resource::transaction).
 #[derive(Debug)]
-pub struct TaskQueueWithin<'a, T>(QueueWithin<'a, T>);
+pub struct TaskQueueWithin<'a, T>(pub(super) QueueWithin<'a, T>);
 
 impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
     /// Adds a task. A full queue refuses the transaction.

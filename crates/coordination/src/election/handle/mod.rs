@@ -28,25 +28,8 @@ use crate::token::Token;
 #[derive(Clone, Debug)]
 pub struct DistributedLeaderElection(Arc<Contender<Election>>);
 
+/// # Becoming the leader
 impl DistributedLeaderElection {
-    /// Opens the election at a path, and creates it if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        open(session, path, &(), Sharing::Shared)
-    }
-
-    /// The path of the election.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.handle().path()
-    }
-
     /// Registers this client as a candidate, behind earlier ones. When the future completes, the client can
     /// be elected.
     #[doc = example!(r#"
@@ -89,6 +72,28 @@ assert_eq!(leader.data::<String>()?.as_deref(), Some("10.0.0.7:80"));
         async move { registration?.await }
     }
 
+    /// Returns whether this client leads with this epoch. Linearizable. Ask before a critical step: a client
+    /// that was replaced may not know it yet. Without a session, a client does not lead.
+    #[doc = example!(r#"
+let leadership = election.on_election().await?.next().await?;
+let epoch = leadership.epoch();
+leadership.resign().await?;
+assert!(!election.is_leader(epoch).await?);
+"#)]
+    /// # Errors
+    /// [`LockError::Deleted`]; *not done*.
+    pub fn is_leader(&self, epoch: Token) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
+        let handle = self.0.handle().present();
+        let answer = handle.query(&IsLeader { epoch }, Consistency::Linearizable).reply();
+        async move {
+            let answer = answer.await;
+            if handle.session().state().is_final() { Ok(false) } else { answer }
+        }
+    }
+}
+
+/// # Finding the leader
+impl DistributedLeaderElection {
     /// Returns the present leader with its data. `None` if there is no leader. Linearizable.
     ///
     /// # Errors
@@ -116,33 +121,6 @@ assert_eq!(leader.data::<u16>()?, Some(8080));
         async move { Ok(LeaderWatch::new(handle, changes.await?.resubscribing())) }
     }
 
-    /// Returns whether this client leads with this epoch. Linearizable. Ask before a critical step: a client
-    /// that was replaced may not know it yet. Without a session, a client does not lead.
-    #[doc = example!(r#"
-let leadership = election.on_election().await?.next().await?;
-let epoch = leadership.epoch();
-leadership.resign().await?;
-assert!(!election.is_leader(epoch).await?);
-"#)]
-    /// # Errors
-    /// [`LockError::Deleted`]; *not done*.
-    pub fn is_leader(&self, epoch: Token) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
-        let handle = self.0.handle().present();
-        let answer = handle.query(&IsLeader { epoch }, Consistency::Linearizable).reply();
-        async move {
-            let answer = answer.await;
-            if handle.session().state().is_final() { Ok(false) } else { answer }
-        }
-    }
-
-    /// Returns the leader and the candidates. Linearizable.
-    ///
-    /// # Errors
-    /// As [`DistributedLeaderElection::is_leader`].
-    pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
-        self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
-    }
-
     /// Follows the leader. The stream begins with the present one.
     #[doc = example!(r#"
 let mut leaders = election.watch().await?;
@@ -163,6 +141,17 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
         async move { Ok(leaders.await?) }
     }
 
+    /// Returns the leader and the candidates. Linearizable.
+    ///
+    /// # Errors
+    /// As [`DistributedLeaderElection::is_leader`].
+    pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
+        self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
+    }
+}
+
+/// # Changing the leader
+impl DistributedLeaderElection {
     /// Takes the leadership from the present leader. Returns false if another epoch has begun. The next
     /// candidate leads after the present leader has dropped its [`Leadership`](crate::Leadership), has asked
     /// for the next one, or has lost its session.
@@ -179,6 +168,27 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
     /// As [`DistributedLeaderElection::evict`].
     pub fn promote(&self, client: SessionId) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         self.0.handle().command(&Promote { session: client }).reply()
+    }
+}
+
+/// # Path and opening
+impl DistributedLeaderElection {
+    /// The path of the election.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.handle().path()
+    }
+
+    /// Opens the election at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &(), Sharing::Shared)
     }
 }
 

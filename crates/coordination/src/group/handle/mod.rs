@@ -44,36 +44,8 @@ pub struct DistributedMembershipGroup<M = ()> {
     data: PhantomData<fn() -> M>,
 }
 
+/// # Joining and leaving
 impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
-    /// Opens the group at a path, and creates it if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<M> {
-        open(session, path, &(), Sharing::Shared)
-    }
-
-    fn handle(&self) -> &Handle<Group> {
-        self.group.client.handle()
-    }
-
-    /// The path of the group.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.handle().path()
-    }
-
-    /// Returns a handle that joins as persistent members which are removed when they have been dead for so
-    /// long. By default they stay.
-    #[must_use]
-    pub fn forget_after(&self, limit: Duration) -> Self {
-        DistributedMembershipGroup { forget_after: Some(limit), ..self.clone() }
-    }
-
     /// Joins the group until this client leaves, or its session ends. The group chooses the id. If the client
     /// recovers, it joins again. Keep this handle or the returned member: dropping both leaves the group.
     ///
@@ -118,23 +90,6 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.join_how(How::Persistent { id: id.into(), forget_after_ms }, data)
     }
 
-    fn join_how(
-        &self,
-        how: How,
-        data: &M,
-    ) -> impl Future<Output = Result<GroupMember<M>, GroupError>> + Send + use<M> {
-        let group = self.group.clone();
-        let joining = encoded(self.handle().encoder(), data).map(|data| {
-            let opened = group.clone();
-            let join = Join { how, data: data.clone() };
-            (self.handle().for_write().in_open_session(move |present| opened.join(present, &join)), data)
-        });
-        async move {
-            let (joining, data) = joining?;
-            Ok(GroupMember::new(group, joining.await??, Listed { data, status: Status::Alive }))
-        }
-    }
-
     /// Replaces the data of this client. When the future completes, each live client that follows the members
     /// has it.
     ///
@@ -166,15 +121,10 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         let group = self.group.clone();
         Joinable::new(async move { group.client.left().await })
     }
+}
 
-    /// Removes a member, dead or alive. Returns whether it was there.
-    ///
-    /// # Errors
-    /// *not done* or *unknown*.
-    pub fn remove(&self, id: &str) -> impl Future<Output = Result<bool, GroupError>> + Send + use<M> {
-        self.handle().command(&Remove { id: id.into() }).reply()
-    }
-
+/// # Listing and watching members
+impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Returns the members, with all changes that completed before this call. The client does not follow them
     /// afterwards.
     ///
@@ -198,6 +148,14 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// *not done*.
     pub async fn view(&self) -> Result<Members<M>, GroupError> {
         Members::of(self.group.clone()).await
+    }
+
+    /// Returns all changes of the members from now on, in their order.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub async fn on_change(&self) -> Result<MemberStream<M, MemberChange<M>>, GroupError> {
+        Ok(self.view().await?.changes(Some))
     }
 
     /// Returns the members that join from now on.
@@ -234,15 +192,10 @@ assert_eq!(joined.next().await?.id(), member.id());
         };
         Ok(self.view().await?.changes(with_status))
     }
+}
 
-    /// Returns all changes of the members from now on, in their order.
-    ///
-    /// # Errors
-    /// *not done*.
-    pub async fn on_change(&self) -> Result<MemberStream<M, MemberChange<M>>, GroupError> {
-        Ok(self.view().await?.changes(Some))
-    }
-
+/// # Running tasks
+impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Runs the tasks that other clients ask of this member, in their order, up to 64 at the same time. Run
     /// this in a task of your own: tasks are lost when it is dropped. If the client recovers, this goes on.
     ///
@@ -277,6 +230,68 @@ assert_eq!(joined.next().await?.id(), member.id());
                 }
                 server = Server::serve(&handle.present(), tasks.clone());
             }
+        }
+    }
+}
+
+/// # Removing members
+impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
+    /// Removes a member, dead or alive. Returns whether it was there.
+    ///
+    /// # Errors
+    /// *not done* or *unknown*.
+    pub fn remove(&self, id: &str) -> impl Future<Output = Result<bool, GroupError>> + Send + use<M> {
+        self.handle().command(&Remove { id: id.into() }).reply()
+    }
+
+    /// Returns a handle that joins as persistent members which are removed when they have been dead for so
+    /// long. By default they stay.
+    #[must_use]
+    pub fn forget_after(&self, limit: Duration) -> Self {
+        DistributedMembershipGroup { forget_after: Some(limit), ..self.clone() }
+    }
+}
+
+/// # Path and opening
+impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
+    /// The path of the group.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.handle().path()
+    }
+
+    /// Opens the group at a path, and creates it if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<M> {
+        open(session, path, &(), Sharing::Shared)
+    }
+}
+
+impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
+    fn handle(&self) -> &Handle<Group> {
+        self.group.client.handle()
+    }
+
+    fn join_how(
+        &self,
+        how: How,
+        data: &M,
+    ) -> impl Future<Output = Result<GroupMember<M>, GroupError>> + Send + use<M> {
+        let group = self.group.clone();
+        let joining = encoded(self.handle().encoder(), data).map(|data| {
+            let opened = group.clone();
+            let join = Join { how, data: data.clone() };
+            (self.handle().for_write().in_open_session(move |present| opened.join(present, &join)), data)
+        });
+        async move {
+            let (joining, data) = joining?;
+            Ok(GroupMember::new(group, joining.await??, Listed { data, status: Status::Alive }))
         }
     }
 }

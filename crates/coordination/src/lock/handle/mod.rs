@@ -26,25 +26,8 @@ pub struct DistributedLock(LockBackend);
 /// `None` if another request has the lock.
 type Attempt = Result<Option<LockGuard>, LockError>;
 
+/// # Locking
 impl DistributedLock {
-    /// Opens the lock at a path, and creates it if there is none. Handles of one session share the open lock.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        open(session, path, &(), Sharing::Shared)
-    }
-
-    /// The path of the lock.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.path()
-    }
-
     /// Waits for the lock, behind earlier requests. Dropping the future ends the request, or gives the lock
     /// back.
     #[doc = example!(r#"
@@ -93,7 +76,10 @@ assert!(waiting.await?.is_none());
     pub fn try_lock_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::of(limit, &**self.0.session()))
     }
+}
 
+/// # Inspecting
+impl DistributedLock {
     /// Returns the holder of the lock. Linearizable, but the holder can change before the program sees the
     /// answer.
     #[doc = example!(r#"
@@ -123,7 +109,30 @@ assert_eq!(lock.queue_len().await?, 2);
         let inspect = self.0.inspect();
         async move { Ok(inspect.await?.1.waiting) }
     }
+}
 
+/// # Path and opening
+impl DistributedLock {
+    /// The path of the lock.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.path()
+    }
+
+    /// Opens the lock at a path, and creates it if there is none. Handles of one session share the open lock.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &(), Sharing::Shared)
+    }
+}
+
+impl DistributedLock {
     /// Submits a request immediately.
     #[track_caller]
     fn request(&self, wait_limit: WaitLimit) -> impl Future<Output = Attempt> + Send + use<> {

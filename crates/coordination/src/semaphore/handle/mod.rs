@@ -28,78 +28,8 @@ const AS_IS: u64 = 1 << 32;
 #[derive(Clone, Debug)]
 pub struct DistributedSemaphore(Arc<Contender<Semaphore>>);
 
+/// # Acquiring permits
 impl DistributedSemaphore {
-    /// Opens the semaphore at a path, and creates it with this number of permits if there is none.
-    ///
-    /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it was created with another number of permits, unless its
-    /// number was [set](DistributedSemaphore::set_permits) since; [`ResourceError::WrongKind`] if the path
-    /// holds something else; *not done* or *unknown*, after which the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-        permits: u32,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        open(session, path, &Some(permits), Sharing::Shared)
-    }
-
-    /// Opens the semaphore at a path, whatever its number of permits. If there is none, creates it with this
-    /// number.
-    ///
-    /// # Errors
-    /// As [`DistributedSemaphore::open`], but never [`ResourceError::OtherConfiguration`].
-    #[doc = example!(r#"
-let _running = DistributedSemaphore::open(&session, "/downloads", 3).await?;
-let downloads = DistributedSemaphore::open_as_is(&session, "/downloads", 5).await?;
-assert_eq!(downloads.available().await?, 3);
-"#)]
-    pub fn open_as_is(
-        session: &Arc<dyn Session>,
-        path: &str,
-        permits: u32,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        let opening = open(session, path, &Some(permits), Sharing::Shared);
-        async move {
-            let AsIs(handle) = opening.await?;
-            Ok(Self(Contender::configured(&handle, Some(AS_IS | u64::from(permits)))))
-        }
-    }
-
-    /// Sets the number of permits for all clients, and returns the former number. It needs the right `own`,
-    /// as `acquire` does.
-    ///
-    /// - With more permits, waiting requests are served at once.
-    /// - With fewer, holders keep theirs. A request is granted only when it fits into the new number beside
-    ///   them.
-    /// - A waiting request for more than the new number ends with [`LockError::TooMany`]. So zero permits
-    ///   refuse requests, and don't pause them.
-    ///
-    /// The semaphore and its number then stay until it is deleted, also while no client has it open. Clients
-    /// open it whatever number they name. Only those built with a version of Atomix that lacks this method
-    /// must name the present number.
-    ///
-    /// # Errors
-    /// [`LockError::Deleted`]; [`ResourceError::NotUnderstood`] while a server has an earlier version; *not
-    /// done*; *unknown*, after which the program can set the number again.
-    #[doc = example!(r#"
-let old = DistributedSemaphore::open(&session, "/downloads", 3).await?;
-let _permit = old.acquire(3).await?;
-
-// The next release of the service starts beside it.
-let new = DistributedSemaphore::open_as_is(&session, "/downloads", 5).await?;
-assert_eq!(new.set_permits(5).await?, 3);
-assert_eq!(old.available().await?, 2);
-"#)]
-    pub fn set_permits(&self, permits: u32) -> impl Future<Output = Result<u32, LockError>> + Send + use<> {
-        self.0.handle().command(&SetPermits { permits }).reply()
-    }
-
-    /// The path of the semaphore.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.handle().path()
-    }
-
     /// Waits for a number of permits, behind earlier requests. No permits are granted as soon as it is their
     /// turn, and protect nothing.
     ///
@@ -144,7 +74,10 @@ assert_eq!(old.available().await?, 2);
         let request = attempt(self.request(permits, wait_limit));
         async move { Ok(request.await?.map(Permit)) }
     }
+}
 
+/// # Inspecting and resizing
+impl DistributedSemaphore {
     /// Returns the number of free permits. Linearizable, but it can change before the program sees the
     /// answer.
     ///
@@ -163,6 +96,82 @@ assert_eq!(old.available().await?, 2);
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
 
+    /// Sets the number of permits for all clients, and returns the former number. It needs the right `own`,
+    /// as `acquire` does.
+    ///
+    /// - With more permits, waiting requests are served at once.
+    /// - With fewer, holders keep theirs. A request is granted only when it fits into the new number beside
+    ///   them.
+    /// - A waiting request for more than the new number ends with [`LockError::TooMany`]. So zero permits
+    ///   refuse requests, and don't pause them.
+    ///
+    /// The semaphore and its number then stay until it is deleted, also while no client has it open. Clients
+    /// open it whatever number they name. Only those built with a version of Atomix that lacks this method
+    /// must name the present number.
+    ///
+    /// # Errors
+    /// [`LockError::Deleted`]; [`ResourceError::NotUnderstood`] while a server has an earlier version; *not
+    /// done*; *unknown*, after which the program can set the number again.
+    #[doc = example!(r#"
+let old = DistributedSemaphore::open(&session, "/downloads", 3).await?;
+let _permit = old.acquire(3).await?;
+
+// The next release of the service starts beside it.
+let new = DistributedSemaphore::open_as_is(&session, "/downloads", 5).await?;
+assert_eq!(new.set_permits(5).await?, 3);
+assert_eq!(old.available().await?, 2);
+"#)]
+    pub fn set_permits(&self, permits: u32) -> impl Future<Output = Result<u32, LockError>> + Send + use<> {
+        self.0.handle().command(&SetPermits { permits }).reply()
+    }
+}
+
+/// # Path and opening
+impl DistributedSemaphore {
+    /// The path of the semaphore.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.handle().path()
+    }
+
+    /// Opens the semaphore at a path, and creates it with this number of permits if there is none.
+    ///
+    /// # Errors
+    /// [`ResourceError::OtherConfiguration`] if it was created with another number of permits, unless its
+    /// number was [set](DistributedSemaphore::set_permits) since; [`ResourceError::WrongKind`] if the path
+    /// holds something else; *not done* or *unknown*, after which the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+        permits: u32,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        open(session, path, &Some(permits), Sharing::Shared)
+    }
+
+    /// Opens the semaphore at a path, whatever its number of permits. If there is none, creates it with this
+    /// number.
+    ///
+    /// # Errors
+    /// As [`DistributedSemaphore::open`], but never [`ResourceError::OtherConfiguration`].
+    #[doc = example!(r#"
+let _running = DistributedSemaphore::open(&session, "/downloads", 3).await?;
+let downloads = DistributedSemaphore::open_as_is(&session, "/downloads", 5).await?;
+assert_eq!(downloads.available().await?, 3);
+"#)]
+    pub fn open_as_is(
+        session: &Arc<dyn Session>,
+        path: &str,
+        permits: u32,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        let opening = open(session, path, &Some(permits), Sharing::Shared);
+        async move {
+            let AsIs(handle) = opening.await?;
+            Ok(Self(Contender::configured(&handle, Some(AS_IS | u64::from(permits)))))
+        }
+    }
+}
+
+impl DistributedSemaphore {
     #[track_caller]
     fn request(&self, permits: u32, WaitLimit { wait, until }: WaitLimit) -> PendingGuard {
         self.0.request(&Acquire { permits, wait }, until)

@@ -52,19 +52,17 @@ enum Step {
     TenureEnded(ShardId, Result<Duration, ResourceError>),
 }
 
+/// # Settings
 impl ShardMember {
-    #[track_caller]
-    pub(super) fn new(handle: Handle<Shards>, name: &str, data: Result<Bytes, ResourceError>) -> Self {
-        let location = Location::caller();
-        ShardMember {
-            handle,
-            name: name.into(),
-            data,
-            grace: GRACE,
-            stop_timeout: Some(STOP_TIMEOUT),
-            release: None,
-            location,
-        }
+    /// Names the release of this program, such as its version or the tag of its image. Then a rolling deployment
+    /// moves each shard about once.
+    ///
+    /// While members differ in their releases, the release that has joined last takes only one shard from the
+    /// others, so that a canary has work. It takes none from a member that has just one. It also gets the shards
+    /// of each member that leaves. The spread becomes even when one release is left, or two minutes after the last
+    /// member has come or gone.
+    pub fn release(self, release: impl Into<String>) -> Self {
+        ShardMember { release: Some(release.into()), ..self }
     }
 
     /// Sets how long the member's shards wait for its next process. The default is 10 seconds.
@@ -94,46 +92,10 @@ impl ShardMember {
     pub fn never_drop_handlers(self) -> Self {
         ShardMember { stop_timeout: None, ..self }
     }
+}
 
-    /// Names the release of this program, such as its version or the tag of its image. Then a rolling deployment
-    /// moves each shard about once.
-    ///
-    /// While members differ in their releases, the release that has joined last takes only one shard from the
-    /// others, so that a canary has work. It takes none from a member that has just one. It also gets the shards
-    /// of each member that leaves. The spread becomes even when one release is left, or two minutes after the last
-    /// member has come or gone.
-    pub fn release(self, release: impl Into<String>) -> Self {
-        ShardMember { release: Some(release.into()), ..self }
-    }
-
-    pub(super) fn drops_handlers(&self) -> bool {
-        self.stop_timeout.is_some()
-    }
-
-    /// Joins, and runs a clone of `handler` for each shard that this member owns.
-    ///
-    /// | event | what happens |
-    /// |---|---|
-    /// | The shard must move. | [`Shard::stopping`] resolves. The shard moves when the handler has returned, or after the [stop timeout](ShardMember::stop_timeout). |
-    /// | The shard is lost. | The handler is dropped at once. It starts again if the member gets the shard back. |
-    /// | The handler returns, fails or panics. | The shard is released. The handler starts again after 100 ms, which double up to 10 s. Other shards go on. |
-    /// | A handler keeps failing. | The shard gets a trial at a sound member. If it runs there, it stays for one to five minutes. Otherwise it returns. |
-    /// | The session ends. | All shards are lost. If the client recovers, the member joins again. |
-    /// | This future is dropped. | All handlers are dropped, and the shards wait for a [restart](Departure::Restart). |
-    ///
-    /// All handlers run in this future, so they can borrow, and must not block. [`ShardMember::run_spawned`] runs each as a
-    /// task of its own.
-    ///
-    /// # Errors
-    /// It ends only with an error: [`ShardsError::Refused`], [`ShardsError::Removed`],
-    /// [`ResourceError::Deleted`], a missing right, or the end of a client that does not recover.
-    pub async fn run<H>(self, handler: H) -> Result<(), ShardsError>
-    where
-        H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
-    {
-        self.run_until(pending(), handler).await
-    }
-
+/// # Running handlers that borrow
+impl ShardMember {
     /// As [`ShardMember::run`], until `stop` resolves. Then all handlers stop as for a move, and the member
     /// leaves in the way that `stop` has returned.
     ///
@@ -166,6 +128,50 @@ impl ShardMember {
                 None => return Ok(()),
             }
         }
+    }
+
+    /// Joins, and runs a clone of `handler` for each shard that this member owns.
+    ///
+    /// | event | what happens |
+    /// |---|---|
+    /// | The shard must move. | [`Shard::stopping`] resolves. The shard moves when the handler has returned, or after the [stop timeout](ShardMember::stop_timeout). |
+    /// | The shard is lost. | The handler is dropped at once. It starts again if the member gets the shard back. |
+    /// | The handler returns, fails or panics. | The shard is released. The handler starts again after 100 ms, which double up to 10 s. Other shards go on. |
+    /// | A handler keeps failing. | The shard gets a trial at a sound member. If it runs there, it stays for one to five minutes. Otherwise it returns. |
+    /// | The session ends. | All shards are lost. If the client recovers, the member joins again. |
+    /// | This future is dropped. | All handlers are dropped, and the shards wait for a [restart](Departure::Restart). |
+    ///
+    /// All handlers run in this future, so they can borrow, and must not block. [`ShardMember::run_spawned`] runs each as a
+    /// task of its own.
+    ///
+    /// # Errors
+    /// It ends only with an error: [`ShardsError::Refused`], [`ShardsError::Removed`],
+    /// [`ResourceError::Deleted`], a missing right, or the end of a client that does not recover.
+    pub async fn run<H>(self, handler: H) -> Result<(), ShardsError>
+    where
+        H: AsyncFnOnce(Shard) -> HandlerResult + Clone,
+    {
+        self.run_until(pending(), handler).await
+    }
+}
+
+impl ShardMember {
+    #[track_caller]
+    pub(super) fn new(handle: Handle<Shards>, name: &str, data: Result<Bytes, ResourceError>) -> Self {
+        let location = Location::caller();
+        ShardMember {
+            handle,
+            name: name.into(),
+            data,
+            grace: GRACE,
+            stop_timeout: Some(STOP_TIMEOUT),
+            release: None,
+            location,
+        }
+    }
+
+    pub(super) fn drops_handlers(&self) -> bool {
+        self.stop_timeout.is_some()
     }
 
     fn join_command(&self) -> Result<JoinWith, ShardsError> {

@@ -1,13 +1,16 @@
 //! Runs on clients: the handle of shards.
 
 mod in_order;
-pub(super) mod member;
 mod membership;
 pub(super) mod owner;
 pub(super) mod shard;
-mod spawned;
 pub(super) mod table;
 mod tenure;
+
+// Rustdoc shows the methods of these modules in this order. Blank lines keep rustfmt from sorting them.
+mod spawned;
+
+pub(super) mod member;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -39,30 +42,8 @@ pub struct DistributedShards<M = ()> {
     data: PhantomData<fn() -> M>,
 }
 
+/// # Owning shards
 impl<M> DistributedShards<M> {
-    /// Opens the shards at a path, and creates them with this layout if there are none. They stay until they
-    /// are deleted.
-    ///
-    /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if they were created with another layout, unless the layout was
-    /// [set](DistributedShards::set_layout) since. [`ResourceError::Declined`] if the layout exceeds a limit.
-    /// [`ResourceError::WrongKind`]; *not done* or *unknown*, after which the program can open them again.
-    pub fn open<L: Into<Layout>>(
-        session: &Arc<dyn Session>,
-        path: &str,
-        layout: L,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<M, L> {
-        let layout = layout.into();
-        let opening = layout.check().map(|()| open(session, path, &Some(layout), Sharing::Shared));
-        async move { opening.map_err(|refusal| ResourceError::with_effect_of(&refusal))?.await }
-    }
-
-    /// Returns the path of the shards.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.handle.path()
-    }
-
     /// Prepares a member, which joins when it [runs](ShardMember::run).
     ///
     /// The name must be unique among the processes, and the same after a restart: for example the name of the
@@ -74,6 +55,18 @@ impl<M> DistributedShards<M> {
     {
         let data = self.handle.encoder().readable_value::<M, M>(data);
         ShardMember::new(self.handle.clone(), name, data.map_err(|error| error.not_sent()))
+    }
+}
+
+/// # Finding an owner
+impl<M> DistributedShards<M> {
+    /// Returns a local table of all owners, which events keep up to date.
+    ///
+    /// # Errors
+    /// [`ResourceError::Deleted`]; *not done* or *unknown*.
+    pub fn table(&self) -> impl Future<Output = Result<ShardTable<M>, ShardsError>> + Send + use<M> {
+        let view = View::new(self.handle.clone());
+        async move { Ok(ShardTable::new(view.await?)) }
     }
 
     /// Returns the owner of a key's [shard](Layout::shard_of). `None` while that shard has no owner, or if
@@ -105,16 +98,10 @@ assert!(shards.owner(3).await?.is_none());
         let answer = self.handle.query(&OwnerOfShard { shard: shard.into() }, Consistency::Linearizable);
         async move { Ok(answer.await?.1.map(ShardOwner::new)) }
     }
+}
 
-    /// Returns a local table of all owners, which events keep up to date.
-    ///
-    /// # Errors
-    /// [`ResourceError::Deleted`]; *not done* or *unknown*.
-    pub fn table(&self) -> impl Future<Output = Result<ShardTable<M>, ShardsError>> + Send + use<M> {
-        let view = View::new(self.handle.clone());
-        async move { Ok(ShardTable::new(view.await?)) }
-    }
-
+/// # Managing shards and members
+impl<M> DistributedShards<M> {
     /// Returns the members, and the shards without an owner. Linearizable.
     ///
     /// # Errors
@@ -173,6 +160,32 @@ assert_eq!(shards.layout().await?, 32.into());
     /// [`ResourceError::Deleted`]; *not done* or *unknown*.
     pub fn remove(&self, member: &str) -> impl Future<Output = Result<bool, ShardsError>> + Send + use<M> {
         self.handle.command(&Remove { name: member.into() }).reply()
+    }
+}
+
+/// # Path and opening
+impl<M> DistributedShards<M> {
+    /// Returns the path of the shards.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.handle.path()
+    }
+
+    /// Opens the shards at a path, and creates them with this layout if there are none. They stay until they
+    /// are deleted.
+    ///
+    /// # Errors
+    /// [`ResourceError::OtherConfiguration`] if they were created with another layout, unless the layout was
+    /// [set](DistributedShards::set_layout) since. [`ResourceError::Declined`] if the layout exceeds a limit.
+    /// [`ResourceError::WrongKind`]; *not done* or *unknown*, after which the program can open them again.
+    pub fn open<L: Into<Layout>>(
+        session: &Arc<dyn Session>,
+        path: &str,
+        layout: L,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<M, L> {
+        let layout = layout.into();
+        let opening = layout.check().map(|()| open(session, path, &Some(layout), Sharing::Shared));
+        async move { opening.map_err(|refusal| ResourceError::with_effect_of(&refusal))?.await }
     }
 }
 

@@ -11,22 +11,8 @@ use super::shard::Shard;
 use crate::shards::error::ShardsError;
 use crate::shards::op::Departure;
 
+/// # Running
 impl ShardMember {
-    /// As [`ShardMember::run`], but each handler is a task of tokio's runtime. So handlers use all its threads,
-    /// and one that computes or blocks delays no other while a thread is free.
-    ///
-    /// The member ends such a task where it would drop a handler. It releases the shard only after that end.
-    ///
-    /// # Errors
-    /// As [`ShardMember::run`].
-    pub async fn run_spawned<H, F>(self, handler: H) -> Result<(), ShardsError>
-    where
-        H: FnOnce(Shard) -> F + Clone + Send + 'static,
-        F: Future<Output = HandlerResult> + Send + 'static,
-    {
-        self.run_spawned_until(pending(), handler).await
-    }
-
     /// As [`ShardMember::run_until`], with handlers as in [`ShardMember::run_spawned`].
     ///
     #[doc = example!(r#"
@@ -60,6 +46,21 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
             })
         };
         self.run_until(stop, spawning).await
+    }
+
+    /// As [`ShardMember::run`], but each handler is a task of tokio's runtime. So handlers use all its threads,
+    /// and one that computes or blocks delays no other while a thread is free.
+    ///
+    /// The member ends such a task where it would drop a handler. It releases the shard only after that end.
+    ///
+    /// # Errors
+    /// As [`ShardMember::run`].
+    pub async fn run_spawned<H, F>(self, handler: H) -> Result<(), ShardsError>
+    where
+        H: FnOnce(Shard) -> F + Clone + Send + 'static,
+        F: Future<Output = HandlerResult> + Send + 'static,
+    {
+        self.run_spawned_until(pending(), handler).await
     }
 }
 

@@ -103,51 +103,8 @@ impl Siblings {
     }
 }
 
+/// # Sending and serving requests
 impl DistributedMessageBus {
-    /// Finds the bus at a path, and creates it if there is none. Its clients connect to each other over
-    /// `transport`.
-    ///
-    /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can retry.
-    pub fn find(
-        session: &Arc<dyn Session>,
-        path: &str,
-        transport: Arc<dyn Transport>,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        Self::find_on(Arc::new(System), session, path, transport)
-    }
-
-    /// As [`DistributedMessageBus::find`], with the random numbers of another host than the operating system.
-    ///
-    /// # Errors
-    /// As [`DistributedMessageBus::find`].
-    pub fn find_on(
-        host: Arc<dyn Host>,
-        session: &Arc<dyn Session>,
-        path: &str,
-        transport: Arc<dyn Transport>,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
-        let handle = Handle::open(session, path, &(), Sharing::Own);
-        async move {
-            let handle = handle.await?;
-            let transport = transport.between_clients().unwrap_or(transport);
-            let siblings: Arc<Siblings> = match handle.session().locals() {
-                Some(locals) => locals.get_or_create(&handle.path().into(), |_| true, Arc::default),
-                None => Arc::default(),
-            };
-            let shared = Arc::new(Shared { handle, transport, host, attachment: Mutex::default(), siblings });
-            shared.siblings.share(Some(&shared));
-            Ok(DistributedMessageBus(shared))
-        }
-    }
-
-    /// The path of the bus.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.0.handle.path()
-    }
-
     /// Listens at an address at which the other clients reach this one. Completes when all of them know.
     /// Returns the address; a port of zero is replaced by the one that was given.
     ///
@@ -242,7 +199,56 @@ impl DistributedMessageBus {
     pub fn producer(&self, name: &str) -> Producer {
         Producer::new(self.clone(), name)
     }
+}
 
+/// # Path and lookup
+impl DistributedMessageBus {
+    /// The path of the bus.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.0.handle.path()
+    }
+
+    /// Finds the bus at a path, and creates it if there is none. Its clients connect to each other over
+    /// `transport`.
+    ///
+    /// # Errors
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can retry.
+    pub fn find(
+        session: &Arc<dyn Session>,
+        path: &str,
+        transport: Arc<dyn Transport>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        Self::find_on(Arc::new(System), session, path, transport)
+    }
+
+    /// As [`DistributedMessageBus::find`], with the random numbers of another host than the operating system.
+    ///
+    /// # Errors
+    /// As [`DistributedMessageBus::find`].
+    pub fn find_on(
+        host: Arc<dyn Host>,
+        session: &Arc<dyn Session>,
+        path: &str,
+        transport: Arc<dyn Transport>,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
+        let handle = Handle::open(session, path, &(), Sharing::Own);
+        async move {
+            let handle = handle.await?;
+            let transport = transport.between_clients().unwrap_or(transport);
+            let siblings: Arc<Siblings> = match handle.session().locals() {
+                Some(locals) => locals.get_or_create(&handle.path().into(), |_| true, Arc::default),
+                None => Arc::default(),
+            };
+            let shared = Arc::new(Shared { handle, transport, host, attachment: Mutex::default(), siblings });
+            shared.siblings.share(Some(&shared));
+            Ok(DistributedMessageBus(shared))
+        }
+    }
+}
+
+impl DistributedMessageBus {
     fn inner(&self) -> Result<Arc<BusInner>, BusError> {
         self.0.attachment().map(|attachment| attachment.inner).ok_or(BusError::NotOpen)
     }

@@ -30,11 +30,28 @@ pub struct Producer {
     buffer: usize,
 }
 
+/// # Sending
 impl Producer {
-    pub(super) fn new(bus: DistributedMessageBus, name: &str) -> Self {
-        Producer { bus, name: name.into(), timeout: DEFAULT_TIMEOUT, buffer: UNFINISHED_BYTES }
+    /// Sends a message to one consumer, and waits for its answer. The message is on its way when this
+    /// returns.
+    ///
+    /// For a one-way message, drop the future without polling it. If it is dropped later, the request
+    /// [gives way to others](crate::bus#cancelling).
+    ///
+    /// # Errors
+    /// See [`BusError`]. [`BusError::is_not_done`] returns whether the request was certainly not handled.
+    pub fn send<Q, A>(&self, message: &Q) -> impl Future<Output = Result<A, BusError>> + Send + use<Q, A>
+    where
+        Q: Serialize + ?Sized,
+        A: DeserializeOwned,
+    {
+        let answer = self.ask(message);
+        async move { decode_value(&answer?.await?).map_err(BusError::UnreadableAnswer) }
     }
+}
 
+/// # Settings
+impl Producer {
     /// Sets how long a request may take, including its wait under backpressure. The default is 10 seconds.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
@@ -55,22 +72,11 @@ impl Producer {
         self.buffer = bytes;
         self
     }
+}
 
-    /// Sends a message to one consumer, and waits for its answer. The message is on its way when this
-    /// returns.
-    ///
-    /// For a one-way message, drop the future without polling it. If it is dropped later, the request
-    /// [gives way to others](crate::bus#cancelling).
-    ///
-    /// # Errors
-    /// See [`BusError`]. [`BusError::is_not_done`] returns whether the request was certainly not handled.
-    pub fn send<Q, A>(&self, message: &Q) -> impl Future<Output = Result<A, BusError>> + Send + use<Q, A>
-    where
-        Q: Serialize + ?Sized,
-        A: DeserializeOwned,
-    {
-        let answer = self.ask(message);
-        async move { decode_value(&answer?.await?).map_err(BusError::UnreadableAnswer) }
+impl Producer {
+    pub(super) fn new(bus: DistributedMessageBus, name: &str) -> Self {
+        Producer { bus, name: name.into(), timeout: DEFAULT_TIMEOUT, buffer: UNFINISHED_BYTES }
     }
 
     fn ask(&self, message: &(impl Serialize + ?Sized)) -> Result<Answer, BusError> {

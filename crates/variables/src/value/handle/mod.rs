@@ -18,12 +18,13 @@ use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
     Apply, Bytes, Consistency, Effect, Handle, Index, Lifetime, ResourceError, ResourceHandle, Session,
-    Sharing, Ttl, ValueWatch, Version, Versioned, WatchEvent, open,
+    Sharing, Transaction, Ttl, ValueWatch, Version, Versioned, WatchEvent, open,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use self::values::Values;
+use self::within::ValueWithin;
 use super::error::ValueError;
 use super::op::{
     Get, GetToUpdate, Renew, Set, SetKeeping, TimeLeft, Unwatch, ValueEvent, Watch, When, Written,
@@ -48,38 +49,158 @@ pub struct DistributedValue<T> {
 /// The future of a submitted write.
 type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), ValueError>> + Send>>;
 
+/// # Reading and writing
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Opens the value at a path, and creates it if there is none.
+    /// Returns the value.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
-        open(session, path, &(), Sharing::Shared)
+    /// [`ValueError::Unreadable`]; *not done*.
+    pub fn get(&self) -> impl Future<Output = Result<Option<T>, ValueError>> + Send + use<T> {
+        let get = self.handle.query(&Get {}, self.consistency);
+        async move { read(get.await?.1.as_ref().map(|held| &held.value)) }
     }
 
-    /// The path of the value.
-    #[must_use]
-    pub fn path(&self) -> &str {
-        self.handle.path()
+    /// Sets the value.
+    ///
+    /// # Errors
+    /// [`ResourceError::Refused`] if a `T` can't be read back from its encoding; *not done*; *unknown*.
+    pub fn set<Q>(&self, value: &Q) -> impl Future<Output = Result<(), ValueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always);
+        async move { set.await.map(drop) }
     }
 
-    /// Returns the same value with another consistency for reads.
-    #[must_use]
-    pub fn with_consistency(&self, consistency: Consistency) -> Self {
-        DistributedValue { consistency, ..self.clone() }
+    /// Removes the value.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn clear(&self) -> impl Future<Output = Result<(), ValueError>> + Send + use<T> {
+        let clear = self.write(Ok(None), When::Always);
+        async move { clear.await.map(drop) }
     }
 
-    /// Returns the same value, but with writes that carry the fencing token of a lock's guard. Once the
-    /// lock has a later holder, the servers refuse them with [`ValueError::Fenced`]. The
-    /// returned handle ends with the present session.
-    #[must_use]
-    pub fn fenced(&self, guard: &impl Fencing) -> Self {
-        let handle = self.handle.for_fencing();
-        DistributedValue { fence: Some(guard.fencing_token()), handle, ..self.clone() }
+    /// Follows the value. The stream begins with the present one.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn watch(&self) -> impl Future<Output = Result<Values<T>, ValueError>> + Send + use<T> {
+        let values = ValueWatch::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
+            ValueEvent::Value(value) => WatchEvent::Value(value),
+            ValueEvent::Deleted => WatchEvent::End,
+        });
+        async move { Ok(Values::new(values.await?)) }
+    }
+}
+
+/// # Updating the value
+impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
+    /// Changes the value: `change` gets the present one, and returns the new one. `None` stands for no value.
+    /// Returns the new value.
+    ///
+    /// If another client writes in between, `change` is called again. The write sets the deadline as `set`
+    /// does: see [`DistributedValue::keeping_ttl`].
+    ///
+    /// # Errors
+    /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed.
+    /// [`ResourceError::PartlyDone`] if `change` itself has written the value: it is not called again for
+    /// that. Otherwise as [`DistributedValue::set`].
+    pub async fn update(
+        &self,
+        mut change: impl FnMut(Option<T>) -> Option<T>,
+    ) -> Result<Option<T>, ValueError> {
+        let Ok(new) = self.try_update(|value| Ok::<_, Infallible>(change(value))).await?;
+        Ok(new)
+    }
+
+    /// As [`DistributedValue::update`], but `change` can refuse. Then nothing is written, and the inner
+    /// result is its error.
+    #[doc = example!(r#"
+let seats: DistributedValue<u32> = DistributedValue::open(&session, "/seats").await?;
+let book = |free: Option<u32>| free.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
+assert_eq!(seats.try_update(book).await?, Err("sold out"));
+"#)]
+    /// # Errors
+    /// As [`DistributedValue::update`].
+    pub async fn try_update<E>(
+        &self,
+        mut change: impl FnMut(Option<T>) -> Result<Option<T>, E>,
+    ) -> Result<Result<Option<T>, E>, ValueError> {
+        self.exchange(|held| {
+            let new = match change(read(held)?) {
+                Ok(new) => new,
+                Err(refusal) => return Ok((None, Err(refusal))),
+            };
+            let value = new.as_ref().map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
+            Ok((Some(value), Ok(new)))
+        })
+        .await
+    }
+
+    /// Sets the value if it is `old`. `None` stands for no value. Returns whether it was.
+    ///
+    /// Values are equal if their encodings are. If the program has changed its type, the present value is
+    /// first read as the type of today.
+    ///
+    /// # Errors
+    /// As [`DistributedValue::update`].
+    pub async fn compare_and_set(&self, old: Option<&T>, new: Option<&T>) -> Result<bool, ValueError> {
+        let old = old.map_or(Ok(None), |old| encoded::<T, T>(&self.handle, old))?;
+        let new = new.map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
+        self.exchange(|held| {
+            let is_equal = match (held, &old) {
+                (None, None) => true,
+                (Some(held), Some(old)) if held == old => true,
+                (Some(held), Some(old)) => {
+                    let held: T = decode_value(held).map_err(ValueError::Unreadable)?;
+                    encode_readable_value::<T, T>(&held).map_err(ResourceError::Refused)? == *old
+                }
+                _ => false,
+            };
+            Ok((is_equal.then(|| new.clone()), is_equal))
+        })
+        .await
+    }
+
+    /// Sets the value, and returns the one before.
+    ///
+    /// # Errors
+    /// As [`DistributedValue::set`]. After [`ValueError::Unreadable`], the value is set.
+    pub fn get_and_set<Q>(
+        &self,
+        value: &Q,
+    ) -> impl Future<Output = Result<Option<T>, ValueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always);
+        async move {
+            let before = set.await?.1.before.map(|held| decode_value(&held.value)).transpose();
+            before.map_err(|reason| ValueError::Unreadable(reason.with_effect(Effect::Done)))
+        }
+    }
+}
+
+/// # Time to live
+impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
+    /// Sets the value. The servers remove it when at least this much time has passed, unless it was written
+    /// again.
+    ///
+    /// # Errors
+    /// As [`DistributedValue::set`].
+    pub fn set_for<Q>(
+        &self,
+        value: &Q,
+        ttl: Duration,
+    ) -> impl Future<Output = Result<(), ValueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        DistributedValue { lifetime: Lifetime::of(ttl), ..self.clone() }.set(value)
     }
 
     /// Returns the same value, but what it writes lives at least this long. Then the servers remove it.
@@ -106,15 +227,68 @@ assert_eq!(this_minute.update(|calls| Some(calls.unwrap_or(0) + 1)).await?, Some
         DistributedValue { lifetime: self.lifetime.keeping_ttl(), ..self.clone() }
     }
 
-    /// Returns the value.
+    /// Returns how long the value will still live.
+    ///
+    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right
+    /// to read.
     ///
     /// # Errors
-    /// [`ValueError::Unreadable`]; *not done*.
-    pub fn get(&self) -> impl Future<Output = Result<Option<T>, ValueError>> + Send + use<T> {
-        let get = self.handle.query(&Get {}, self.consistency);
-        async move { read(get.await?.1.as_ref().map(|held| &held.value)) }
+    /// [`ResourceError::NotUnderstood`] while a server has an earlier version; *not done*; *unknown*.
+    pub fn ttl(&self) -> impl Future<Output = Result<Ttl, ValueError>> + Send + use<T> {
+        self.handle.command(&TimeLeft {}).reply()
     }
 
+    /// Lets the value live for `ttl` from now, whichever deadline it had. Returns whether there is a value.
+    ///
+    /// The value and its version stay, and watches get nothing.
+    #[doc = example!(r#"
+# use std::time::Duration;
+let code: DistributedValue<u32> = DistributedValue::open(&session, "/code").await?;
+code.set_for(&1234, Duration::from_secs(10)).await?;
+assert!(code.renew(Duration::from_secs(60)).await?);
+assert!(code.ttl().await?.remaining() > Some(Duration::from_secs(10)));
+assert!(code.persist().await?);
+assert_eq!(code.ttl().await?, Ttl::Unlimited);
+"#)]
+    /// # Errors
+    /// [`ValueError::Fenced`]; otherwise as [`DistributedValue::ttl`].
+    pub fn renew(&self, ttl: Duration) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
+        let renew = self.send(Renew { keep_ms: Lifetime::of(ttl).keep_ms });
+        async move { Ok(renew.await?.1) }
+    }
+
+    /// Ends the deadline of the value, so that it stays. Returns whether there is a value.
+    ///
+    /// # Errors
+    /// As [`DistributedValue::renew`].
+    pub fn persist(&self) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
+        let persist = self.send(Renew { keep_ms: None });
+        async move { Ok(persist.await?.1) }
+    }
+}
+
+/// # Transactions
+impl<T> DistributedValue<T> {
+    /// Returns this value as a part of a [transaction](atomix_resource::transaction). Its writes have the
+    /// time to live of this handle. If the handle is fenced, they require that the guard is held.
+    ///
+    #[doc = example!(r#"
+let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner").await?;
+let changes = DistributedLong::open(&session, "/changes").await?;
+let txn = atomix_resource::Transaction::new();
+owner.within(&txn).require_absent().set("ada");
+changes.within(&txn).add(1);
+txn.commit().await?;
+assert_eq!(changes.get().await?, 1);
+"#)]
+    #[must_use]
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> ValueWithin<'a, T> {
+        ValueWithin { value: self, scope: self.handle.within(transaction) }
+    }
+}
+
+/// # Writing by version
+impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Returns the value with its version, for [`DistributedValue::replace_if`] and
     /// [`DistributedValue::remove_if`].
     #[doc = example!(r#"
@@ -168,183 +342,48 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
         let remove = self.write(Ok(None), When::Version(version.index()));
         async move { Ok(remove.await?.1.is_done) }
     }
+}
 
-    /// Sets the value.
-    ///
-    /// # Errors
-    /// [`ResourceError::Refused`] if a `T` can't be read back from its encoding; *not done*; *unknown*.
-    pub fn set<Q>(&self, value: &Q) -> impl Future<Output = Result<(), ValueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always);
-        async move { set.await.map(drop) }
+/// # Fencing and other options of a handle
+impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
+    /// Returns the same value, but with writes that carry the fencing token of a lock's guard. Once the
+    /// lock has a later holder, the servers refuse them with [`ValueError::Fenced`]. The
+    /// returned handle ends with the present session.
+    #[must_use]
+    pub fn fenced(&self, guard: &impl Fencing) -> Self {
+        let handle = self.handle.for_fencing();
+        DistributedValue { fence: Some(guard.fencing_token()), handle, ..self.clone() }
     }
 
-    /// Sets the value. The servers remove it when at least this much time has passed, unless it was written
-    /// again.
-    ///
-    /// # Errors
-    /// As [`DistributedValue::set`].
-    pub fn set_for<Q>(
-        &self,
-        value: &Q,
-        ttl: Duration,
-    ) -> impl Future<Output = Result<(), ValueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        DistributedValue { lifetime: Lifetime::of(ttl), ..self.clone() }.set(value)
+    /// Returns the same value with another consistency for reads.
+    #[must_use]
+    pub fn with_consistency(&self, consistency: Consistency) -> Self {
+        DistributedValue { consistency, ..self.clone() }
+    }
+}
+
+/// # Path and opening
+impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
+    /// The path of the value.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.handle.path()
     }
 
-    /// Returns how long the value will still live.
-    ///
-    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right
-    /// to read.
+    /// Opens the value at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::NotUnderstood`] while a server has an earlier version; *not done*; *unknown*.
-    pub fn ttl(&self) -> impl Future<Output = Result<Ttl, ValueError>> + Send + use<T> {
-        self.handle.command(&TimeLeft {}).reply()
+    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
+    /// the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
+        open(session, path, &(), Sharing::Shared)
     }
+}
 
-    /// Lets the value live for `ttl` from now, whichever deadline it had. Returns whether there is a value.
-    ///
-    /// The value and its version stay, and watches get nothing.
-    #[doc = example!(r#"
-# use std::time::Duration;
-let code: DistributedValue<u32> = DistributedValue::open(&session, "/code").await?;
-code.set_for(&1234, Duration::from_secs(10)).await?;
-assert!(code.renew(Duration::from_secs(60)).await?);
-assert!(code.ttl().await?.remaining() > Some(Duration::from_secs(10)));
-assert!(code.persist().await?);
-assert_eq!(code.ttl().await?, Ttl::Unlimited);
-"#)]
-    /// # Errors
-    /// [`ValueError::Fenced`]; otherwise as [`DistributedValue::ttl`].
-    pub fn renew(&self, ttl: Duration) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
-        let renew = self.send(Renew { keep_ms: Lifetime::of(ttl).keep_ms });
-        async move { Ok(renew.await?.1) }
-    }
-
-    /// Ends the deadline of the value, so that it stays. Returns whether there is a value.
-    ///
-    /// # Errors
-    /// As [`DistributedValue::renew`].
-    pub fn persist(&self) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
-        let persist = self.send(Renew { keep_ms: None });
-        async move { Ok(persist.await?.1) }
-    }
-
-    /// Sets the value, and returns the one before.
-    ///
-    /// # Errors
-    /// As [`DistributedValue::set`]. After [`ValueError::Unreadable`], the value is set.
-    pub fn get_and_set<Q>(
-        &self,
-        value: &Q,
-    ) -> impl Future<Output = Result<Option<T>, ValueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let set = self.write(encoded::<T, Q>(&self.handle, value), When::Always);
-        async move {
-            let before = set.await?.1.before.map(|held| decode_value(&held.value)).transpose();
-            before.map_err(|reason| ValueError::Unreadable(reason.with_effect(Effect::Done)))
-        }
-    }
-
-    /// Removes the value.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn clear(&self) -> impl Future<Output = Result<(), ValueError>> + Send + use<T> {
-        let clear = self.write(Ok(None), When::Always);
-        async move { clear.await.map(drop) }
-    }
-
-    /// Sets the value if it is `old`. `None` stands for no value. Returns whether it was.
-    ///
-    /// Values are equal if their encodings are. If the program has changed its type, the present value is
-    /// first read as the type of today.
-    ///
-    /// # Errors
-    /// As [`DistributedValue::update`].
-    pub async fn compare_and_set(&self, old: Option<&T>, new: Option<&T>) -> Result<bool, ValueError> {
-        let old = old.map_or(Ok(None), |old| encoded::<T, T>(&self.handle, old))?;
-        let new = new.map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
-        self.exchange(|held| {
-            let is_equal = match (held, &old) {
-                (None, None) => true,
-                (Some(held), Some(old)) if held == old => true,
-                (Some(held), Some(old)) => {
-                    let held: T = decode_value(held).map_err(ValueError::Unreadable)?;
-                    encode_readable_value::<T, T>(&held).map_err(ResourceError::Refused)? == *old
-                }
-                _ => false,
-            };
-            Ok((is_equal.then(|| new.clone()), is_equal))
-        })
-        .await
-    }
-
-    /// Changes the value: `change` gets the present one, and returns the new one. `None` stands for no value.
-    /// Returns the new value.
-    ///
-    /// If another client writes in between, `change` is called again. The write sets the deadline as `set`
-    /// does: see [`DistributedValue::keeping_ttl`].
-    ///
-    /// # Errors
-    /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed.
-    /// [`ResourceError::PartlyDone`] if `change` itself has written the value: it is not called again for
-    /// that. Otherwise as [`DistributedValue::set`].
-    pub async fn update(
-        &self,
-        mut change: impl FnMut(Option<T>) -> Option<T>,
-    ) -> Result<Option<T>, ValueError> {
-        let Ok(new) = self.try_update(|value| Ok::<_, Infallible>(change(value))).await?;
-        Ok(new)
-    }
-
-    /// As [`DistributedValue::update`], but `change` can refuse. Then nothing is written, and the inner
-    /// result is its error.
-    #[doc = example!(r#"
-let seats: DistributedValue<u32> = DistributedValue::open(&session, "/seats").await?;
-let book = |free: Option<u32>| free.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
-assert_eq!(seats.try_update(book).await?, Err("sold out"));
-"#)]
-    /// # Errors
-    /// As [`DistributedValue::update`].
-    pub async fn try_update<E>(
-        &self,
-        mut change: impl FnMut(Option<T>) -> Result<Option<T>, E>,
-    ) -> Result<Result<Option<T>, E>, ValueError> {
-        self.exchange(|held| {
-            let new = match change(read(held)?) {
-                Ok(new) => new,
-                Err(refusal) => return Ok((None, Err(refusal))),
-            };
-            let value = new.as_ref().map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
-            Ok((Some(value), Ok(new)))
-        })
-        .await
-    }
-
-    /// Follows the value. The stream begins with the present one.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn watch(&self) -> impl Future<Output = Result<Values<T>, ValueError>> + Send + use<T> {
-        let values = ValueWatch::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
-            ValueEvent::Value(value) => WatchEvent::Value(value),
-            ValueEvent::Deleted => WatchEvent::End,
-        });
-        async move { Ok(Values::new(values.await?)) }
-    }
-
+impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Reads, lets `decide` return what to write and the result, and writes if nothing has changed meanwhile.
     async fn exchange<R>(
         &self,

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix_resource::encoding::{decode_value, encode_value};
 use atomix_resource::transaction::{EffectId, Scope};
-use atomix_resource::{Bytes, Lifetime, ResourceError, Transaction, TransactionError, Version, Versioned};
+use atomix_resource::{Bytes, Lifetime, ResourceError, TransactionError, Version, Versioned};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -14,33 +14,14 @@ use super::{DistributedValue, encoded, read};
 use crate::value::op::{Get, Set, SetKeeping, When};
 use crate::value::state::Value;
 
-impl<T> DistributedValue<T> {
-    /// Returns this value as a part of a [transaction](atomix_resource::transaction). Its writes have the
-    /// time to live of this handle. If the handle is fenced, they require that the guard is held.
-    ///
-    #[doc = example!(r#"
-let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner").await?;
-let changes = DistributedLong::open(&session, "/changes").await?;
-let txn = atomix_resource::Transaction::new();
-owner.within(&txn).require_absent().set("ada");
-changes.within(&txn).add(1);
-txn.commit().await?;
-assert_eq!(changes.get().await?, 1);
-"#)]
-    #[must_use]
-    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> ValueWithin<'a, T> {
-        ValueWithin { value: self, scope: self.handle.within(transaction) }
-    }
-}
-
 /// A value as a part of a [transaction](atomix_resource::transaction). [`DistributedValue::within`] returns
 /// it.
 ///
 /// Reads see the earlier writes of their transaction. Conditions are about the value before the transaction.
 /// If a condition or a write fails, the commit returns the error.
 pub struct ValueWithin<'a, T> {
-    value: &'a DistributedValue<T>,
-    scope: Scope<'a, Value>,
+    pub(super) value: &'a DistributedValue<T>,
+    pub(super) scope: Scope<'a, Value>,
 }
 
 /// The write of a transaction. There is one at most, so a version names one value.

@@ -22,6 +22,7 @@ use crate::map::error::read_entry;
 use crate::map::table::op::{Entry, Write};
 use crate::map::table::{Span, When};
 
+/// # Transactions
 impl<K, V> DistributedMap<K, V> {
     /// Returns this map as a part of a [transaction](atomix_resource::transaction). Its writes have the time
     /// to live of this handle. If the handle is fenced, they require that the guard is held.

@@ -5,7 +5,6 @@ mod cron;
 mod plan;
 pub(super) mod wall_clock;
 
-use std::borrow::Borrow;
 use std::convert::Infallible;
 use std::fmt;
 use std::time::Duration;
@@ -13,23 +12,21 @@ use std::time::Duration;
 use atomix_resource::grant::Requests;
 use atomix_resource::{Backoff, Consistency, Handle, ResourceError, Session};
 use futures_util::future::select;
-use serde::Serialize;
-use serde::de::DeserializeOwned;
 
 #[cfg(feature = "cron")]
 pub use self::cron::ScheduleError;
 use self::plan::Step;
 use self::wall_clock::{END_OF_TIME, WallTime, from_millis, to_millis};
-use super::tasks::{DistributedTaskQueue, FullTask, TaskOptions};
+use super::tasks::{FullTask, TaskOptions};
 use crate::queue::error::QueueError;
-use crate::queue::op::{LocalTick, Rejected, ScheduleRecord, Schedules, Span, Tick, Unschedule};
+use crate::queue::op::{LocalTick, Rejected, ScheduleRecord, Schedules, Span, Tick};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
 /// Maximum sleep between two readings of the wall clock, which may jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
-/// The times at which [`DistributedTaskQueue::schedule`] adds a task.
+/// The times at which [`DistributedTaskQueue::schedule`](crate::DistributedTaskQueue::schedule) adds a task.
 ///
 /// ```
 /// use std::time::{Duration, UNIX_EPOCH};
@@ -45,7 +42,7 @@ pub struct Schedule {
     times: Times,
     missed: Missed,
     tolerance_ms: u64,
-    options: TaskOptions,
+    pub(super) options: TaskOptions,
 }
 
 #[derive(Clone, Debug)]
@@ -175,73 +172,8 @@ impl fmt::Display for Schedule {
     }
 }
 
-impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Adds `task` at each tick of a schedule, until this future is dropped. The first tick is the next one
-    /// after the schedule was first run.
-    ///
-    /// Run it in every instance of a service, with the same `name`. Each tick gets exactly one task, from the
-    /// first client whose wall clock reaches it. The queue remembers the ticks while no client runs the
-    /// schedule: see [`Missed`]. A full queue, quota or disk delays a tick. The future goes on through the recoveries of its
-    /// client.
-    ///
-    /// ```
-    /// # use std::time::Duration;
-    /// # use atomix_collections::DistributedTaskQueue;
-    /// # use atomix_collections::queue::Schedule;
-    /// fn poll_feeds(feeds: &DistributedTaskQueue<String>) {
-    ///     tokio::spawn(feeds.schedule("news", Schedule::every(Duration::from_secs(600)), "https://example.org/news"));
-    /// }
-    /// ```
-    ///
-    /// # Errors
-    /// As [`Worker::run_until`](crate::queue::Worker::run_until), and as [`DistributedTaskQueue::submit`] for
-    /// a task that can't be submitted. A queue has at most 1,000 schedules.
-    pub fn schedule<Q>(
-        &self,
-        name: &str,
-        schedule: Schedule,
-        task: &Q,
-    ) -> impl Future<Output = Result<Infallible, QueueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let queue = self.requests().clone();
-        let name = name.to_owned();
-        let task = self.new_task(task, schedule.options.clone());
-        async move { run(&queue, &name, &schedule, &task?).await }
-    }
-
-    /// Returns the schedules that clients have run on this queue, by their names.
-    ///
-    /// # Errors
-    /// *not done*.
-    pub fn schedules(&self) -> impl Future<Output = Result<Vec<ScheduleInfo>, QueueError>> + Send + use<T> {
-        let schedules = self.handle().query(&Schedules { name: None }, Consistency::Linearizable);
-        let info = |(name, record): (String, ScheduleRecord)| ScheduleInfo {
-            name,
-            times: record.text,
-            last_tick: record.last_tick.map(from_millis),
-        };
-        async move { Ok(schedules.await?.1.into_iter().map(info).collect()) }
-    }
-
-    /// Forgets the ticks of a schedule that no program runs any more. Returns whether the queue knew it.
-    ///
-    /// This stops no [`DistributedTaskQueue::schedule`] future. One that still runs brings the schedule back
-    /// with its next tick.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn forget_schedule(
-        &self,
-        name: &str,
-    ) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Unschedule { name: name.into() }).reply()
-    }
-}
-
-async fn run(
+/// Adds the task at each tick, until an error that a retry can't fix.
+pub(super) async fn run(
     queue: &Requests<Queue>,
     name: &str,
     schedule: &Schedule,

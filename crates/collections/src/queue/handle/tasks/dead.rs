@@ -23,27 +23,8 @@ pub struct DeadTask<T> {
     pub returned: Option<Returned>,
 }
 
+/// # Dead tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Returns all dead tasks.
-    ///
-    /// # Errors
-    /// *not done*.
-    pub async fn dead(&self) -> Result<Vec<DeadTask<T>>, QueueError> {
-        let mut dead = Vec::new();
-        let mut after = Index::ZERO;
-        loop {
-            let page = self.handle().query(&Dead { after }, Consistency::Linearizable).await?.1;
-            let Some((last, _)) = page.last() else { return Ok(dead) };
-            after = *last;
-            dead.extend(page.into_iter().map(|(id, item)| DeadTask {
-                id,
-                task: read(&item.value),
-                attempts: item.attempts,
-                returned: item.returned,
-            }));
-        }
-    }
-
     /// Returns a dead task to its place, with all its attempts. Returns `false` if there is none with this
     /// id, or if another task with its key waits or is in progress.
     ///
@@ -51,14 +32,6 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// *not done*; *unknown*.
     pub fn revive(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.handle().command(&Revive { item: id }).reply()
-    }
-
-    /// Removes a dead task. Returns whether there was one with this id.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn discard(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Discard { item: id }).reply()
     }
 
     /// [Revives](DistributedTaskQueue::revive) all dead tasks whose keys are free, and returns their number. A
@@ -88,12 +61,40 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.in_bulk(|from| ReviveAll { from })
     }
 
+    /// Removes a dead task. Returns whether there was one with this id.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn discard(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        self.handle().command(&Discard { item: id }).reply()
+    }
+
     /// Removes all dead tasks, and returns their number. Otherwise as [`DistributedTaskQueue::revive_all`].
     ///
     /// # Errors
     /// As [`DistributedTaskQueue::revive_all`].
     pub fn discard_all(&self) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T> {
         self.in_bulk(|from| DiscardAll { from })
+    }
+
+    /// Returns all dead tasks.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub async fn dead(&self) -> Result<Vec<DeadTask<T>>, QueueError> {
+        let mut dead = Vec::new();
+        let mut after = Index::ZERO;
+        loop {
+            let page = self.handle().query(&Dead { after }, Consistency::Linearizable).await?.1;
+            let Some((last, _)) = page.last() else { return Ok(dead) };
+            after = *last;
+            dead.extend(page.into_iter().map(|(id, item)| DeadTask {
+                id,
+                task: read(&item.value),
+                attempts: item.attempts,
+                returned: item.returned,
+            }));
+        }
     }
 
     fn in_bulk<O>(

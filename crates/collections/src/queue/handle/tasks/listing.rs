@@ -8,13 +8,14 @@ use atomix_resource::{Consistency, Index, ResourceError};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::DistributedTaskQueue;
+use super::{DistributedTaskQueue, status};
 use crate::legacy;
 use crate::queue::error::QueueError;
 use crate::queue::handle::read;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
 use crate::queue::op::{
-    AttemptEnd, Count, Extras, FindExtras, ListExtras, Returned, Selector, Summary, TaskCounts, TaskState,
+    AttemptEnd, Count, Extras, FindExtras, Inspection, ListExtras, Returned, Selector, Summary, TaskCounts,
+    TaskState,
 };
 
 /// A task, and what has happened to it.
@@ -111,6 +112,7 @@ impl<T: DeserializeOwned> TaskInfo<T> {
     }
 }
 
+/// # Listing and counting tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns one page of the tasks in a state, by their ids. For the next page, pass the last id as
     /// `after`. An empty page is the last.
@@ -181,6 +183,24 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// *not done*.
     pub fn counts(&self) -> impl Future<Output = Result<TaskCounts, QueueError>> + Send + use<T> {
         self.handle().query(&Count {}, Consistency::Linearizable).reply()
+    }
+
+    /// Returns how long the oldest waiting task has been due. Zero if none is due, or while a server has an earlier
+    /// version.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn longest_wait(&self) -> impl Future<Output = Result<Duration, QueueError>> + Send + use<T> {
+        let status = status(self.handle());
+        async move { Ok(Duration::from_millis(status.await?.longest_wait_ms)) }
+    }
+
+    /// Returns the settings, and how many tasks there are.
+    ///
+    /// # Errors
+    /// *not done*.
+    pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
+        self.queue.inspect()
     }
 
     fn find(

@@ -1,20 +1,24 @@
 //! The handle of a task queue.
 
-mod dead;
-mod listing;
 mod opening;
+
+// Rustdoc shows the methods of these modules in this order. Blank lines keep rustfmt from sorting them.
 mod submitting;
 
-use std::borrow::Borrow;
-use std::convert::Infallible;
-use std::fmt;
-use std::panic::Location;
-use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+mod working;
 
-use atomix_resource::grant::{Denied, Refusal, Requests};
+mod scheduling;
+
+mod listing;
+
+mod dead;
+
+use std::fmt;
+use std::sync::{Arc, OnceLock};
+
+use atomix_resource::grant::Requests;
 use atomix_resource::receipts::{Keyable, KeyedRequest};
-use atomix_resource::{Handle, ResourceError, ResourceHandle, Session, Sharing, open};
+use atomix_resource::{Handle, Index, ResourceError, ResourceHandle, Session, Sharing, Transaction, open};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -23,12 +27,12 @@ pub use self::listing::{AttemptError, TaskInfo};
 pub(super) use self::opening::status;
 pub(super) use self::submitting::FullTask;
 pub use self::submitting::TaskOptions;
-use super::worker;
-use super::worker::{LostAttempts, Shortage, Worker};
-use super::{DistributedQueue, encoded};
+use super::DistributedQueue;
+use super::within::TaskQueueWithin;
+use super::worker::{LostAttempts, Shortage};
 use crate::legacy;
 use crate::queue::error::QueueError;
-use crate::queue::op::{Given, Inspection, Outcome, Pause, Reader, Reconfigure, Submit};
+use crate::queue::op::{Cancel, Pause, Reader, Reconfigure, Selector};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
@@ -45,139 +49,37 @@ pub struct DistributedTaskQueue<T> {
     pub(super) shortage: Shortage,
 }
 
-impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Opens the task queue at a path, and creates it with these settings if there is none. They also replace
-    /// the default settings, and those of a queue that is empty, unused, and was never configured.
-    ///
-    /// The default settings replace none: an empty, unused queue keeps those of its workers.
-    ///
-    /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it has other settings (see
-    /// [`DistributedTaskQueue::configure`]); [`ResourceError::WrongKind`] if the path holds something else;
-    /// *not done* or *unknown*, after which the program can open it again.
-    pub fn open(
-        session: &Arc<dyn Session>,
-        path: &str,
-        settings: QueueSettings,
-    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
-        open(session, path, &Some(settings), Sharing::Shared)
-    }
-
-    /// The path of the queue.
+/// # Transactions
+impl<T> DistributedTaskQueue<T> {
+    /// Returns this queue as a part of a [transaction](atomix_resource::transaction). So a service can store
+    /// an order together with its task.
     #[must_use]
-    pub fn path(&self) -> &str {
-        self.queue.path()
+    pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TaskQueueWithin<'a, T> {
+        TaskQueueWithin(self.queue.within(transaction))
     }
+}
 
-    /// Adds a task. A worker does it at least once, or it ends as dead, also if this client is gone by then.
-    ///
-    /// # Errors
-    /// As [`DistributedQueue::push`].
-    pub fn submit<Q>(&self, task: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        self.queue.push(task)
-    }
-
-    /// Adds a task, and waits for its outcome. If the future is dropped, the task stays.
-    ///
-    /// # Errors
-    /// As [`DistributedQueue::push`]. If the session ends meanwhile, the outcome is *unknown*, and the task
-    /// stays. If the queue is deleted meanwhile, it is *unknown* whether a worker has done the task.
-    pub fn submit_and_wait<Q>(
-        &self,
-        task: &Q,
-    ) -> impl Future<Output = Result<Outcome, QueueError>> + Send + use<T, Q>
-    where
-        T: Borrow<Q>,
-        Q: Serialize + ?Sized,
-    {
-        let submit =
-            encoded::<T, Q>(self.handle(), task).map(|value| self.requests().pass(&Submit { value }, None));
-        async move {
-            match submit?.await {
-                Ok((_, Given::Outcome(outcome))) => Ok(outcome),
-                Ok((_, Given::Item(_))) => Err(ResourceError::Undecodable.into()),
-                // This verdict comes only after the task was added.
-                Err(Denied::Refused(Refusal::Deleted)) => {
-                    let reason = "the queue was deleted, and a worker may have had the task";
-                    Err(ResourceError::Unknown(reason.into()).into())
-                }
-                Err(denied) => Err(denied.into()),
-            }
-        }
-    }
-
-    /// Does tasks, one after the other, until this future is dropped. [`DistributedTaskQueue::worker`] does
-    /// several at a time, can stop gracefully, and tells the handler about its attempt.
-    ///
-    /// A task is done when `worker` has returned `Ok`. After an error or a panic, the task waits for its next
-    /// attempt, and this worker goes on. The handler is dropped when its task is lost. If this future is
-    /// dropped, the task returns: see [the module](crate::queue). A client that recovers goes on with the
-    /// next task. Under backpressure from the client or the servers, the worker waits.
-    ///
-    /// The error may have any type. The task keeps the text of a [`Failure`](crate::queue::Failure), a
-    /// string, an `io::Error`, a `Box<dyn Error>` or an error of Atomix. Of other errors it keeps the
-    /// name of their type, and a full quota, disk or queue behind them uses an attempt. So convert them to a
-    /// `Failure`.
-    ///
-    /// # Errors
-    /// [`ResourceError::Deleted`]; [`ResourceError::NotDone`] if the session has ended and the client opens
-    /// no other.
-    #[track_caller]
-    pub fn work<E>(
-        &self,
-        worker: impl AsyncFnMut(T) -> Result<(), E>,
-    ) -> impl Future<Output = Result<Infallible, QueueError>> {
-        worker::work(self, Location::caller(), worker)
-    }
-
-    /// Returns a [`Worker`], which can do several tasks at a time and stop gracefully.
-    #[track_caller]
-    pub fn worker(&self) -> Worker<T> {
-        Worker::new(self.clone(), Location::caller())
-    }
-
-    /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on,
-    /// and later openings with other settings succeed with a warning in the log. An attempt that is in progress
-    /// keeps its patience and its time limit, and a task that waits keeps its time.
-    ///
-    /// A new release with other settings opens the queue with the default ones, and then calls this. If the
-    /// queue may have a capacity, open it with `atomix.get(path)`.
-    ///
-    /// ```
-    /// # use atomix_collections::{DistributedTaskQueue, register};
-    /// # use atomix_collections::queue::QueueSettings;
-    /// # #[tokio::main(flavor = "current_thread")]
-    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
-    /// mails.configure(QueueSettings::default().attempts(5)).await?;
-    /// # assert_eq!(mails.inspect().await?.settings.get_attempts(), Some(5));
-    /// # Ok(())
-    /// # }
-    /// ```
+/// # Cancelling tasks
+impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
+    /// Removes a task that waits. Returns `false` if it is in progress, dead or gone.
     ///
     /// # Errors
     /// *not done*; *unknown*.
-    pub fn configure(
-        &self,
-        settings: QueueSettings,
-    ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
-        let configuring = self.handle().command(&Reconfigure { settings: settings.into() });
-        let handle = self.handle().clone();
-        async move {
-            match configuring.await {
-                Err(ResourceError::NotUnderstood { .. }) if settings.rate.is_none() => {
-                    legacy::queue::configure(&handle, settings).reply().await
-                }
-                configured => Ok(configured.map(drop)?),
-            }
-        }
+    pub fn cancel(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
     }
 
+    /// As [`DistributedTaskQueue::cancel`], for the tasks with a key.
+    ///
+    /// # Errors
+    /// *not done*; *unknown*.
+    pub fn cancel_by_key(&self, key: &str) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
+        self.handle().command(&Cancel { task: Selector::Key(key.into()) }).reply()
+    }
+}
+
+/// # Pausing and configuring
+impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Hands out no further task until [`DistributedTaskQueue::resume`]. Attempts that are in progress go on, and
     /// clients can still submit. Returns `false` if the queue was paused already.
     ///
@@ -220,22 +122,68 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(status.await?.is_paused) }
     }
 
-    /// Returns how long the oldest waiting task has been due. Zero if none is due, or while a server has an earlier
-    /// version.
+    /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on,
+    /// and later openings with other settings succeed with a warning in the log. An attempt that is in progress
+    /// keeps its patience and its time limit, and a task that waits keeps its time.
+    ///
+    /// A new release with other settings opens the queue with the default ones, and then calls this. If the
+    /// queue may have a capacity, open it with `atomix.get(path)`.
+    ///
+    /// ```
+    /// # use atomix_collections::{DistributedTaskQueue, register};
+    /// # use atomix_collections::queue::QueueSettings;
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
+    /// let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
+    /// mails.configure(QueueSettings::default().attempts(5)).await?;
+    /// # assert_eq!(mails.inspect().await?.settings.get_attempts(), Some(5));
+    /// # Ok(())
+    /// # }
+    /// ```
     ///
     /// # Errors
-    /// *not done*.
-    pub fn longest_wait(&self) -> impl Future<Output = Result<Duration, QueueError>> + Send + use<T> {
-        let status = status(self.handle());
-        async move { Ok(Duration::from_millis(status.await?.longest_wait_ms)) }
+    /// *not done*; *unknown*.
+    pub fn configure(
+        &self,
+        settings: QueueSettings,
+    ) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
+        let configuring = self.handle().command(&Reconfigure { settings: settings.into() });
+        let handle = self.handle().clone();
+        async move {
+            match configuring.await {
+                Err(ResourceError::NotUnderstood { .. }) if settings.rate.is_none() => {
+                    legacy::queue::configure(&handle, settings).reply().await
+                }
+                configured => Ok(configured.map(drop)?),
+            }
+        }
+    }
+}
+
+/// # Path and opening
+impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
+    /// The path of the queue.
+    #[must_use]
+    pub fn path(&self) -> &str {
+        self.queue.path()
     }
 
-    /// Returns the settings, and how many tasks there are.
+    /// Opens the task queue at a path, and creates it with these settings if there is none. They also replace
+    /// the default settings, and those of a queue that is empty, unused, and was never configured.
+    ///
+    /// The default settings replace none: an empty, unused queue keeps those of its workers.
     ///
     /// # Errors
-    /// *not done*.
-    pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
-        self.queue.inspect()
+    /// [`ResourceError::OtherConfiguration`] if it has other settings (see
+    /// [`DistributedTaskQueue::configure`]); [`ResourceError::WrongKind`] if the path holds something else;
+    /// *not done* or *unknown*, after which the program can open it again.
+    pub fn open(
+        session: &Arc<dyn Session>,
+        path: &str,
+        settings: QueueSettings,
+    ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<T> {
+        open(session, path, &Some(settings), Sharing::Shared)
     }
 }
 

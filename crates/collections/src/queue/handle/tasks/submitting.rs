@@ -1,10 +1,11 @@
-//! Submitting tasks with options, and cancelling them.
+//! Submitting tasks, and their options.
 
 use std::borrow::Borrow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_resource::{Call, Handle, Index, ResourceError, limits};
+use atomix_resource::grant::{Denied, Refusal};
+use atomix_resource::{Call, Handle, ResourceError, limits};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -12,7 +13,9 @@ use serde::de::DeserializeOwned;
 use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::encoded;
-use crate::queue::op::{Add, BATCH_TASKS, Cancel, Enqueue, Extras, NewTask, Rejected, Selector, Submitted};
+use crate::queue::op::{
+    Add, BATCH_TASKS, Enqueue, Extras, Given, NewTask, Outcome, Rejected, Submit, Submitted,
+};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
@@ -107,7 +110,20 @@ impl TaskOptions {
 
 type EnqueueCall = Call<Result<Vec<Submitted>, Rejected>>;
 
+/// # Submitting tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
+    /// Adds a task. A worker does it at least once, or it ends as dead, also if this client is gone by then.
+    ///
+    /// # Errors
+    /// As [`DistributedQueue::push`](crate::DistributedQueue::push).
+    pub fn submit<Q>(&self, task: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        self.queue.push(task)
+    }
+
     /// Adds a task with options, such as a delay, a key or a group. Returns its id.
     ///
     /// ```
@@ -178,20 +194,33 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         )
     }
 
-    /// Removes a task that waits. Returns `false` if it is in progress, dead or gone.
+    /// Adds a task, and waits for its outcome. If the future is dropped, the task stays.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
-    pub fn cancel(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
-    }
-
-    /// As [`DistributedTaskQueue::cancel`], for the tasks with a key.
-    ///
-    /// # Errors
-    /// *not done*; *unknown*.
-    pub fn cancel_by_key(&self, key: &str) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
-        self.handle().command(&Cancel { task: Selector::Key(key.into()) }).reply()
+    /// As [`DistributedQueue::push`](crate::DistributedQueue::push). If the session ends meanwhile, the outcome is *unknown*, and the task
+    /// stays. If the queue is deleted meanwhile, it is *unknown* whether a worker has done the task.
+    pub fn submit_and_wait<Q>(
+        &self,
+        task: &Q,
+    ) -> impl Future<Output = Result<Outcome, QueueError>> + Send + use<T, Q>
+    where
+        T: Borrow<Q>,
+        Q: Serialize + ?Sized,
+    {
+        let submit =
+            encoded::<T, Q>(self.handle(), task).map(|value| self.requests().pass(&Submit { value }, None));
+        async move {
+            match submit?.await {
+                Ok((_, Given::Outcome(outcome))) => Ok(outcome),
+                Ok((_, Given::Item(_))) => Err(ResourceError::Undecodable.into()),
+                // This verdict comes only after the task was added.
+                Err(Denied::Refused(Refusal::Deleted)) => {
+                    let reason = "the queue was deleted, and a worker may have had the task";
+                    Err(ResourceError::Unknown(reason.into()).into())
+                }
+                Err(denied) => Err(denied.into()),
+            }
+        }
     }
 
     pub(in crate::queue::handle) fn new_task<Q>(

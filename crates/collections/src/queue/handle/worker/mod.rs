@@ -114,11 +114,8 @@ pub struct Worker<T> {
     grace: Option<Duration>,
 }
 
+/// # Settings
 impl<T: Serialize + DeserializeOwned> Worker<T> {
-    pub(super) fn new(tasks: DistributedTaskQueue<T>, location: &'static Location<'static>) -> Self {
-        Worker { tasks, location, concurrency: 1, grace: None }
-    }
-
     /// Runs at most this many handlers at a time. The default is 1, which is also the least.
     pub fn concurrency(self, handlers: usize) -> Self {
         Worker { concurrency: handlers.max(1), ..self }
@@ -129,20 +126,10 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     pub fn grace(self, grace: Duration) -> Self {
         Worker { grace: Some(grace), ..self }
     }
+}
 
-    /// Does tasks until this future is dropped. The tasks that are in progress then return: see [the
-    /// module](crate::queue).
-    ///
-    /// # Errors
-    /// As [`Worker::run_until`].
-    pub async fn run(
-        self,
-        handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
-    ) -> Result<Infallible, QueueError> {
-        self.run_until(pending::<Infallible>(), handler).await?;
-        unreachable!("only an error ends a worker that is never stopped")
-    }
-
+/// # Running handlers that borrow
+impl<T: Serialize + DeserializeOwned> Worker<T> {
     /// Does tasks until `stop` resolves, and then stops gracefully. The worker takes no new task, and
     /// finishes those that it has begun. When this returns `Ok`, the cluster has their results. It waits for
     /// that until a second after the grace period. Without a grace period, it waits while its session is surely
@@ -194,6 +181,25 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         drop(claims);
         let has_reported = self.wind_down(running, &phase).await;
         end.and(has_reported)
+    }
+
+    /// Does tasks until this future is dropped. The tasks that are in progress then return: see [the
+    /// module](crate::queue).
+    ///
+    /// # Errors
+    /// As [`Worker::run_until`].
+    pub async fn run(
+        self,
+        handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,
+    ) -> Result<Infallible, QueueError> {
+        self.run_until(pending::<Infallible>(), handler).await?;
+        unreachable!("only an error ends a worker that is never stopped")
+    }
+}
+
+impl<T: Serialize + DeserializeOwned> Worker<T> {
+    pub(super) fn new(tasks: DistributedTaskQueue<T>, location: &'static Location<'static>) -> Self {
+        Worker { tasks, location, concurrency: 1, grace: None }
     }
 
     /// Waits for the handlers within the grace period, and until the cluster knows what has become of each

@@ -15,20 +15,8 @@ use tracing::Instrument;
 use super::{Attempt, Failure, Worker};
 use crate::queue::error::QueueError;
 
+/// # Running
 impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
-    /// As [`Worker::run`], with handlers as in [`Worker::run_spawned_until`].
-    ///
-    /// # Errors
-    /// As [`Worker::run_until`].
-    pub async fn run_spawned<H, F>(self, handler: H) -> Result<Infallible, QueueError>
-    where
-        H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
-        F: Future<Output = Result<(), Failure>> + Send + 'static,
-    {
-        self.run_spawned_until(pending::<Infallible>(), handler).await?;
-        unreachable!("only an error ends a worker that is never stopped")
-    }
-
     /// As [`Worker::run_until`], but each attempt runs a clone of `handler` as a task of tokio's runtime. So
     /// handlers use all its threads, and one that computes or blocks delays no other while a thread is free.
     ///
@@ -72,6 +60,19 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
             })
         };
         self.run_until(stop, spawning).await
+    }
+
+    /// As [`Worker::run`], with handlers as in [`Worker::run_spawned_until`].
+    ///
+    /// # Errors
+    /// As [`Worker::run_until`].
+    pub async fn run_spawned<H, F>(self, handler: H) -> Result<Infallible, QueueError>
+    where
+        H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
+        F: Future<Output = Result<(), Failure>> + Send + 'static,
+    {
+        self.run_spawned_until(pending::<Infallible>(), handler).await?;
+        unreachable!("only an error ends a worker that is never stopped")
     }
 }
 

@@ -54,6 +54,7 @@ impl Drop for ClaimGuard {
     }
 }
 
+/// # Taking tasks without a worker
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Waits for a task, and takes it. This is for a program with a loop of its own: most use
     /// [`DistributedTaskQueue::worker`].
