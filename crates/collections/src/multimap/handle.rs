@@ -36,7 +36,9 @@ where
     /// to live. [`DistributedMultiMap::put_for`] renews that.
     ///
     /// # Errors
-    /// [`MapError::Refused`] if both are too long; *not done*; *unknown*.
+    /// [`MapError::Refused`] if key and value together are too long.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn put<Q, W>(
         &self,
         key: &Q,
@@ -55,7 +57,9 @@ where
     /// Returns all values of a key. They are read in pages: see [`DistributedMap::entries`].
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] names the first value that does not decode; *not done*.
+    /// [`MapError::Unreadable`] names the first value that does not decode.
+    ///
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn get<Q>(&self, key: &Q) -> impl Future<Output = Result<Vec<V>, MapError>> + Send + use<K, V, Q>
     where
         K: Borrow<Q>,
@@ -67,7 +71,7 @@ where
     /// Removes a value of a key. Returns whether it was there.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove<Q, W>(
         &self,
         key: &Q,
@@ -87,8 +91,10 @@ where
     /// them in steps.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] for a value that does not decode. All values were removed then.
-    /// [`ResourceError::PartlyDone`]; *not done*; *unknown*.
+    /// - [`MapError::Unreadable`] if a value does not decode. All values were removed then.
+    /// - [`ResourceError::PartlyDone`] if a step after the first fails.
+    ///
+    #[doc = atomix_resource::errors_doc!(effect)]
     pub fn remove_all<Q>(
         &self,
         key: &Q,
@@ -103,7 +109,7 @@ where
     /// Returns whether a key has a value.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn contains<Q, W>(
         &self,
         key: &Q,
@@ -121,7 +127,7 @@ where
     /// Returns whether a key has any values.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn contains_key<Q>(
         &self,
         key: &Q,
@@ -137,7 +143,7 @@ where
     /// Returns the number of pairs.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn len(&self) -> impl Future<Output = Result<u64, MapError>> + Send + use<K, V> {
         self.0.len()
     }
@@ -145,7 +151,7 @@ where
     /// Returns whether the multimap is empty.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn is_empty(&self) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V> {
         self.0.is_empty()
     }
@@ -158,7 +164,7 @@ where
     /// Removes all pairs at once.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<K, V> {
         self.0.clear()
     }
@@ -193,7 +199,7 @@ where
     /// ```
     ///
     /// # Errors
-    /// As [`DistributedMultiMap::put`].
+    /// The same as for [`DistributedMultiMap::put`].
     pub fn put_for<Q, W>(
         &self,
         key: &Q,
@@ -220,7 +226,7 @@ where
     /// Returns how long a pair will still live.
     ///
     /// # Errors
-    /// As [`DistributedMap::ttl`].
+    /// The same as for [`DistributedMap::ttl`].
     pub fn ttl<Q, W>(
         &self,
         key: &Q,
@@ -238,7 +244,7 @@ where
     /// Lets a pair live for `ttl` from now. Returns whether it is there. An absent one is not added.
     ///
     /// # Errors
-    /// As [`DistributedMap::renew`].
+    /// The same as for [`DistributedMap::renew`].
     pub fn renew<Q, W>(
         &self,
         key: &Q,
@@ -257,7 +263,7 @@ where
     /// Ends the deadline of a pair, so that it stays. Returns whether it is there.
     ///
     /// # Errors
-    /// As [`DistributedMap::renew`].
+    /// The same as for [`DistributedMap::renew`].
     pub fn persist<Q, W>(
         &self,
         key: &Q,
@@ -282,7 +288,7 @@ where
     /// Watches all pairs. Once this has returned the stream, every later change arrives.
     ///
     /// # Errors
-    /// As [`DistributedMap::watch`].
+    /// The same as for [`DistributedMap::watch`].
     pub fn watch(&self) -> impl Future<Output = Result<SetStream<(K, V)>, MapError>> + Send + use<K, V> {
         let changes = self.0.watch();
         async move { Ok(SetStream(changes.await?)) }
@@ -291,7 +297,7 @@ where
     /// Watches the values of one key. Once this has returned the stream, every later change arrives.
     ///
     /// # Errors
-    /// As [`DistributedMap::watch`].
+    /// The same as for [`DistributedMap::watch`].
     pub fn watch_key<Q>(
         &self,
         key: &Q,
@@ -340,8 +346,7 @@ where
     /// Opens the multimap at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

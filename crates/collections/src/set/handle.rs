@@ -35,7 +35,9 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// [`DistributedSet::add_for`] renews that.
     ///
     /// # Errors
-    /// [`MapError::Refused`] if it is too long; *not done*; *unknown*.
+    /// [`MapError::Refused`] if the encoded value is too long.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn add<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -48,7 +50,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Removes a value. Returns whether it was there.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -61,7 +63,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Returns whether a value is there.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn contains<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -73,7 +75,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Returns the number of values.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn len(&self) -> impl Future<Output = Result<u64, MapError>> + Send + use<T> {
         self.0.len()
     }
@@ -81,7 +83,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Returns whether the set is empty.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn is_empty(&self) -> impl Future<Output = Result<bool, MapError>> + Send + use<T> {
         self.0.is_empty()
     }
@@ -94,7 +96,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Removes all values at once.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<T> {
         self.0.clear()
     }
@@ -125,7 +127,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// ```
     ///
     /// # Errors
-    /// As [`DistributedSet::add`].
+    /// The same as for [`DistributedSet::add`].
     pub fn add_for<Q>(
         &self,
         value: &Q,
@@ -148,7 +150,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Returns how long a value will still live.
     ///
     /// # Errors
-    /// As [`DistributedMap::ttl`].
+    /// The same as for [`DistributedMap::ttl`].
     pub fn ttl<Q>(&self, value: &Q) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -160,7 +162,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Lets a value live for `ttl` from now. Returns whether it is there. An absent one is not added.
     ///
     /// # Errors
-    /// As [`DistributedMap::renew`].
+    /// The same as for [`DistributedMap::renew`].
     pub fn renew<Q>(
         &self,
         value: &Q,
@@ -176,7 +178,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Ends the deadline of a value, so that it stays. Returns whether it is there.
     ///
     /// # Errors
-    /// As [`DistributedMap::renew`].
+    /// The same as for [`DistributedMap::renew`].
     pub fn persist<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -191,7 +193,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Watches all values. Once this has returned the stream, every later change arrives.
     ///
     /// # Errors
-    /// As [`DistributedMap::watch`].
+    /// The same as for [`DistributedMap::watch`].
     pub fn watch(&self) -> impl Future<Output = Result<SetStream<T>, MapError>> + Send + use<T> {
         let changes = self.0.watch();
         async move { Ok(SetStream(changes.await?)) }
@@ -200,7 +202,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Copies the set, and keeps the copy exact: see [`DistributedMap::view`]. The values are its keys.
     ///
     /// # Errors
-    /// As [`DistributedMap::view`].
+    /// The same as for [`DistributedMap::view`].
     pub fn view(&self) -> impl Future<Output = Result<MapView<T, ()>, MapError>> + Send + use<T> {
         self.0.view()
     }
@@ -233,8 +235,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Opens the set at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -307,7 +308,7 @@ impl<T: DeserializeOwned> SetStream<T> {
     /// Waits for the next change. If the future is dropped, no change is lost.
     ///
     /// # Errors
-    /// As [`MapStream::next`].
+    /// The same as for [`MapStream::next`].
     pub async fn next(&mut self) -> Result<SetChange<T>, WatchEnd> {
         loop {
             if let Some(change) = changed(self.0.next().await?) {

@@ -39,8 +39,10 @@ impl DistributedBarrier {
     /// have arrived.
     ///
     /// # Errors
-    /// [`LockError::Broken`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends
-    /// meanwhile: the others may have passed.
+    /// - [`LockError::Broken`] if another party has left the round.
+    /// - [`LockError::Deleted`] if the barrier was deleted.
+    /// - [`LockError::Resource`] if the request fails, for example because the session ends during the wait.
+    ///   If `is_unknown()` is true, the other parties may have passed.
     pub fn wait(&self) -> impl Future<Output = Result<Passage, LockError>> + Send + use<> {
         let arrival = self.arrive(WaitLimit::FOREVER);
         async move { Ok(arrival.await?) }
@@ -52,7 +54,7 @@ impl DistributedBarrier {
     /// answer.
     ///
     /// # Errors
-    /// As [`DistributedBarrier::wait`].
+    /// The same as for [`DistributedBarrier::wait`].
     pub fn wait_for(
         &self,
         limit: Duration,
@@ -63,7 +65,7 @@ impl DistributedBarrier {
     /// Returns how many parties there are, and how many have arrived. Linearizable.
     ///
     /// # Errors
-    /// [`LockError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
@@ -80,9 +82,10 @@ impl DistributedBarrier {
     /// Opens the barrier at a path, and creates it for this number of parties if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it has another number of parties;
-    /// [`ResourceError::BadConfiguration`] if they are none or more than 1,024; [`ResourceError::WrongKind`]
-    /// if the path holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// - [`ResourceError::OtherConfiguration`] if the barrier has another number of parties.
+    /// - [`ResourceError::BadConfiguration`] for zero parties, or more than 1,024.
+    ///
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

@@ -134,7 +134,9 @@ assert!(reopened.check(Token::from(11)).is_err());
 # std::fs::remove_dir_all(&directory)?;
 "#)]
     /// # Errors
-    /// [`FenceError::InUse`]; [`FenceError::Damaged`]; [`FenceError::Unusable`].
+    /// - [`FenceError::InUse`] if another fence has the file open.
+    /// - [`FenceError::Damaged`] if the file is corrupt.
+    /// - [`FenceError::Unusable`] if the file can't be read or written.
     pub fn in_file(path: impl AsRef<Path>) -> Result<Self, FenceError> {
         let path = path.as_ref();
         let unusable = |error: io::Error| unusable(path, &error);
@@ -169,7 +171,8 @@ let mut fence = Fence::in_memory();
 fence.check(guard.token())?; // and now do what the holder has asked for
 "#)]
     /// # Errors
-    /// [`FenceError::Stale`]; for a fence in a file also [`FenceError::Unusable`]. Refuse the request then.
+    /// [`FenceError::Stale`] if the fence has seen a greater token, and [`FenceError::Unusable`] if it can't
+    /// write its file. Refuse the request in both cases.
     pub fn check(&mut self, token: Token) -> Result<(), FenceError> {
         if let Some(file) = &self.file
             && let Some(reason) = &file.failed

@@ -53,8 +53,9 @@ lock.lock().await?.unlock().await?;
 assert_eq!(lock.holder().await?, None);
 "#)]
     /// # Errors
-    /// *Not done* or *unknown*. The lock is given back as soon as the cluster takes it, or when the session
-    /// ends.
+    /// The call fails if the cluster has not confirmed the release, for example because the session has
+    /// ended. No retry is needed: the lock is released as soon as the cluster can be reached, or when the
+    /// session ends.
     pub fn unlock(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
@@ -80,7 +81,8 @@ impl Leadership {
     /// Resigns, and returns when the cluster knows it.
     ///
     /// # Errors
-    /// *Not done* or *unknown*. The leadership ends as soon as the cluster can be reached, or when the
+    /// The call fails if the cluster has not confirmed the resignation, for example because the session has
+    /// ended. No retry is needed: the leadership ends as soon as the cluster can be reached, or when the
     /// session ends.
     pub fn resign(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
@@ -99,7 +101,7 @@ impl ReadGuard {
     /// Gives the share back, and returns when the cluster has it.
     ///
     /// # Errors
-    /// As [`LockGuard::unlock`].
+    /// The same as for [`LockGuard::unlock`].
     pub fn unlock(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
@@ -116,7 +118,7 @@ impl Permit {
     /// Gives the permits back, and returns when the cluster has them.
     ///
     /// # Errors
-    /// As [`LockGuard::unlock`].
+    /// The same as for [`LockGuard::unlock`].
     pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
@@ -179,8 +181,8 @@ loopback.expire(session.id());
 assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
 "#)]
             /// # Errors
-            /// [`Lost`], also if this was lost during the future's last poll, or before the call. Then the
-            /// future is not polled.
+            /// [`Lost`] if the guard is lost, even during the last poll of `work`. If the guard was lost
+            /// before the call, `work` is never polled.
             pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
                 // Each level below would keep room for another copy of unboxed work.
                 self.0.run(Box::pin(work)).await

@@ -26,7 +26,9 @@ impl DistributedCountDownLatch {
     /// Counts down, never below zero. Returns what is left. At zero the latch opens for ever.
     ///
     /// # Errors
-    /// [`LockError::Deleted`]; *not done* or *unknown*.
+    /// [`LockError::Deleted`] if the resource was deleted.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn count_down(&self, by: u64) -> impl Future<Output = Result<u64, LockError>> + Send + use<> {
         self.0.handle().command(&CountDown { by }).reply()
     }
@@ -34,8 +36,12 @@ impl DistributedCountDownLatch {
     /// Waits until the latch is open.
     ///
     /// # Errors
-    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*, also if the session ends
-    /// meanwhile and calls do not wait for a recovery.
+    /// - [`LockError::QueueFull`] if too many requests wait already.
+    /// - [`LockError::Deleted`] if the latch was deleted.
+    /// - [`LockError::Resource`] if the request fails, for example because the session ends and the client's
+    ///   calls don't wait for a recovery.
+    ///
+    /// Waiting does not change the count, so it is safe to retry the call, or to drop its future.
     pub fn wait(&self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let latch = self.0.clone();
         let left = self.count();
@@ -53,7 +59,7 @@ impl DistributedCountDownLatch {
     /// latch is open. With a limit of zero, it waits for the cluster's answer.
     ///
     /// # Errors
-    /// As [`DistributedCountDownLatch::wait`].
+    /// The same as for [`DistributedCountDownLatch::wait`].
     pub fn wait_for(&self, limit: Duration) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         let WaitLimit { wait, until } = WaitLimit::of(limit, &**self.0.handle().session());
         let passed = attempt(self.0.requests.wait(&Await { wait }, until));
@@ -63,7 +69,7 @@ impl DistributedCountDownLatch {
     /// Returns what is left of the count. Linearizable, but it can change before the program sees the answer.
     ///
     /// # Errors
-    /// [`LockError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn count(&self) -> impl Future<Output = Result<u64, LockError>> + Send + use<> {
         let inspection = self.inspect();
         async move { Ok(inspection.await?.left) }
@@ -72,7 +78,7 @@ impl DistributedCountDownLatch {
     /// Returns the count, and how many requests wait. As [`DistributedCountDownLatch::count`].
     ///
     /// # Errors
-    /// As [`DistributedCountDownLatch::count`].
+    /// The same as for [`DistributedCountDownLatch::count`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
@@ -89,9 +95,9 @@ impl DistributedCountDownLatch {
     /// Opens the latch at a path, and creates it with this count if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it was created with another count;
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    /// [`ResourceError::OtherConfiguration`] if the latch was created with another count.
+    ///
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

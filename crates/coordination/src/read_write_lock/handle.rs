@@ -28,7 +28,7 @@ impl DistributedReadWriteLock {
     /// Waits until this client can read, behind earlier requests.
     ///
     /// # Errors
-    /// As [`DistributedLock::lock`](crate::DistributedLock::lock).
+    /// The same as for [`DistributedLock::lock`](crate::DistributedLock::lock).
     #[track_caller]
     pub fn read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
         let request = self.share(WaitLimit::FOREVER);
@@ -38,7 +38,7 @@ impl DistributedReadWriteLock {
     /// Waits until this client can write, behind earlier requests.
     ///
     /// # Errors
-    /// As [`DistributedReadWriteLock::read`].
+    /// The same as for [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn write(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.acquire(WaitLimit::FOREVER);
@@ -48,7 +48,7 @@ impl DistributedReadWriteLock {
     /// Returns `None` if another client writes, or waits to write.
     ///
     /// # Errors
-    /// As [`DistributedReadWriteLock::read`].
+    /// The same as for [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(WaitLimit::NONE));
@@ -58,7 +58,7 @@ impl DistributedReadWriteLock {
     /// Returns `None` if another client reads or writes.
     ///
     /// # Errors
-    /// As [`DistributedReadWriteLock::read`].
+    /// The same as for [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
         let request = attempt(self.acquire(WaitLimit::NONE));
@@ -69,7 +69,7 @@ impl DistributedReadWriteLock {
     /// [`DistributedReadWriteLock::try_read`].
     ///
     /// # Errors
-    /// As [`DistributedReadWriteLock::read`].
+    /// The same as for [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_read_for(
         &self,
@@ -83,7 +83,7 @@ impl DistributedReadWriteLock {
     /// [`DistributedReadWriteLock::try_write`].
     ///
     /// # Errors
-    /// As [`DistributedReadWriteLock::read`].
+    /// The same as for [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_write_for(
         &self,
@@ -99,7 +99,7 @@ impl DistributedReadWriteLock {
     /// Returns the number of readers. Linearizable, but it can change before the program sees the answer.
     ///
     /// # Errors
-    /// [`LockError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn readers(&self) -> impl Future<Output = Result<u32, LockError>> + Send + use<> {
         self.0.handle().query(&Shares {}, Consistency::Linearizable).reply()
     }
@@ -116,8 +116,9 @@ impl DistributedReadWriteLock {
     /// Opens the lock at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else, also a lock that the first release of
-    /// Atomix created; *not done* or *unknown*, after which the program can open it again.
+    /// A lock that Atomix 0.1.0 has created counts as another kind of resource.
+    ///
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

@@ -51,10 +51,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// checks that.
     ///
     /// # Errors
-    /// [`ResourceError::Refused`] if a `T` can't be read back from its encoding, and
-    /// [`NotDone::TooLarge`](crate::NotDone::TooLarge) above about 1 MiB: nothing was sent.
-    /// [`ResourceError::Deleted`]; *not done* or *unknown*. With [`Delivery::Atomic`] also
-    /// [`ResourceError::Unconfirmed`].
+    /// - [`ResourceError::Refused`] if a `T` can't be read back from its encoding.
+    /// - [`NotDone::TooLarge`](crate::NotDone::TooLarge) if the message exceeds about 1 MiB.
+    /// - [`ResourceError::Deleted`] if the topic was deleted.
+    /// - [`ResourceError::Unconfirmed`] with [`Delivery::Atomic`], if the message was published but its
+    ///   delivery is not confirmed.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn publish<Q>(
         &self,
         message: &Q,
@@ -81,7 +84,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// subscribed.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; *not done* or *unknown*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn on_message(&self) -> impl Future<Output = Result<Messages<T>, ResourceError>> + Send + use<T> {
         let messages =
             ValueWatch::later::<_, _, Unsubscribe>(&self.handle, &Subscribe {}, |event| match event {
@@ -101,7 +104,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// Returns the number of subscriptions. Linearizable.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn subscriptions(&self) -> impl Future<Output = Result<u64, ResourceError>> + Send + use<T> {
         self.handle.query(&Subscriptions {}, Consistency::Linearizable).reply()
     }
@@ -118,8 +121,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// Opens the topic at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

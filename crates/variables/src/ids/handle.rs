@@ -36,7 +36,8 @@ impl DistributedIdGenerator {
     /// Returns an id that no other call gets. Only one call in 4,096 sends a command to the cluster.
     ///
     /// # Errors
-    /// *not done*; *unknown*. It is harmless to call it again.
+    /// The call fails if the client can't reserve more ids, for example because its session has ended. It is
+    /// safe to retry the call, or to drop its future: at worst, some ids stay unused.
     pub async fn next_id(&self) -> Result<u64, ResourceError> {
         // While one call reserves more ids, the others wait for it.
         let mut reserved = self.reserved.ids.lock().await;
@@ -61,8 +62,7 @@ impl DistributedIdGenerator {
     /// Opens the generator at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

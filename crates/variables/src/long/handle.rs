@@ -30,7 +30,9 @@ impl DistributedLong {
     /// Adds to the number, and returns the sum.
     ///
     /// # Errors
-    /// [`CallError::Refused`] with [`Overflow`]; *not done*; *unknown*.
+    /// [`CallError::Refused`] with [`Overflow`] if the sum does not fit into an `i64`.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn add_and_get(
         &self,
         delta: i64,
@@ -42,7 +44,7 @@ impl DistributedLong {
     /// Adds one, and returns the sum.
     ///
     /// # Errors
-    /// As [`DistributedLong::add_and_get`].
+    /// The same as for [`DistributedLong::add_and_get`].
     pub fn increment_and_get(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         self.add_and_get(1)
     }
@@ -50,7 +52,7 @@ impl DistributedLong {
     /// Subtracts one, and returns the difference.
     ///
     /// # Errors
-    /// As [`DistributedLong::add_and_get`].
+    /// The same as for [`DistributedLong::add_and_get`].
     pub fn decrement_and_get(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         self.add_and_get(-1)
     }
@@ -58,7 +60,7 @@ impl DistributedLong {
     /// Returns the number.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn get(&self) -> impl Future<Output = Result<i64, ResourceError>> + Send + use<> {
         self.handle.query(&Get {}, self.consistency).reply()
     }
@@ -66,7 +68,7 @@ impl DistributedLong {
     /// Sets the number.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn set(&self, value: i64) -> impl Future<Output = Result<(), ResourceError>> + Send + use<> {
         let set = self.get_and_set(value);
         async move { set.await.map(drop) }
@@ -75,7 +77,7 @@ impl DistributedLong {
     /// Sets the number if it is `old`. Returns whether it was.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn compare_and_set(
         &self,
         old: i64,
@@ -93,7 +95,7 @@ stock.add_and_get(5).await?;
 assert_eq!((numbers.next().await?, numbers.next().await?), (0, 5));
 "#)]
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch(&self) -> impl Future<Output = Result<ValueWatch<i64>, ResourceError>> + Send + use<> {
         ValueWatch::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
             LongEvent::Value(value) => WatchEvent::Value(value),
@@ -107,7 +109,7 @@ impl DistributedLong {
     /// Adds to the number, and returns the one before.
     ///
     /// # Errors
-    /// As [`DistributedLong::add_and_get`].
+    /// The same as for [`DistributedLong::add_and_get`].
     pub fn get_and_add(
         &self,
         delta: i64,
@@ -119,7 +121,7 @@ impl DistributedLong {
     /// Adds one, and returns the number before.
     ///
     /// # Errors
-    /// As [`DistributedLong::add_and_get`].
+    /// The same as for [`DistributedLong::add_and_get`].
     pub fn get_and_increment(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         self.get_and_add(1)
     }
@@ -127,7 +129,7 @@ impl DistributedLong {
     /// Subtracts one, and returns the number before.
     ///
     /// # Errors
-    /// As [`DistributedLong::add_and_get`].
+    /// The same as for [`DistributedLong::add_and_get`].
     pub fn get_and_decrement(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         self.get_and_add(-1)
     }
@@ -135,7 +137,7 @@ impl DistributedLong {
     /// Sets the number, and returns the one before.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn get_and_set(&self, value: i64) -> impl Future<Output = Result<i64, ResourceError>> + Send + use<> {
         self.writer.command(&Set { value, when: None }).reply()
     }
@@ -168,8 +170,7 @@ impl DistributedLong {
     /// Opens the number at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

@@ -78,7 +78,7 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
 "#)]
     ///
     /// # Errors
-    /// As [`DistributedMap::update`].
+    /// The same as for [`DistributedMap::update`].
     pub async fn try_update<Q, E>(
         &self,
         key: &Q,
@@ -114,7 +114,7 @@ assert!(!map.replace_value("a", &1, &3).await?);
 "#)]
     ///
     /// # Errors
-    /// As [`DistributedMap::update`].
+    /// The same as for [`DistributedMap::update`].
     pub async fn replace_value<Q>(&self, key: &Q, old: &V, new: &V) -> Result<bool, MapError>
     where
         K: Borrow<Q>,
@@ -135,7 +135,7 @@ assert!(map.remove_value("a", &1).await?);
 "#)]
     ///
     /// # Errors
-    /// As [`DistributedMap::update`].
+    /// The same as for [`DistributedMap::update`].
     pub async fn remove_value<Q>(&self, key: &Q, old: &V) -> Result<bool, MapError>
     where
         K: Borrow<Q>,
@@ -164,7 +164,7 @@ assert_eq!(map.get("a").await?, Some(2));
 "#)]
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn replace_if<Q, W>(
         &self,
         key: &Q,
@@ -194,7 +194,7 @@ assert!(!map.remove_if("a", seen.version).await?);
 "#)]
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove_if<Q>(
         &self,
         key: &Q,

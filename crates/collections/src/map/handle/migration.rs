@@ -93,7 +93,7 @@ where
     /// Copies all changes of the old map that completed before this call. Returns their number.
     ///
     /// # Errors
-    /// As [`DistributedMap::copy_from`]. Calling it again copies what is missing.
+    /// The same as for [`DistributedMap::copy_from`]. Calling it again copies what is missing.
     pub async fn catch_up(&mut self) -> Result<usize, MapError> {
         self.view.refresh().await?;
         let held = self.view.held();
@@ -136,7 +136,7 @@ where
     /// until the program deletes it.
     ///
     /// # Errors
-    /// As [`DistributedMap::copy_from`]. Then the program clears the new map, and begins again.
+    /// The same as for [`DistributedMap::copy_from`]. Then the program clears the new map, and begins again.
     pub async fn finish(mut self) -> Result<(), MapError> {
         self.catch_up().await.map(drop)
     }

@@ -123,8 +123,7 @@ where
     /// ```
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds a resource of another kind; *not done* or *unknown*,
-    /// after which it is harmless to open again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

@@ -127,8 +127,8 @@ impl<T> Entries<T> {
     /// lost.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] for an entry that does not decode. Others follow. After *not done* or
-    /// [`MapError::EarlierMap`], none follow.
+    /// [`MapError::Unreadable`] for an entry that does not decode. The next call continues behind that entry.
+    /// Any other error, such as [`MapError::EarlierMap`] or the end of the session, ends the range.
     #[expect(
         clippy::should_implement_trait,
         reason = "it returns a future, as the `next` of other streams does"

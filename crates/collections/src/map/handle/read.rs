@@ -32,7 +32,9 @@ assert_eq!(map.get("a").await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// *not done*.
+    /// [`MapError::Unreadable`] if the value does not decode as a `V`.
+    ///
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn get<Q>(&self, key: &Q) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q>
     where
         K: Borrow<Q>,
@@ -51,7 +53,7 @@ assert!(map.contains_key("a").await?);
 "#)]
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn contains_key<Q>(
         &self,
         key: &Q,
@@ -72,7 +74,7 @@ assert_eq!(map.len().await?, 1);
 "#)]
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn len(&self) -> impl Future<Output = Result<u64, MapError>> + Send + use<K, V> {
         let len = self.backend.len(self.consistency);
         async move { Ok(len.await?.1) }
@@ -85,7 +87,7 @@ assert!(map.is_empty().await?);
 "#)]
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn is_empty(&self) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V> {
         let len = self.len();
         async move { Ok(len.await? == 0) }
@@ -105,9 +107,11 @@ assert_eq!(map.entries().await?, [("a".to_owned(), 1), ("b".to_owned(), 2)]);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] names the first entry that does not decode. No entry is returned then; the
-    /// stream of [`DistributedMap::watch`] with [`current_first`](crate::map::MapStream::current_first)
-    /// returns the others. *not done*.
+    /// [`MapError::Unreadable`] names the first entry that does not decode, and the call returns no entries.
+    /// To read the other entries, use [`DistributedMap::watch`] with
+    /// [`current_first`](crate::map::MapStream::current_first).
+    ///
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn entries(&self) -> impl Future<Output = Result<Vec<(K, V)>, MapError>> + Send + use<K, V> {
         self.of_span(Ok(Span::default()), read_pair).all()
     }
@@ -153,7 +157,7 @@ assert!(first.version < second.version);
 "#)]
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn get_versioned<Q>(
         &self,
         key: &Q,
@@ -175,7 +179,7 @@ assert_eq!(map.get_or_default("a", 7).await?, 1);
 "#)]
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn get_or_default<Q>(
         &self,
         key: &Q,

@@ -28,7 +28,9 @@ assert_eq!(map.get("a").await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// As [`DistributedMap::put`].
+    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn set<Q, W>(
         &self,
         key: &Q,

@@ -26,7 +26,10 @@ where
     /// [`DistributedMap::with_ttl`]. Returns its previous value.
     ///
     /// # Errors
-    /// [`MapError::EarlierMap`]; otherwise as [`DistributedMap::put`].
+    /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn put_for<Q, W>(
         &self,
         key: &Q,
@@ -91,8 +94,10 @@ assert!(map.ttl("a").await?.remaining() > Some(Duration::from_secs(50)));
 "#)]
     ///
     /// # Errors
-    /// [`MapError::EarlierMap`]; [`ResourceError::NotUnderstood`] while a server has an earlier version; *not
-    /// done*; *unknown*.
+    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
+    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    ///
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn ttl<Q>(&self, key: &Q) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<K, V, Q>
     where
         K: Borrow<Q>,
@@ -114,7 +119,11 @@ assert!(map.renew("a", hour).await?);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Fenced`]; otherwise as [`DistributedMap::ttl`].
+    /// - [`MapError::Fenced`] if the servers refuse the token of a fenced handle.
+    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
+    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn renew<Q>(
         &self,
         key: &Q,
@@ -136,7 +145,7 @@ assert_eq!(map.ttl("a").await?, atomix_collections::Ttl::Unlimited);
 "#)]
     ///
     /// # Errors
-    /// As [`DistributedMap::renew`].
+    /// The same as for [`DistributedMap::renew`].
     pub fn persist<Q>(&self, key: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q>
     where
         K: Borrow<Q>,

@@ -13,7 +13,7 @@ use crate::map::table::op::When;
 /// before. `None` if the key was not as `when` demands.
 ///
 /// # Errors
-/// As [`DistributedMap::put`].
+/// The same as for [`DistributedMap::put`].
 pub async fn write_versioned(
     map: &DistributedMap<Any, Any>,
     key: &Any,

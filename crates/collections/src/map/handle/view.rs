@@ -34,7 +34,7 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
 "#)]
     ///
     /// # Errors
-    /// *not done*; *unknown*, after which it is harmless to call this again.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn view(&self) -> impl Future<Output = Result<MapView<K, V>, MapError>> + Send + use<K, V> {
         let backend = self.backend.clone();
         let encoding = self.backend.encoding();
@@ -179,7 +179,7 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
     /// Waits until the copy has all changes that completed before this call.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub async fn refresh(&self) -> Result<(), ResourceError> {
         match &self.copy {
             ViewBackend::Table(view) => view.refresh().await,

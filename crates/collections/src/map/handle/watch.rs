@@ -41,8 +41,10 @@ assert_eq!((old, new.value), (entry, 2));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches); *not done*; *unknown*. After
-    /// an error, nothing is watched.
+    /// [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map has its maximum
+    /// number of watches.
+    ///
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch(&self) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
         self.watch_scope(Ok(Scope::All))
     }
@@ -62,9 +64,11 @@ assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.va
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches),
-    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong); *not done*; *unknown*. After an error,
-    /// nothing is watched.
+    /// - [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map has its maximum
+    ///   number of watches.
+    /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    ///
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch_key<Q>(
         &self,
         key: &Q,
@@ -90,7 +94,12 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
 "#)]
     ///
     /// # Errors
-    /// [`MapError::EarlierMap`]; otherwise as [`DistributedMap::watch_key`].
+    /// - [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map has its maximum
+    ///   number of watches.
+    /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
+    ///
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch_range<R: KeyRange>(
         &self,
         keys: R,

@@ -27,7 +27,9 @@ assert_eq!(map.put("a", &2).await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong); *not done*; *unknown*.
+    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn put<Q, W>(
         &self,
         key: &Q,
@@ -60,8 +62,10 @@ assert_eq!(map.get("a").await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong); [`MapError::Occupied`]; *not done*;
-    /// *unknown*.
+    /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    /// - [`MapError::Occupied`] if the key has a value that does not decode.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn put_if_absent<Q, W>(
         &self,
         key: &Q,
@@ -92,7 +96,7 @@ assert_eq!(map.replace("a", &2).await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn replace<Q, W>(
         &self,
         key: &Q,
@@ -117,7 +121,7 @@ assert_eq!(map.remove("a").await?, None);
 "#)]
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove<Q>(
         &self,
         key: &Q,
@@ -141,8 +145,10 @@ assert_eq!(map.remove_range(Prefix("eu/")).await?, 1);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::EarlierMap`]; *not done*; *unknown*. [`ResourceError::PartlyDone`](crate::ResourceError::PartlyDone) if a step after the
-    /// first fails.
+    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
+    /// - [`ResourceError::PartlyDone`](crate::ResourceError::PartlyDone) if a step after the first fails.
+    ///
+    #[doc = atomix_resource::errors_doc!(effect)]
     pub fn remove_range<R: KeyRange>(
         &self,
         keys: R,
@@ -160,7 +166,7 @@ assert!(map.is_empty().await?);
 "#)]
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn clear(&self) -> impl Future<Output = Result<(), MapError>> + Send + use<K, V> {
         let clear = self.backend.clear(self.fence);
         async move { clear.await.map(|_| ()) }

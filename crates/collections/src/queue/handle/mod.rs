@@ -55,8 +55,10 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Adds an item at the end.
     ///
     /// # Errors
-    /// [`QueueError::Full`]; [`ResourceError::Refused`] if a `T` can't be read back from its encoding; *not
-    /// done*; *unknown*.
+    /// - [`QueueError::Full`] if the queue has reached its capacity.
+    /// - [`ResourceError::Refused`] if a `T` can't be read back from its encoding.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn push<Q>(&self, item: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -71,8 +73,11 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// dropped, no item is lost, and no attempt is used up.
     ///
     /// # Errors
-    /// [`QueueError::Unreadable`] if the item does not decode. It has then returned to its place.
-    /// [`QueueError::TooManyWait`]; *not done*; *unknown*. If the call did get an item, the item returns.
+    /// - [`QueueError::Unreadable`] if the item does not decode. The item has then returned to its place.
+    /// - [`QueueError::TooManyWait`] if too many clients wait already.
+    ///
+    /// A retry is safe after any error. If the servers had already handed out an item, it returns to the
+    /// queue.
     #[track_caller]
     pub fn take(&self) -> impl Future<Output = Result<Taken<T>, QueueError>> + Send + use<T> {
         let take = self.request(Location::caller(), Wait::Forever, None);
@@ -85,7 +90,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// As [`DistributedQueue::take`], but waits at most this long. `None` if there was no item.
     ///
     /// # Errors
-    /// As [`DistributedQueue::take`].
+    /// The same as for [`DistributedQueue::take`].
     #[track_caller]
     pub fn take_for(
         &self,
@@ -109,8 +114,9 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// [`DistributedQueue::take_for`], which loses no item.
     ///
     /// # Errors
-    /// [`QueueError::Unreadable`] has what it has removed; *not done*. After *unknown*, an item can be lost:
-    /// use [`DistributedQueue::take`] if that matters.
+    /// [`QueueError::Unreadable`] if the item does not decode. The item was removed, and the error holds it.
+    ///
+    #[doc = atomix_resource::errors_doc!(effect)]
     pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
         let pop = self.writer.command(&Pop {});
         async move { pop.await?.1.map(|value| read_after(Effect::Done, &value)).transpose() }
@@ -122,7 +128,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Returns the number of items that wait.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn len(&self) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T> {
         let inspection = self.queue.handle().query(&Inspect {}, Consistency::Linearizable);
         async move { Ok(inspection.await?.1.ready) }
@@ -131,7 +137,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Returns whether no item waits.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn is_empty(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         let len = self.len();
         async move { Ok(len.await? == 0) }
@@ -140,7 +146,9 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Returns the first item, and leaves it there.
     ///
     /// # Errors
-    /// [`QueueError::Unreadable`]; *not done*.
+    /// [`QueueError::Unreadable`] if the item does not decode.
+    ///
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn peek(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
         let peek = self.queue.handle().query(&Peek {}, Consistency::Linearizable);
         async move { peek.await?.1.map(|value| read(&value)).transpose() }
@@ -149,7 +157,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Returns whether an item has this value. Items that are in a client's hands do not count.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn contains<Q>(&self, item: &Q) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -163,7 +171,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Returns the settings, and how many items there are.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
         let status = status(self.queue.handle());
         async move {
@@ -177,7 +185,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// arrives.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch(&self) -> impl Future<Output = Result<QueueStream<T>, QueueError>> + Send + use<T> {
         QueueStream::start(self.queue.handle())
     }
@@ -189,7 +197,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// hands do not count.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove<Q>(&self, item: &Q) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -203,7 +211,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Removes all items. Those that are in a client's hands stay.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn clear(&self) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
         self.writer.command(&Clear {}).reply()
     }
@@ -264,8 +272,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Opens the queue at a path, and creates it if there is none. An existing one keeps its settings.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

@@ -90,7 +90,8 @@ impl<T> Taken<T> {
     /// is dropped.
     ///
     /// # Errors
-    /// *not done*: the item returns to its place. *unknown*: it was removed, or returns.
+    /// If the error's `is_not_done()` is true, the item returns to the queue. If `is_unknown()` is true, the
+    /// item was either removed, or returns.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.lease.done()
     }
@@ -107,7 +108,8 @@ impl<T> Taken<T> {
     /// Returns the item to its place, as a failed attempt.
     ///
     /// # Errors
-    /// *not done* or *unknown*. The item returns when the session ends.
+    /// The call fails if the cluster has not confirmed the report, for example because the session has ended.
+    /// The item then returns when the session ends.
     pub fn fail(self) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
         self.lease.give_back(Returned::Failed)
     }
@@ -140,7 +142,7 @@ impl<T> Taken<T> {
     /// gets the item.
     ///
     /// # Errors
-    /// [`Lost`].
+    /// [`Lost`] if this client has lost the item.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         self.lease.hold.run(Box::pin(work)).await
     }

@@ -96,7 +96,7 @@ leadership = elections.next().await?;
 assert!(leadership.epoch() > first);
 "#)]
     /// # Errors
-    /// As
+    /// The same as for
     /// [`DistributedLeaderElection::on_election`](crate::election::DistributedLeaderElection::on_election).
     #[expect(clippy::should_implement_trait, reason = "it returns a future, as the `next` of all streams")]
     #[track_caller]

@@ -40,7 +40,10 @@ assert!(election.is_leader(leadership.epoch()).await?);
     /// The call gives up a lost leadership of its own task, as [`Elections::next`] does.
     ///
     /// # Errors
-    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*; *unknown*: the candidacy is withdrawn.
+    /// - [`LockError::QueueFull`] if too many requests wait already.
+    /// - [`LockError::Deleted`] if the election was deleted.
+    ///
+    /// A retry is safe after any error. If the outcome is unknown, the client withdraws the candidacy.
     #[track_caller]
     pub fn on_election(&self) -> impl Future<Output = Result<Elections, LockError>> + Send + use<> {
         Elections::register(self.0.clone(), None)
@@ -57,8 +60,9 @@ assert_eq!(leader.epoch(), leadership.epoch());
 assert_eq!(leader.data::<String>()?.as_deref(), Some("10.0.0.7:80"));
 "#)]
     /// # Errors
-    /// As [`DistributedLeaderElection::on_election`]; [`LockError::DataTooLarge`]. While a server has an
-    /// earlier version, [`ResourceError::NotUnderstood`].
+    /// - [`LockError::DataTooLarge`] if the encoded data exceeds its limit.
+    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    /// - The errors of [`DistributedLeaderElection::on_election`].
     #[track_caller]
     pub fn on_election_with<D: Serialize + ?Sized>(
         &self,
@@ -81,7 +85,7 @@ leadership.resign().await?;
 assert!(!election.is_leader(epoch).await?);
 "#)]
     /// # Errors
-    /// [`LockError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn is_leader(&self, epoch: Token) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         let handle = self.0.handle().present();
         let answer = handle.query(&IsLeader { epoch }, Consistency::Linearizable).reply();
@@ -97,7 +101,7 @@ impl DistributedLeaderElection {
     /// Returns the present leader with its data. `None` if there is no leader. Linearizable.
     ///
     /// # Errors
-    /// As [`DistributedLeaderElection::is_leader`].
+    /// The same as for [`DistributedLeaderElection::is_leader`].
     pub fn leader_with_data(
         &self,
     ) -> impl Future<Output = Result<Option<LeaderWithData>, LockError>> + Send + use<> {
@@ -114,7 +118,7 @@ let leader = leaders.next().await?.expect("a leader");
 assert_eq!(leader.data::<u16>()?, Some(8080));
 "#)]
     /// # Errors
-    /// As [`DistributedLeaderElection::watch`].
+    /// The same as for [`DistributedLeaderElection::watch`].
     pub fn watch_with_data(&self) -> impl Future<Output = Result<LeaderWatch, LockError>> + Send + use<> {
         let handle = self.0.handle().clone();
         let changes = self.watch();
@@ -129,7 +133,7 @@ let leadership = election.on_election().await?.next().await?;
 assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epoch()));
 "#)]
     /// # Errors
-    /// As [`DistributedLeaderElection::on_election`].
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch(
         &self,
     ) -> impl Future<Output = Result<ValueWatch<Option<Leader>>, LockError>> + Send + use<> {
@@ -144,7 +148,7 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
     /// Returns the leader and the candidates. Linearizable.
     ///
     /// # Errors
-    /// As [`DistributedLeaderElection::is_leader`].
+    /// The same as for [`DistributedLeaderElection::is_leader`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
@@ -157,7 +161,9 @@ impl DistributedLeaderElection {
     /// for the next one, or has lost its session.
     ///
     /// # Errors
-    /// [`LockError::Deleted`]; *not done* or *unknown*.
+    /// [`LockError::Deleted`] if the resource was deleted.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn evict(&self, epoch: Token) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         self.0.handle().command(&Evict { epoch }).reply()
     }
@@ -165,7 +171,7 @@ impl DistributedLeaderElection {
     /// Moves a client's candidate to the head of the queue. Returns false if it has none.
     ///
     /// # Errors
-    /// As [`DistributedLeaderElection::evict`].
+    /// The same as for [`DistributedLeaderElection::evict`].
     pub fn promote(&self, client: SessionId) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         self.0.handle().command(&Promote { session: client }).reply()
     }
@@ -182,8 +188,7 @@ impl DistributedLeaderElection {
     /// Opens the election at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

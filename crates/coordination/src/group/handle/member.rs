@@ -61,9 +61,13 @@ impl<M> GroupMember<M> {
     /// [`GroupMember::schedule`] with a delay of zero.
     ///
     /// # Errors
-    /// [`GroupError::NotRun`], also if 16,384 tasks or 64 MiB wait in the group;
-    /// [`GroupError::Lost`] if the member has gone before it answered, or its handler has panicked;
-    /// [`GroupError::NoOutput`]; *not done*; *unknown*, also if the session ends meanwhile.
+    /// - [`GroupError::NotRun`] if no member will run the task, for example because 16,384 tasks or 64 MiB
+    ///   wait in the group.
+    /// - [`GroupError::Lost`] if the member has gone before it answered, or its handler has panicked.
+    /// - [`GroupError::NoOutput`] if the task has run, but its output can't be sent.
+    ///
+    /// If the error's `is_not_done()` is true, a retry is safe. If `is_unknown()` is true, for example
+    /// because the session ended during the wait, the task may have run.
     pub fn execute<T: Task>(
         &self,
         task: &T,
@@ -78,7 +82,7 @@ impl<M> GroupMember<M> {
     /// If a persistent member is dead then, the task waits for its return.
     ///
     /// # Errors
-    /// As [`GroupMember::execute`].
+    /// The same as for [`GroupMember::execute`].
     pub fn schedule<T: Task>(
         &self,
         delay: Duration,
@@ -147,7 +151,7 @@ impl<T: Task> Scheduled<T> {
     /// Waits for the output. Dropping the future cancels a task that the member does not have yet.
     ///
     /// # Errors
-    /// As [`GroupMember::execute`].
+    /// The same as for [`GroupMember::execute`].
     pub async fn result(mut self) -> Result<T::Output, GroupError> {
         match self.queued.take() {
             Some(queued) => read::<T>(queued.passed().await?.1),
@@ -158,7 +162,7 @@ impl<T: Task> Scheduled<T> {
     /// Cancels the task. Returns false if the member has it already.
     ///
     /// # Errors
-    /// *not done* or *unknown*.
+    #[doc = atomix_resource::errors_doc!(effect)]
     pub async fn cancel(self) -> Result<bool, GroupError> {
         match self.queued.as_ref().and_then(Queued::request) {
             Some(task) => self.handle.command(&Cancel { task }).reply().await,

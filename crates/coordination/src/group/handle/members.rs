@@ -126,7 +126,7 @@ impl<M> Members<M> {
     /// Waits until the copy has all changes that completed before this call.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub async fn refresh(&self) -> Result<(), GroupError> {
         Ok(self.view.refresh().await?)
     }

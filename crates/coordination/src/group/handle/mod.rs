@@ -53,7 +53,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// the membership.
     ///
     /// # Errors
-    /// [`GroupError::NotJoined`]; *not done*; *unknown*: the membership is ended.
+    /// [`GroupError::NotJoined`] if the group refuses the member, for example because it is full. If the
+    /// outcome is unknown, the client ends the membership, so a retry is safe.
     pub fn join(&self) -> impl Future<Output = Result<GroupMember<M>, GroupError>> + Send + use<M>
     where
         M: Default,
@@ -64,7 +65,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// As [`DistributedMembershipGroup::join`], with data.
     ///
     /// # Errors
-    /// As [`DistributedMembershipGroup::join`].
+    /// The same as for [`DistributedMembershipGroup::join`].
     pub fn join_with(
         &self,
         data: &M,
@@ -78,7 +79,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// The last client that has joined with an id has it. The one before is no member any more.
     ///
     /// # Errors
-    /// As [`DistributedMembershipGroup::join`].
+    /// The same as for [`DistributedMembershipGroup::join`].
     pub fn join_as(
         &self,
         id: &str,
@@ -94,9 +95,11 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// has it.
     ///
     /// # Errors
-    /// [`GroupError::NoMember`] if this client has not joined.
-    /// [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group is too full for the data; the client then
-    /// stays a member with its earlier data. *Not done* or *unknown*.
+    /// - [`GroupError::NoMember`] if this client has not joined.
+    /// - [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group is too full for the data. The client
+    ///   then stays a member with its earlier data.
+    ///
+    #[doc = atomix_resource::errors_doc!(effect)]
     pub fn set_data(&self, data: &M) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let changing = encoded(self.handle().encoder(), data).map(|data| {
@@ -108,7 +111,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Leaves the group. Returns whether this client was a member.
     ///
     /// # Errors
-    /// *not done* or *unknown*.
+    #[doc = atomix_resource::errors_doc!(effect)]
     pub fn leave(&self) -> impl Future<Output = Result<bool, GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let leaving = self.handle().in_open_session(move |present| group.client.leave(present));
@@ -129,7 +132,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// afterwards.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub async fn members(&self) -> Result<Vec<GroupMember<M>>, GroupError> {
         let (_, page) = self.handle().query(&op::Members { after: None }, Consistency::Linearizable).await?;
         if is_last_page(&page) {
@@ -145,7 +148,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Returns a local copy of the members, which stays exact.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub async fn view(&self) -> Result<Members<M>, GroupError> {
         Members::of(self.group.clone()).await
     }
@@ -153,7 +156,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Returns all changes of the members from now on, in their order.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub async fn on_change(&self) -> Result<MemberStream<M, MemberChange<M>>, GroupError> {
         Ok(self.view().await?.changes(Some))
     }
@@ -166,7 +169,7 @@ let member = group.join().await?;
 assert_eq!(joined.next().await?.id(), member.id());
 "#)]
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub async fn on_join(&self) -> Result<MemberStream<M>, GroupError> {
         let joined = |change| if let MemberChange::Joined(member) = change { Some(member) } else { None };
         Ok(self.view().await?.changes(joined))
@@ -175,7 +178,7 @@ assert_eq!(joined.next().await?.id(), member.id());
     /// Returns the members that leave from now on, as they were.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub async fn on_leave(&self) -> Result<MemberStream<M>, GroupError> {
         let left = |change| if let MemberChange::Left(member) = change { Some(member) } else { None };
         Ok(self.view().await?.changes(left))
@@ -184,7 +187,7 @@ assert_eq!(joined.next().await?.id(), member.id());
     /// Returns the persistent members that die or return from now on.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub async fn on_status(&self) -> Result<MemberStream<M>, GroupError> {
         let with_status = |change| match change {
             MemberChange::Changed { before, now } if before.status() != now.status() => Some(now),
@@ -212,8 +215,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// tasks are.
     ///
     /// # Errors
-    /// [`GroupError::IsServing`]; *not done*: the session has ended, or the group was deleted. This returns
-    /// only with an error.
+    /// The future ends only with an error: the session has ended, the group was deleted, or this client
+    /// serves tasks already ([`GroupError::IsServing`]).
     pub fn serve(&self, tasks: Tasks) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let serving = group.for_serving();
@@ -239,7 +242,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Removes a member, dead or alive. Returns whether it was there.
     ///
     /// # Errors
-    /// *not done* or *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove(&self, id: &str) -> impl Future<Output = Result<bool, GroupError>> + Send + use<M> {
         self.handle().command(&Remove { id: id.into() }).reply()
     }
@@ -263,8 +266,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Opens the group at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

@@ -41,8 +41,11 @@ guard.unlock().await?;
     /// end of a session, every guard holds up the client's recovery until it is dropped.
     ///
     /// # Errors
-    /// [`LockError::QueueFull`]; [`LockError::Deleted`]; *not done*, also if the session ends meanwhile;
-    /// *unknown*: if the lock was granted, it is given back.
+    /// - [`LockError::QueueFull`] if too many requests wait already.
+    /// - [`LockError::Deleted`] if the lock was deleted.
+    /// - [`LockError::Resource`] if the request fails, for example because the session ends during the wait.
+    ///
+    /// A retry is safe after any error. If the servers had already granted the lock, it is released.
     #[track_caller]
     pub fn lock(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.0.request(WaitLimit::FOREVER);
@@ -55,7 +58,7 @@ let guard = lock.try_lock().await?.expect("the lock is free");
 assert!(lock.try_lock().await?.is_none());
 "#)]
     /// # Errors
-    /// As [`DistributedLock::lock`].
+    /// The same as for [`DistributedLock::lock`].
     #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::NONE)
@@ -71,7 +74,7 @@ loopback.advance(Duration::from_secs(2));
 assert!(waiting.await?.is_none());
 "#)]
     /// # Errors
-    /// As [`DistributedLock::lock`].
+    /// The same as for [`DistributedLock::lock`].
     #[track_caller]
     pub fn try_lock_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::of(limit, &**self.0.session()))
@@ -88,7 +91,7 @@ let holder = lock.holder().await?.expect("the lock is held");
 assert_eq!((holder.session, holder.token), (session.id(), guard.token()));
 "#)]
     /// # Errors
-    /// [`LockError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn holder(&self) -> impl Future<Output = Result<Option<Holder>, LockError>> + Send + use<> {
         let inspect = self.0.inspect();
         async move {
@@ -104,7 +107,7 @@ let waiting = (lock.lock(), lock.lock());
 assert_eq!(lock.queue_len().await?, 2);
 "#)]
     /// # Errors
-    /// As [`DistributedLock::holder`].
+    /// The same as for [`DistributedLock::holder`].
     pub fn queue_len(&self) -> impl Future<Output = Result<u64, LockError>> + Send + use<> {
         let inspect = self.0.inspect();
         async move { Ok(inspect.await?.1.waiting) }
@@ -122,8 +125,7 @@ impl DistributedLock {
     /// Opens the lock at a path, and creates it if there is none. Handles of one session share the open lock.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

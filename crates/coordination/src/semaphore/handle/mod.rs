@@ -37,9 +37,13 @@ impl DistributedSemaphore {
     /// [`DistributedLock::lock`](crate::DistributedLock::lock) does.
     ///
     /// # Errors
-    /// [`LockError::TooMany`], also if the number is lowered meanwhile; [`LockError::QueueFull`];
-    /// [`LockError::Deleted`]; *not done*, also if the session ends meanwhile; *unknown*: if permits were
-    /// granted, they are given back.
+    /// - [`LockError::TooMany`] if the semaphore has fewer permits in all, also if its number is lowered
+    ///   during the wait.
+    /// - [`LockError::QueueFull`] if too many requests wait already.
+    /// - [`LockError::Deleted`] if the semaphore was deleted.
+    /// - [`LockError::Resource`] if the request fails, for example because the session ends during the wait.
+    ///
+    /// A retry is safe after any error. If the servers had already granted the permits, they are released.
     #[track_caller]
     pub fn acquire(&self, permits: u32) -> impl Future<Output = Result<Permit, LockError>> + Send + use<> {
         let request = self.request(permits, WaitLimit::FOREVER);
@@ -49,7 +53,7 @@ impl DistributedSemaphore {
     /// Takes permits that are free. Returns `None` if there are not enough, or if another request waits.
     ///
     /// # Errors
-    /// As [`DistributedSemaphore::acquire`].
+    /// The same as for [`DistributedSemaphore::acquire`].
     #[track_caller]
     pub fn try_acquire(
         &self,
@@ -63,7 +67,7 @@ impl DistributedSemaphore {
     /// [`DistributedSemaphore::try_acquire`].
     ///
     /// # Errors
-    /// As [`DistributedSemaphore::acquire`].
+    /// The same as for [`DistributedSemaphore::acquire`].
     #[track_caller]
     pub fn try_acquire_for(
         &self,
@@ -82,7 +86,7 @@ impl DistributedSemaphore {
     /// answer.
     ///
     /// # Errors
-    /// [`LockError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn available(&self) -> impl Future<Output = Result<u32, LockError>> + Send + use<> {
         let inspection = self.inspect();
         async move { Ok(inspection.await?.available) }
@@ -91,7 +95,7 @@ impl DistributedSemaphore {
     /// Returns the permits, and which sessions hold them. As [`DistributedSemaphore::available`].
     ///
     /// # Errors
-    /// As [`DistributedSemaphore::available`].
+    /// The same as for [`DistributedSemaphore::available`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
@@ -109,9 +113,6 @@ impl DistributedSemaphore {
     /// open it whatever number they name. Only those built with a version of Atomix that lacks this method
     /// must name the present number.
     ///
-    /// # Errors
-    /// [`LockError::Deleted`]; [`ResourceError::NotUnderstood`] while a server has an earlier version; *not
-    /// done*; *unknown*, after which the program can set the number again.
     #[doc = example!(r#"
 let old = DistributedSemaphore::open(&session, "/downloads", 3).await?;
 let _permit = old.acquire(3).await?;
@@ -121,6 +122,14 @@ let new = DistributedSemaphore::open_as_is(&session, "/downloads", 5).await?;
 assert_eq!(new.set_permits(5).await?, 3);
 assert_eq!(old.available().await?, 2);
 "#)]
+    ///
+    /// # Errors
+    /// - [`LockError::Deleted`] if the semaphore was deleted.
+    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    ///
+    /// Setting the same number twice does no harm.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn set_permits(&self, permits: u32) -> impl Future<Output = Result<u32, LockError>> + Send + use<> {
         self.0.handle().command(&SetPermits { permits }).reply()
     }
@@ -137,9 +146,10 @@ impl DistributedSemaphore {
     /// Opens the semaphore at a path, and creates it with this number of permits if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it was created with another number of permits, unless its
-    /// number was [set](DistributedSemaphore::set_permits) since; [`ResourceError::WrongKind`] if the path
-    /// holds something else; *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::OtherConfiguration`] if the semaphore was created with another number of permits,
+    /// unless the number was [set](DistributedSemaphore::set_permits) since.
+    ///
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -151,13 +161,14 @@ impl DistributedSemaphore {
     /// Opens the semaphore at a path, whatever its number of permits. If there is none, creates it with this
     /// number.
     ///
-    /// # Errors
-    /// As [`DistributedSemaphore::open`], but never [`ResourceError::OtherConfiguration`].
     #[doc = example!(r#"
 let _running = DistributedSemaphore::open(&session, "/downloads", 3).await?;
 let downloads = DistributedSemaphore::open_as_is(&session, "/downloads", 5).await?;
 assert_eq!(downloads.available().await?, 3);
 "#)]
+    ///
+    /// # Errors
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open_as_is(
         session: &Arc<dyn Session>,
         path: &str,

@@ -103,7 +103,7 @@ impl ShardMember {
     /// validity ends, if that is earlier. The shards then move after the session timeout and the grace period.
     ///
     /// # Errors
-    /// As [`ShardMember::run`].
+    /// The same as for [`ShardMember::run_spawned_until`].
     pub async fn run_until<H>(
         self,
         stop: impl Future<Output = Departure>,
@@ -145,8 +145,7 @@ impl ShardMember {
     /// task of its own.
     ///
     /// # Errors
-    /// It ends only with an error: [`ShardsError::Refused`], [`ShardsError::Removed`],
-    /// [`ResourceError::Deleted`], a missing right, or the end of a client that does not recover.
+    /// The same as for [`ShardMember::run_spawned_until`].
     pub async fn run<H>(self, handler: H) -> Result<(), ShardsError>
     where
         H: AsyncFnOnce(Shard) -> HandlerResult + Clone,

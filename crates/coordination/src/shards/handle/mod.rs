@@ -63,7 +63,7 @@ impl<M> DistributedShards<M> {
     /// Returns a local table of all owners, which events keep up to date.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; *not done* or *unknown*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn table(&self) -> impl Future<Output = Result<ShardTable<M>, ShardsError>> + Send + use<M> {
         let view = View::new(self.handle.clone());
         async move { Ok(ShardTable::new(view.await?)) }
@@ -77,7 +77,7 @@ assert!(shards.owner_of("order-4711").await?.is_none()); // no member has joined
 assert!(shards.owner(3).await?.is_none());
 "#)]
     /// # Errors
-    /// [`ResourceError::Deleted`]; *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn owner_of<K: AsRef<[u8]>>(
         &self,
         key: K,
@@ -90,7 +90,7 @@ assert!(shards.owner(3).await?.is_none());
     /// Returns the owner of a shard, given by its number or name. `None` while it has none. Linearizable.
     ///
     /// # Errors
-    /// As [`DistributedShards::owner_of`].
+    /// The same as for [`DistributedShards::owner_of`].
     pub fn owner<S: Into<ShardId>>(
         &self,
         shard: S,
@@ -105,7 +105,7 @@ impl<M> DistributedShards<M> {
     /// Returns the members, and the shards without an owner. Linearizable.
     ///
     /// # Errors
-    /// As [`DistributedShards::owner_of`].
+    /// The same as for [`DistributedShards::owner_of`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, ShardsError>> + Send + use<M> {
         let inspection = self.handle.query(&Inspect {}, Consistency::Linearizable);
         let suspensions = self.handle.query(&Suspensions {}, Consistency::Linearizable);
@@ -126,7 +126,7 @@ impl<M> DistributedShards<M> {
     /// Returns the layout. Linearizable.
     ///
     /// # Errors
-    /// As [`DistributedShards::owner_of`].
+    /// The same as for [`DistributedShards::owner_of`].
     pub fn layout(&self) -> impl Future<Output = Result<Layout, ShardsError>> + Send + use<M> {
         let answer = self.handle.query(&GetLayout {}, Consistency::Linearizable);
         async move { Ok(answer.await?.1.0) }
@@ -143,7 +143,9 @@ shards.set_layout(32).await?;
 assert_eq!(shards.layout().await?, 32.into());
 "#)]
     /// # Errors
-    /// [`ShardsError::Refused`]; [`ResourceError::Deleted`]; *not done* or *unknown*.
+    /// [`ShardsError::Refused`] if the layout exceeds a limit.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn set_layout<L: Into<Layout>>(
         &self,
         layout: L,
@@ -157,7 +159,9 @@ assert_eq!(shards.layout().await?, 32.into());
     /// member that runs hands them over, and ends with [`ShardsError::Removed`]. A suspension of the name ends.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; *not done* or *unknown*.
+    /// [`ResourceError::Deleted`] if the resource was deleted.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove(&self, member: &str) -> impl Future<Output = Result<bool, ShardsError>> + Send + use<M> {
         self.handle.command(&Remove { name: member.into() }).reply()
     }
@@ -175,9 +179,11 @@ impl<M> DistributedShards<M> {
     /// are deleted.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if they were created with another layout, unless the layout was
-    /// [set](DistributedShards::set_layout) since. [`ResourceError::Declined`] if the layout exceeds a limit.
-    /// [`ResourceError::WrongKind`]; *not done* or *unknown*, after which the program can open them again.
+    /// - [`ResourceError::OtherConfiguration`] if the shards were created with another layout, unless the
+    ///   layout was [set](DistributedShards::set_layout) since.
+    /// - [`ResourceError::Declined`] if the layout exceeds a limit.
+    ///
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open<L: Into<Layout>>(
         session: &Arc<dyn Session>,
         path: &str,

@@ -26,7 +26,10 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
 }).await?;
 "#)]
     /// # Errors
-    /// As [`ShardMember::run`].
+    /// - [`ShardsError::Refused`] if the member exceeds a limit, for example with its name or data.
+    /// - [`ShardsError::Removed`] if another client has removed the member.
+    /// - [`ShardsError::Resource`] if the shards were deleted, the client lacks a right, or its session has
+    ///   ended and it does not recover.
     pub async fn run_spawned_until<H, F>(
         self,
         stop: impl Future<Output = Departure>,
@@ -54,7 +57,7 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
     /// The member ends such a task where it would drop a handler. It releases the shard only after that end.
     ///
     /// # Errors
-    /// As [`ShardMember::run`].
+    /// The same as for [`ShardMember::run_spawned_until`].
     pub async fn run_spawned<H, F>(self, handler: H) -> Result<(), ShardsError>
     where
         H: FnOnce(Shard) -> F + Clone + Send + 'static,

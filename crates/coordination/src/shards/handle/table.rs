@@ -71,7 +71,7 @@ impl<M> ShardTable<M> {
     /// refused a request for a shard that it does not own.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`]; *not done* or *unknown*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub async fn refresh(&self) -> Result<(), ShardsError> {
         Ok(self.view.refresh().await?)
     }

@@ -114,8 +114,10 @@ impl DistributedMessageBus {
     /// Must be called within a tokio runtime, which then moves the messages.
     ///
     /// # Errors
-    /// [`BusError::CannotListen`]; [`BusError::IsOpen`]; [`BusError::Resource`] if the cluster has not
-    /// registered this client.
+    /// - [`BusError::CannotListen`] if the address is unusable, for example because another process listens
+    ///   there.
+    /// - [`BusError::IsOpen`] if this handle or a clone has opened the bus already.
+    /// - [`BusError::Resource`] if the cluster has not registered this client.
     pub async fn open(&self, address: &str) -> Result<String, BusError> {
         let _one_at_a_time = self.0.siblings.opening.lock().await;
         match self.0.attachment() {
@@ -177,7 +179,8 @@ impl DistributedMessageBus {
     /// requests.
     ///
     /// # Errors
-    /// [`BusError::NotOpen`]; [`BusError::Resource`] if the cluster has not registered the name.
+    /// - [`BusError::NotOpen`] if the program has not [opened](DistributedMessageBus::open) the bus.
+    /// - [`BusError::Resource`] if the cluster has not registered the name.
     pub fn consumer<Q, A>(
         &self,
         name: &str,
@@ -213,8 +216,7 @@ impl DistributedMessageBus {
     /// `transport`.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can retry.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn find(
         session: &Arc<dyn Session>,
         path: &str,
@@ -226,7 +228,7 @@ impl DistributedMessageBus {
     /// As [`DistributedMessageBus::find`], with the random numbers of another host than the operating system.
     ///
     /// # Errors
-    /// As [`DistributedMessageBus::find`].
+    /// The same as for [`DistributedMessageBus::find`].
     pub fn find_on(
         host: Arc<dyn Host>,
         session: &Arc<dyn Session>,

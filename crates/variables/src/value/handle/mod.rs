@@ -54,7 +54,9 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Returns the value.
     ///
     /// # Errors
-    /// [`ValueError::Unreadable`]; *not done*.
+    /// [`ValueError::Unreadable`] if the value does not decode as a `T`.
+    ///
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn get(&self) -> impl Future<Output = Result<Option<T>, ValueError>> + Send + use<T> {
         let get = self.handle.query(&Get {}, self.consistency);
         async move { read(get.await?.1.as_ref().map(|held| &held.value)) }
@@ -63,7 +65,9 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Sets the value.
     ///
     /// # Errors
-    /// [`ResourceError::Refused`] if a `T` can't be read back from its encoding; *not done*; *unknown*.
+    /// [`ResourceError::Refused`] if a `T` can't be read back from its encoding.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn set<Q>(&self, value: &Q) -> impl Future<Output = Result<(), ValueError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -76,7 +80,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Removes the value.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn clear(&self) -> impl Future<Output = Result<(), ValueError>> + Send + use<T> {
         let clear = self.write(Ok(None), When::Always);
         async move { clear.await.map(drop) }
@@ -85,7 +89,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Follows the value. The stream begins with the present one.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch(&self) -> impl Future<Output = Result<Values<T>, ValueError>> + Send + use<T> {
         let values = ValueWatch::start::<_, _, Unwatch>(&self.handle, &Watch {}, |event| match event {
             ValueEvent::Value(value) => WatchEvent::Value(value),
@@ -123,7 +127,7 @@ let book = |free: Option<u32>| free.unwrap_or(0).checked_sub(1).map(Some).ok_or(
 assert_eq!(seats.try_update(book).await?, Err("sold out"));
 "#)]
     /// # Errors
-    /// As [`DistributedValue::update`].
+    /// The same as for [`DistributedValue::update`].
     pub async fn try_update<E>(
         &self,
         mut change: impl FnMut(Option<T>) -> Result<Option<T>, E>,
@@ -145,7 +149,7 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
     /// first read as the type of today.
     ///
     /// # Errors
-    /// As [`DistributedValue::update`].
+    /// The same as for [`DistributedValue::update`].
     pub async fn compare_and_set(&self, old: Option<&T>, new: Option<&T>) -> Result<bool, ValueError> {
         let old = old.map_or(Ok(None), |old| encoded::<T, T>(&self.handle, old))?;
         let new = new.map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
@@ -167,7 +171,7 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
     /// Sets the value, and returns the one before.
     ///
     /// # Errors
-    /// As [`DistributedValue::set`]. After [`ValueError::Unreadable`], the value is set.
+    /// The same as for [`DistributedValue::set`]. After [`ValueError::Unreadable`], the value is set.
     pub fn get_and_set<Q>(
         &self,
         value: &Q,
@@ -190,7 +194,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// again.
     ///
     /// # Errors
-    /// As [`DistributedValue::set`].
+    /// The same as for [`DistributedValue::set`].
     pub fn set_for<Q>(
         &self,
         value: &Q,
@@ -233,7 +237,9 @@ assert_eq!(this_minute.update(|calls| Some(calls.unwrap_or(0) + 1)).await?, Some
     /// to read.
     ///
     /// # Errors
-    /// [`ResourceError::NotUnderstood`] while a server has an earlier version; *not done*; *unknown*.
+    /// [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    ///
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn ttl(&self) -> impl Future<Output = Result<Ttl, ValueError>> + Send + use<T> {
         self.handle.command(&TimeLeft {}).reply()
     }
@@ -251,7 +257,10 @@ assert!(code.persist().await?);
 assert_eq!(code.ttl().await?, Ttl::Unlimited);
 "#)]
     /// # Errors
-    /// [`ValueError::Fenced`]; otherwise as [`DistributedValue::ttl`].
+    /// - [`ValueError::Fenced`] if the servers refuse the token of a fenced handle.
+    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn renew(&self, ttl: Duration) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
         let renew = self.send(Renew { keep_ms: Lifetime::of(ttl).keep_ms });
         async move { Ok(renew.await?.1) }
@@ -260,7 +269,7 @@ assert_eq!(code.ttl().await?, Ttl::Unlimited);
     /// Ends the deadline of the value, so that it stays. Returns whether there is a value.
     ///
     /// # Errors
-    /// As [`DistributedValue::renew`].
+    /// The same as for [`DistributedValue::renew`].
     pub fn persist(&self) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
         let persist = self.send(Renew { keep_ms: None });
         async move { Ok(persist.await?.1) }
@@ -299,7 +308,7 @@ assert!(owner.replace_if(seen.version, "alan").await?.is_some());
 assert!(!owner.remove_if(seen.version).await?); // seen is out of date
 "#)]
     /// # Errors
-    /// As [`DistributedValue::get`].
+    /// The same as for [`DistributedValue::get`].
     pub fn get_versioned(
         &self,
     ) -> impl Future<Output = Result<Option<Versioned<T>>, ValueError>> + Send + use<T> {
@@ -314,7 +323,7 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
     /// removed since.
     ///
     /// # Errors
-    /// As [`DistributedValue::set`].
+    /// The same as for [`DistributedValue::set`].
     pub fn replace_if<Q>(
         &self,
         version: Version,
@@ -334,7 +343,7 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
     /// Removes the value if it still has this `version`. Returns whether it was removed.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove_if(
         &self,
         version: Version,
@@ -373,8 +382,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Opens the value at a path, and creates it if there is none.
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds something else; *not done* or *unknown*, after which
-    /// the program can open it again.
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

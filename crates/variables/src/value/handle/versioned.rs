@@ -11,7 +11,7 @@ use crate::value::op::When;
 /// if the value was not as `when` demands.
 ///
 /// # Errors
-/// As [`DistributedValue::set`].
+/// The same as for [`DistributedValue::set`].
 pub async fn write_versioned(
     variable: &DistributedValue<Any>,
     value: Option<&Any>,

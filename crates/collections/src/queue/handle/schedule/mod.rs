@@ -110,7 +110,7 @@ impl Schedule {
     /// ```
     ///
     /// # Errors
-    /// [`ScheduleError`].
+    /// [`ScheduleError`] if the expression or the time zone is invalid.
     #[cfg(feature = "cron")]
     pub fn cron(expression: &str, time_zone: &str) -> Result<Self, ScheduleError> {
         Ok(Schedule::new(Times::Cron(cron::Cron::parse(expression, time_zone)?.into())))

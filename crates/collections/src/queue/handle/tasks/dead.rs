@@ -29,7 +29,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// id, or if another task with its key waits or is in progress.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn revive(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.handle().command(&Revive { item: id }).reply()
     }
@@ -55,7 +55,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// *not done*; *unknown*; [`ResourceError::PartlyDone`] if a later command fails. Another call does the rest.
+    /// [`ResourceError::PartlyDone`] if a command after the first fails. Another call handles the remaining
+    /// tasks.
+    ///
+    #[doc = atomix_resource::errors_doc!(effect)]
     #[doc(alias = "redrive")]
     pub fn revive_all(&self) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T> {
         self.in_bulk(|from| ReviveAll { from })
@@ -64,7 +67,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Removes a dead task. Returns whether there was one with this id.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn discard(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.handle().command(&Discard { item: id }).reply()
     }
@@ -72,7 +75,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Removes all dead tasks, and returns their number. Otherwise as [`DistributedTaskQueue::revive_all`].
     ///
     /// # Errors
-    /// As [`DistributedTaskQueue::revive_all`].
+    /// The same as for [`DistributedTaskQueue::revive_all`].
     pub fn discard_all(&self) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T> {
         self.in_bulk(|from| DiscardAll { from })
     }
@@ -80,7 +83,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns all dead tasks.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub async fn dead(&self) -> Result<Vec<DeadTask<T>>, QueueError> {
         let mut dead = Vec::new();
         let mut after = Index::ZERO;

@@ -134,7 +134,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn list(
         &self,
         state: TaskState,
@@ -157,7 +157,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns the task with an id. `None` after it was done or removed.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn get(
         &self,
         id: Index,
@@ -168,7 +168,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns the task with a key that waits or is in progress.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn get_by_key(
         &self,
         key: &str,
@@ -180,7 +180,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// tasks. [`DistributedTaskQueue::inspect`] costs the same for any queue.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn counts(&self) -> impl Future<Output = Result<TaskCounts, QueueError>> + Send + use<T> {
         self.handle().query(&Count {}, Consistency::Linearizable).reply()
     }
@@ -189,7 +189,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// version.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn longest_wait(&self) -> impl Future<Output = Result<Duration, QueueError>> + Send + use<T> {
         let status = status(self.handle());
         async move { Ok(Duration::from_millis(status.await?.longest_wait_ms)) }
@@ -198,7 +198,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns the settings, and how many tasks there are.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, QueueError>> + Send + use<T> {
         self.queue.inspect()
     }

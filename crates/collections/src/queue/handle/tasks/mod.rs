@@ -64,7 +64,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Removes a task that waits. Returns `false` if it is in progress, dead or gone.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn cancel(&self, id: Index) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
     }
@@ -72,7 +72,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// As [`DistributedTaskQueue::cancel`], for the tasks with a key.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn cancel_by_key(&self, key: &str) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.handle().command(&Cancel { task: Selector::Key(key.into()) }).reply()
     }
@@ -100,7 +100,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn pause(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.handle().command(&Pause { is_paused: true }).reply()
     }
@@ -108,7 +108,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Ends a [pause](DistributedTaskQueue::pause). Returns whether there was one.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn resume(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.handle().command(&Pause { is_paused: false }).reply()
     }
@@ -116,7 +116,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns whether the queue is [paused](DistributedTaskQueue::pause).
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn is_paused(&self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         let status = status(self.handle());
         async move { Ok(status.await?.is_paused) }
@@ -143,7 +143,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn configure(
         &self,
         settings: QueueSettings,
@@ -175,9 +175,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// The default settings replace none: an empty, unused queue keeps those of its workers.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if it has other settings (see
-    /// [`DistributedTaskQueue::configure`]); [`ResourceError::WrongKind`] if the path holds something else;
-    /// *not done* or *unknown*, after which the program can open it again.
+    /// [`ResourceError::OtherConfiguration`] if the queue has other settings.
+    /// [`DistributedTaskQueue::configure`] changes them.
+    ///
+    #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

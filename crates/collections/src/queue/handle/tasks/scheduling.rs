@@ -33,8 +33,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// As [`Worker::run_until`](crate::queue::Worker::run_until), and as [`DistributedTaskQueue::submit`] for
-    /// a task that can't be submitted. A queue has at most 1,000 schedules.
+    /// The future ends only with an error: the queue was deleted or has 1,000 other schedules, the session
+    /// has ended and the client does not recover, or a server has an earlier version. It also fails for a
+    /// task that [`DistributedTaskQueue::submit`] could never add, such as one that is too large.
     pub fn schedule<Q>(
         &self,
         name: &str,
@@ -54,7 +55,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns the schedules that clients have run on this queue, by their names.
     ///
     /// # Errors
-    /// *not done*.
+    #[doc = atomix_resource::errors_doc!(read)]
     pub fn schedules(&self) -> impl Future<Output = Result<Vec<ScheduleInfo>, QueueError>> + Send + use<T> {
         let schedules = self.handle().query(&Schedules { name: None }, Consistency::Linearizable);
         let info = |(name, record): (String, ScheduleRecord)| ScheduleInfo {
@@ -71,7 +72,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// with its next tick.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn forget_schedule(
         &self,
         name: &str,

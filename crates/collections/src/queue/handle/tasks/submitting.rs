@@ -115,7 +115,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Adds a task. A worker does it at least once, or it ends as dead, also if this client is gone by then.
     ///
     /// # Errors
-    /// As [`DistributedQueue::push`](crate::DistributedQueue::push).
+    /// - [`QueueError::Full`] if the queue has reached its capacity.
+    /// - [`ResourceError::Refused`] if a `T` can't be read back from its encoding.
+    ///
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn submit<Q>(&self, task: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -142,7 +145,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// As [`DistributedTaskQueue::submit`].
+    /// The same as for [`DistributedTaskQueue::submit`].
     pub fn submit_with<Q>(
         &self,
         task: &Q,
@@ -163,8 +166,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// More take several commands.
     ///
     /// # Errors
-    /// As [`DistributedTaskQueue::submit`]. [`ResourceError::PartlyDone`] if only some of several commands
-    /// have failed.
+    /// The same as for [`DistributedTaskQueue::submit`]. [`ResourceError::PartlyDone`] if only some of
+    /// several commands have failed.
     pub fn submit_all<I>(
         &self,
         tasks: I,
@@ -180,7 +183,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// As [`DistributedTaskQueue::submit_all`], with options for each task.
     ///
     /// # Errors
-    /// As [`DistributedTaskQueue::submit_all`].
+    /// The same as for [`DistributedTaskQueue::submit_all`].
     pub fn submit_all_with<I, B>(
         &self,
         tasks: I,
@@ -197,8 +200,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Adds a task, and waits for its outcome. If the future is dropped, the task stays.
     ///
     /// # Errors
-    /// As [`DistributedQueue::push`](crate::DistributedQueue::push). If the session ends meanwhile, the outcome is *unknown*, and the task
-    /// stays. If the queue is deleted meanwhile, it is *unknown* whether a worker has done the task.
+    /// The same as for [`DistributedTaskQueue::submit`]. If the session ends during the wait, the error's
+    /// `is_unknown()` is true, and the task stays in the queue. It is also true if the queue is deleted,
+    /// because a worker may have done the task.
     pub fn submit_and_wait<Q>(
         &self,
         task: &Q,

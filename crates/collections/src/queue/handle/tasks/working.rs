@@ -32,8 +32,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// `Failure`.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`](crate::ResourceError::Deleted); [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session has ended and the client opens
-    /// no other.
+    /// - [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
+    /// - [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session has ended, and the client does not recover.
     #[track_caller]
     pub fn work<E>(
         &self,

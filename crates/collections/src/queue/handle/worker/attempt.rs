@@ -124,7 +124,7 @@ impl Attempt {
     /// or has lost its task.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = atomix_resource::errors_doc!(write)]
     pub fn extend(&self, by: Duration) -> impl Future<Output = Result<bool, QueueError>> + Send + use<> {
         self.0.queue.reserved().command(&Extend { request: self.0.request, by_ms: milliseconds(by) }).reply()
     }

@@ -136,10 +136,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     /// valid, so an outage delays the stop by about a session timeout at most.
     ///
     /// # Errors
-    /// *unknown* if a last result may not have reached the cluster; [`ResourceError::Deleted`];
-    /// [`ResourceError::NotDone`] if the session has ended and the client opens no other;
-    /// [`ResourceError::NotUnderstood`] while a server has an earlier version. The worker stops gracefully
-    /// before it returns an error.
+    /// The same as for [`Worker::run_spawned_until`].
     pub async fn run_until(
         self,
         stop: impl Future,
@@ -187,7 +184,7 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
     /// module](crate::queue).
     ///
     /// # Errors
-    /// As [`Worker::run_until`].
+    /// The same as for [`Worker::run_spawned_until`].
     pub async fn run(
         self,
         handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,

@@ -44,7 +44,15 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     /// ```
     ///
     /// # Errors
-    /// As [`Worker::run_until`].
+    /// - [`ResourceError::Unknown`](crate::ResourceError::Unknown) if the result of a last task may not have
+    ///   reached the cluster.
+    /// - [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
+    /// - [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session has ended, and the client
+    ///   does not recover.
+    /// - [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood) while a server has an earlier
+    ///   version.
+    ///
+    /// The worker stops gracefully before it returns an error.
     pub async fn run_spawned_until<H, F>(self, stop: impl Future, handler: H) -> Result<(), QueueError>
     where
         H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
@@ -65,7 +73,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     /// As [`Worker::run`], with handlers as in [`Worker::run_spawned_until`].
     ///
     /// # Errors
-    /// As [`Worker::run_until`].
+    /// The same as for [`Worker::run_spawned_until`].
     pub async fn run_spawned<H, F>(self, handler: H) -> Result<Infallible, QueueError>
     where
         H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,

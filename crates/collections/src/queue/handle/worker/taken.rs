@@ -78,7 +78,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// [`QueueError::TooManyWait`]; *not done*; *unknown*. If the call did get a task, the task returns.
+    /// [`QueueError::TooManyWait`] if too many clients wait already.
+    ///
+    /// A retry is safe after any error. If the servers had already handed out a task, it returns to the
+    /// queue.
     #[track_caller]
     pub fn take(&self) -> impl Future<Output = Result<TakenTask<T>, QueueError>> + Send + use<T> {
         let take = self.take_until(Location::caller(), None);
@@ -88,7 +91,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// As [`DistributedTaskQueue::take`], but waits at most this long. `None` if no task was due.
     ///
     /// # Errors
-    /// As [`DistributedTaskQueue::take`].
+    /// The same as for [`DistributedTaskQueue::take`].
     #[track_caller]
     pub fn take_for(
         &self,
@@ -151,7 +154,8 @@ impl<T> TakenTask<T> {
     /// even if the future is dropped.
     ///
     /// # Errors
-    /// *not done*: the task returns. *unknown*: it was removed, or returns.
+    /// If the error's `is_not_done()` is true, the task returns to the queue. If `is_unknown()` is true, the
+    /// task was either removed, or returns.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.claim.take().report(Ok(()))
     }
@@ -159,7 +163,8 @@ impl<T> TakenTask<T> {
     /// Ends the attempt with an error. Returns `false` if this client had lost the task.
     ///
     /// # Errors
-    /// *not done* or *unknown*. The task returns all the same.
+    /// The call fails if the cluster has not confirmed the report, for example because the session has ended.
+    /// The task returns to the queue all the same.
     pub fn fail<F: Into<Failure>>(
         self,
         failure: F,
@@ -171,7 +176,7 @@ impl<T> TakenTask<T> {
     /// task.
     ///
     /// # Errors
-    /// *not done* or *unknown*. The task returns all the same.
+    /// The same as for [`TakenTask::fail`].
     pub fn give_back(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.claim.take().give_back()
     }
@@ -192,7 +197,7 @@ impl<T> TakenTask<T> {
     /// Runs a future until the task is [lost](TakenTask::lost). Then the future is dropped.
     ///
     /// # Errors
-    /// [`Lost`].
+    /// [`Lost`] if this client has lost the task.
     pub fn run<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Lost>> {
         self.claim.get().hold.run(work)
     }

@@ -1,0 +1,34 @@
+//! Text that the API pages of all handles share.
+
+/// Expands to the end of a method's section `# Errors`, and to what dropping its future does.
+///
+/// The texts have no links, because rustdoc would resolve them in the module of each method.
+#[doc(hidden)]
+#[macro_export]
+macro_rules! errors_doc {
+    (read) => {
+        "The call fails if the cluster can't answer it, for example because the session has ended or the resource \
+         was deleted. A read changes nothing, so it is safe to retry the call, or to drop its future."
+    };
+    // For a write whose method has its own rule for a dropped future.
+    (effect) => {
+        "If the error's `is_not_done()` is true, nothing changed, and a retry is safe. If `is_unknown()` is true, \
+         for example because the session ended before the reply, the write may have been applied."
+    };
+    (write) => {
+        concat!(
+            $crate::errors_doc!(effect),
+            "\n\n# Cancel safety\n\
+             The call submits the write, even if the future is never polled. Dropping the future, as a timeout \
+             does, loses the reply but does not cancel the write."
+        )
+    };
+    (watch) => {
+        "The call fails if the cluster can't register the watch, for example because the session has ended or the \
+         resource was deleted. Nothing is watched then, so a retry is safe. Dropping the future ends the watch too."
+    };
+    (open) => {
+        "The call fails with `ResourceError::WrongKind` if the path holds a resource of another kind. Opening a \
+         resource twice does no harm, so a retry is safe, even if the error's `is_unknown()` is true."
+    };
+}
