@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 /// Fencing token: the index of the log entry that granted a lock or a leadership. A later grant has a greater
 /// token.
 ///
-/// A holder passes its token along with each read and each write. So the receiver can refuse requests of
-/// former holders: see [`Fence`](crate::Fence).
+/// [`LockGuard::token`](crate::LockGuard::token) and [`Leadership::epoch`](crate::Leadership::epoch) return a
+/// token. A holder passes its token along with each read and each write. So the receiver can refuse requests
+/// of former holders: see [`Fence`](crate::Fence).
 ///
 /// ```
 /// use atomix_coordination::Token;

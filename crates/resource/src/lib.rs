@@ -105,6 +105,7 @@ mod call_error;
 mod client;
 #[doc(hidden)]
 pub mod delegation;
+mod docs;
 pub mod encoding;
 mod error;
 pub mod fencing;

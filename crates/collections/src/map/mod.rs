@@ -30,14 +30,15 @@
 //! never skips changes: if a program takes them too slowly, the stream ends as lagged. To stop watching, drop
 //! the stream.
 //!
-//! **Writes.** [`DistributedMap::put`] returns the previous value. If you don't need it, [`DistributedMap::set`]
-//! is faster, most of all with large values.
+//! **Writes.** [`DistributedMap::put`] sets a key. [`DistributedMap::update`] computes the new value from the
+//! previous one, so two clients that increment a counter lose no increment.
 //!
 //! **Ranges.** Keys are in order, so [`DistributedMap::range`] and [`DistributedMap::starting_with`] read
 //! some of them, in pages. [`DistributedMap::watch_range`] and [`DistributedMap::remove_range`] take the same
 //! ranges.
 //!
-//! **A local copy.** [`DistributedMap::view`] keeps one up to date. Its reads need no server.
+//! **A local copy.** [`DistributedMap::view`] keeps a copy of the map in the client. Reads of the copy need
+//! no server.
 //!
 //! **Fencing.** [`DistributedMap::fenced`] returns a map whose writes carry the fencing token of a lock's
 //! guard. Once the lock has a later holder, the servers refuse them, so a paused earlier holder can't write
@@ -45,13 +46,13 @@
 //! to this map. Reads, and writes without a token, are not affected.
 //!
 //! **When a session ends**, its entries stay: they belong to the map, not to the client that wrote them. If a
-//! command of the session was not answered, its caller gets *unknown*. The watches of the session are
-//! removed, and their streams end with [`WatchEnd::SessionEnded`].
+//! command of the session was not answered, its caller gets an error whose `is_unknown()` is true. The
+//! watches of the session are removed, and their streams end with [`WatchEnd::SessionEnded`].
 //!
-//! **A map that never had an entry** goes with its last handle, so looking things up leaves nothing on the
-//! servers. A client that recovers creates it again, and its handles go on. A map stays until it is deleted
-//! once it has had an entry or a fenced write. It also stays if a client of an earlier version has opened it,
-//! or if the rules have a client that may read it but not create it.
+//! **A map that never had an entry** is deleted when its last handle is dropped, so looking things up leaves
+//! nothing on the servers. A client that recovers creates it again, and its handles go on. A map stays until
+//! it is deleted once it has had an entry or a fenced write. It also stays if a client of an earlier version
+//! has opened it, or if the rules have a client that may read it but not create it.
 //!
 //! **Limits.** An encoded key has at most [`KEY_BYTES`]. A key and its value
 //! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has

@@ -20,7 +20,8 @@ use crate::set::SetStream;
 
 /// A replicated multimap from `K` to sets of `V`.
 ///
-/// See [the module](crate::multimap).
+/// `atomix.multimap(path)` returns this handle. The [module](crate::multimap) has the guarantees and an
+/// example.
 ///
 /// Clones are cheap and share the open multimap. Each method submits its operation when it is called.
 #[derive(Debug)]
@@ -33,7 +34,7 @@ where
     V: Serialize + DeserializeOwned,
 {
     /// Adds a value to a key. Returns whether it is new. A pair that is there stays as it is, with its time
-    /// to live. [`DistributedMultiMap::put_for`] renews that.
+    /// to live. [`DistributedMultiMap::put_for`] renews the time to live.
     ///
     /// # Errors
     /// [`MapError::Refused`] if key and value together are too long.
@@ -337,12 +338,14 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// The path of the multimap.
+    /// Returns the path of the multimap.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.path()
     }
 
+    /// Prefer `atomix.multimap(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the multimap at a path, and creates it if there is none.
     ///
     /// # Errors

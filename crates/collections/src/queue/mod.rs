@@ -5,12 +5,11 @@
 //!
 //! **[`DistributedQueue`]** gives each item to one client. [`DistributedQueue::pop`] removes it at once: if
 //! the answer is lost, so is the item. [`DistributedQueue::take`] waits for an item, and the servers keep it
-//! until [`Taken::done`]. If it is dropped, or the session of its client ends, it returns to its place.
+//! until [`Taken::done`]. If the program drops the item, or its session ends, the item returns to its place.
 //!
-//! **[`DistributedTaskQueue`]** runs the program's code for each task, with [`DistributedTaskQueue::work`] or
-//! a [`Worker`]. No task is lost: each is done at least once, or is put aside as dead after its last attempt.
-//! [`TaskOptions`] delay a task, give it a priority, make it unique, or order it in a group. A [`Schedule`] adds tasks at given
-//! times.
+//! **[`DistributedTaskQueue`]** runs the program's code for each task, in a [`Worker`]. No task is lost: each
+//! is done at least once, or is put aside as dead after its last attempt. [`TaskOptions`] delay a task, give
+//! it a priority, make it unique, or order it in a group. A [`Schedule`] adds tasks at given times.
 //!
 //! | the handler | the attempt | the task |
 //! |---|---|---|
@@ -18,7 +17,7 @@
 //! | returns an error, panics, or its session expires | fails | waits for its [backoff](QueueSettings::backoff), or as the [`Failure`] says |
 //! | exceeds the [patience](QueueSettings::patience) | fails | waits for its backoff; the handler goes on until the task is handed out again or dead |
 //! | exceeds the [time limit](QueueSettings::time_limit) | fails | waits for its backoff; the handler is cancelled |
-//! | is cancelled by a [graceful stop](Worker::run_until) | does not count | returns to its place |
+//! | is cancelled by a [graceful stop](Worker::run_spawned_until) | does not count | returns to its place |
 //! | is dropped with its worker, or its client closes | does not count, three times for each task | returns to its place |
 //! | returns an error for a full quota, disk or queue | does not count | runs again after 1 to 30 s |
 //! | is not called, because the task does not decode | does not count | goes to a worker that can decode it |
@@ -30,8 +29,7 @@
 //! its [fenced](Attempt) writes count.
 //!
 //! **When a session ends**, the items that it has added stay. A task queue keeps its settings and schedules
-//! while it is empty. Of a queue that has neither, nothing is left when it is empty and no client has it
-//! open.
+//! while it is empty. A queue that has neither is deleted when it is empty and no client has it open.
 //!
 //! **Earlier versions.** While a server has an earlier version, `submit` and `work` behave as in that
 //! version, and the calls that it lacks return
@@ -47,22 +45,20 @@
 //!
 //! ```
 //! # use atomix_collections::{DistributedTaskQueue, register};
-//! # use atomix_collections::queue::{Outcome, QueueSettings};
+//! # use atomix_collections::queue::QueueSettings;
 //! # use atomix_testkit::loopback::Loopback;
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(atomix_resource::Registry::new())).session();
-//! let settings = QueueSettings::default().attempts(3);
-//! let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", settings).await?;
-//! let sent = mails.submit_and_wait("ada@example.org");
-//! let worker = mails.work(async |address: String| {
-//!     println!("a mail to {address}"); // an error counts as a failed attempt
-//!     Ok::<(), std::io::Error>(())
-//! });
-//! tokio::select! {
-//!     outcome = sent => assert_eq!(outcome?, Outcome::Done),
-//!     end = worker => end.map(|_| ())?,
-//! }
+//! # let settings = QueueSettings::default().attempts(3);
+//! # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", settings).await?;
+//! // `mails` comes from `atomix.task_queue("/mails", settings)`, and `stop` from `tokio::signal::ctrl_c()`.
+//! mails.submit("ada@example.org").await?;
+//! # let stop = mails.submit_and_wait("bob@example.org");
+//! mails.worker().concurrency(16).run_spawned_until(stop, async move |address, _attempt| {
+//!     println!("a mail to {address}");
+//!     Ok(()) // an error counts as a failed attempt
+//! }).await?;
 //! # Ok(())
 //! # }
 //! ```

@@ -23,7 +23,7 @@ use crate::map::{
 
 /// A replicated set of `T`.
 ///
-/// See [the module](crate::set).
+/// `atomix.set(path)` returns this handle. The [module](crate::set) has the guarantees and an example.
 ///
 /// Clones are cheap and share the open set. Each method submits its operation when it is called.
 #[derive(Debug)]
@@ -32,7 +32,7 @@ pub struct DistributedSet<T>(pub(super) DistributedMap<T, ()>);
 /// # Writing and reading
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Adds a value. Returns whether it is new. A value that is there stays as it is, with its time to live.
-    /// [`DistributedSet::add_for`] renews that.
+    /// [`DistributedSet::add_for`] renews the time to live.
     ///
     /// # Errors
     /// [`MapError::Refused`] if the encoded value is too long.
@@ -141,7 +141,8 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         async move { Ok(add?.reply.await?.1.before.is_none()) }
     }
 
-    /// Returns the same set, but what it adds is removed after this time: see [`DistributedMap::with_ttl`].
+    /// Returns the same set, but values that this handle adds expire after this time: see
+    /// [`DistributedMap::with_ttl`].
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         DistributedSet(self.0.with_ttl(ttl))
@@ -199,7 +200,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         async move { Ok(SetStream(changes.await?)) }
     }
 
-    /// Copies the set, and keeps the copy exact: see [`DistributedMap::view`]. The values are its keys.
+    /// Copies the set, and keeps the copy up to date: see [`DistributedMap::view`]. The values are its keys.
     ///
     /// # Errors
     /// The same as for [`DistributedMap::view`].
@@ -226,12 +227,14 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
 
 /// # Path and opening
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
-    /// The path of the set.
+    /// Returns the path of the set.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.path()
     }
 
+    /// Prefer `atomix.set(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the set at a path, and creates it if there is none.
     ///
     /// # Errors

@@ -16,7 +16,8 @@ use crate::guard::wait_limit::{WaitLimit, attempt};
 
 /// A barrier: a number of parties wait for each other, round after round.
 ///
-/// See [the module](crate::barrier) for what it promises.
+/// `atomix.barrier(path, parties)` returns this handle. The [module](crate::barrier) has the guarantees and
+/// an example.
 ///
 /// Clones are cheap and share the open barrier. A party arrives when it calls a method, not when the future
 /// is polled.
@@ -28,8 +29,8 @@ pub struct DistributedBarrier(Arc<Contender<Barrier>>);
 pub struct Passage {
     /// The round. It is the same for all its parties, and greater than those before.
     pub round: Index,
-    /// Whether this party was the last one. It is true for exactly one party, which can do what only one has
-    /// to do.
+    /// Whether this party was the last one. It is true for exactly one party, which can then do a step for
+    /// all, such as merging their results.
     pub is_last: bool,
 }
 
@@ -73,12 +74,15 @@ impl DistributedBarrier {
 
 /// # Path and opening
 impl DistributedBarrier {
-    /// The path of the barrier.
+    /// Returns the path of the barrier.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.handle().path()
     }
 
+    /// Prefer `atomix.barrier(path, parties)`, unless you have only a [`Session`], as in a test without a
+    /// cluster.
+    ///
     /// Opens the barrier at a path, and creates it for this number of parties if there is none.
     ///
     /// # Errors

@@ -5,15 +5,18 @@
 //! session, or is silent for the session's timeout, the next candidate is elected in the same entry of the
 //! log.
 //!
-//! **The epoch** of a leadership is unique, and greater than those of all earlier leaders of the cluster.
+//! **The epoch is the leader's fencing token.** [`Leadership::epoch`] is unique, and greater than the epochs
+//! of all earlier leaders of the cluster.
 //!
 //! **A candidate can carry data**, such as its address: see [`DistributedLeaderElection::on_election_with`].
 //! Any client can read and follow the leader with its data.
 //!
 //! **A client can believe that it leads after it was replaced**, for example if it was paused.
-//! [`Leadership::run`] drops its work as soon as it can know. [`DistributedLeaderElection::is_leader`] checks
-//! with the cluster. Only the epoch is certain: pass it along with each effect, and have it checked there, by
-//! a [`Fence`](crate::Fence) or a [`fencing`](atomix_resource::fencing) token.
+//! [`Leadership::run`] drops the leader's work as soon as the client can know of the loss.
+//! [`DistributedLeaderElection::is_leader`] checks with the cluster. But a write can arrive after any such
+//! check, so only [`fencing`](atomix_resource::fencing) is safe. Write to a map through
+//! `map.fenced(&leadership)`. Send the epoch to an external store, and check it there, as a
+//! [`Fence`](crate::Fence) does.
 #![doc = example!(r#"
 let mut elections = election.on_election().await?; // registered: this client can be elected from here on
 let leadership = elections.next().await?;          // this client leads

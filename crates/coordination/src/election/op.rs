@@ -43,7 +43,7 @@ operations! {
 pub struct Leader {
     /// Its session.
     pub session: SessionId,
-    /// The epoch of its leadership. A later leader has a greater one.
+    /// The epoch of its leadership, which is its fencing token. A later leader has a greater one.
     pub epoch: Token,
 }
 

@@ -17,7 +17,7 @@ use self::inner::GuardInner;
 use crate::error::LockError;
 use crate::token::Token;
 
-/// The lock, held. Dropping it gives the lock back, also outside a runtime.
+/// Guard of a held lock. Dropping the guard releases the lock, also outside a runtime.
 ///
 /// A lost lock stays lost: once [`LockGuard::valid_for`] has returned zero, or [`LockGuard::lost`] has
 /// resolved, both stay so, even if the session recovers and no other client had the lock meanwhile.
@@ -34,7 +34,7 @@ use crate::token::Token;
 pub struct LockGuard(pub(crate) GuardInner);
 
 impl LockGuard {
-    /// The fencing token of this grant. A later holder of the same lock has a greater one.
+    /// Returns the fencing token. Every later holder of the same lock has a greater token.
     #[doc = example!(r#"
 let first = lock.lock().await?;
 let token = first.token();
@@ -42,6 +42,7 @@ first.unlock().await?;
 assert!(lock.lock().await?.token() > token);
 "#)]
     #[must_use]
+    #[doc(alias = "fencing_token")]
     pub fn token(&self) -> Token {
         self.0.used().index().into()
     }
@@ -62,18 +63,24 @@ assert_eq!(lock.holder().await?, None);
     }
 }
 
-/// The leadership, held. Dropping it resigns, also outside a runtime.
+/// Guard of an elected leader. Its [`epoch`](Leadership::epoch) is the leader's fencing token.
 ///
-/// A lost leadership stays lost. After an eviction, the next candidate leads only when this was dropped, or
-/// the session has ended. Asking for the [next](crate::Elections::next) leadership after the loss counts as
-/// dropping this one.
+/// Dropping the guard resigns, also outside a runtime.
+///
+/// A lost leadership stays lost. After an eviction, the next candidate leads only when this guard was
+/// dropped, or the session has ended. Asking for the [next](crate::Elections::next) leadership after the loss
+/// counts as dropping this one.
 #[must_use = "dropping it resigns"]
 pub struct Leadership(pub(crate) GuardInner);
 
 impl Leadership {
-    /// The epoch of this leadership. A later leader has a greater one. Pass it along with each effect, so
-    /// that the receiver can refuse an earlier leader: see [`Fence`](crate::Fence).
+    /// Returns the epoch, which is the leader's fencing token. Every later leader has a greater epoch.
+    ///
+    /// A leader that was paused may not know that it has been replaced. So send the epoch with each request
+    /// to an external store, and let the store refuse an epoch below the greatest that it has seen, as a
+    /// [`Fence`](crate::Fence) does. For data in Atomix, write through `map.fenced(&leadership)`.
     #[must_use]
+    #[doc(alias = "token", alias = "fencing_token", alias = "term")]
     pub fn epoch(&self) -> Token {
         self.0.used().index().into()
     }
@@ -90,7 +97,8 @@ impl Leadership {
     }
 }
 
-/// A share of a lock, held for reading. Dropping it gives the share back, also outside a runtime.
+/// Guard of a lock that is held for reading, as one share of the lock. Dropping the guard gives the share
+/// back, also outside a runtime.
 ///
 /// It has no fencing token. Several clients hold shares at once, so a fence would refuse all but the last of
 /// them.
@@ -108,7 +116,8 @@ impl ReadGuard {
     }
 }
 
-/// Permits of a semaphore, held. Dropping this gives them back, also outside a runtime.
+/// Guard of acquired permits. Dropping the guard returns the permits to the semaphore, also outside a
+/// runtime.
 ///
 /// It has no fencing token, for the reason given at [`ReadGuard`].
 #[must_use = "dropping it gives the permits back"]
@@ -129,9 +138,9 @@ impl Permit {
 macro_rules! guard {
     ($guard:ident) => {
         impl $guard {
-            /// Returns how much longer no other client can get this, on the session's clock, if the cluster
-            /// sends nothing more. Returns zero after the guard is lost or given back. [The lock's
-            /// page](crate::lock) describes what this assumes of clocks.
+            /// Returns how much longer the guard is certainly valid, on the session's clock, if the cluster
+            /// sends nothing more. Returns zero after the guard is lost or given back.
+            /// [The lock's page](crate::lock) describes what this assumes of clocks.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 assert!(guard.valid_for() > Duration::from_secs(4)); // the session's timeout is 5 seconds
@@ -143,9 +152,9 @@ assert_eq!(guard.valid_for(), Duration::ZERO);
                 self.0.valid_for()
             }
 
-            /// Resolves when this is lost: the session has ended, it was revoked, or `valid_for` has reached
-            /// zero. Several tasks can wait for it. It is on time on any thread that runs, also while the
-            /// client's runtime stands still.
+            /// Resolves when the guard is lost: the session has ended, the grant was revoked, or `valid_for`
+            /// has reached zero. Several tasks can wait for the loss. The future resolves on time on any
+            /// thread that runs, also while the client's runtime stands still.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 loopback.expire(session.id());
@@ -155,7 +164,7 @@ guard.lost().await;
                 Joinable::new(self.0.lost())
             }
 
-            /// Returns why this is lost, or `None` while it is valid.
+            /// Returns why the guard is lost, or `None` while it is valid.
             #[doc = example!(r#"
 use atomix_coordination::Loss;
 
@@ -169,11 +178,12 @@ assert!(matches!(guard.loss(), Some(Loss::SessionEnded(_))));
                 self.0.loss()
             }
 
-            /// Runs a future as long as this is held, and checks that before each poll. When this is lost,
-            /// the future is dropped before the call resolves.
+            /// Runs a future while the guard is valid, and checks the guard before each poll. When the guard
+            /// is lost, the future is dropped before the call resolves.
             ///
-            /// The future can be dropped between two of its steps, after the first has taken effect. So pass
-            /// the token or epoch along with each effect, and have it checked there.
+            /// The future can be dropped between two of its steps, after the first has taken effect. A
+            /// request that it has sent can also arrive late. So send the fencing token with each request,
+            /// and let the receiver check it. That token is a lock's `token()`, or a leader's `epoch()`.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 assert_eq!(guard.run(async { 6 * 7 }).await, Ok(42));

@@ -15,7 +15,8 @@ use crate::guard::wait_limit::{WaitLimit, attempt};
 
 /// A latch: opens for ever when it was counted down to zero.
 ///
-/// See [the module](crate::latch) for what it promises.
+/// `atomix.latch(path, count)` returns this handle. The [module](crate::latch) has the guarantees and an
+/// example.
 ///
 /// Clones are cheap and share the open latch.
 #[derive(Clone, Debug)]
@@ -86,12 +87,15 @@ impl DistributedCountDownLatch {
 
 /// # Path and opening
 impl DistributedCountDownLatch {
-    /// The path of the latch.
+    /// Returns the path of the latch.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.handle().path()
     }
 
+    /// Prefer `atomix.latch(path, count)`, unless you have only a [`Session`], as in a test without a
+    /// cluster.
+    ///
     /// Opens the latch at a path, and creates it with this count if there is none.
     ///
     /// # Errors

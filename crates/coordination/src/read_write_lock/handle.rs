@@ -14,7 +14,8 @@ use crate::lock::operations::{Acquire, Share, Shares};
 
 /// A read-write lock: many readers or one writer.
 ///
-/// See [the module](crate::read_write_lock) for what it promises.
+/// `atomix.read_write_lock(path)` returns this handle. The [module](crate::read_write_lock) has the
+/// guarantees and an example.
 ///
 /// Clones are cheap and share the open lock. Each method submits its request when it is called. Dropping a
 /// future ends its request, or gives back what it got. The lock is not reentrant: a reader that also wants to
@@ -45,7 +46,8 @@ impl DistributedReadWriteLock {
         async move { Ok(LockGuard(request.await?)) }
     }
 
-    /// Returns `None` if another client writes, or waits to write.
+    /// Takes the lock for reading, without waiting. Returns `None` if another client writes, or waits to
+    /// write.
     ///
     /// # Errors
     /// The same as for [`DistributedReadWriteLock::read`].
@@ -55,7 +57,7 @@ impl DistributedReadWriteLock {
         async move { Ok(request.await?.map(ReadGuard)) }
     }
 
-    /// Returns `None` if another client reads or writes.
+    /// Takes the lock for writing, without waiting. Returns `None` if another client reads or writes.
     ///
     /// # Errors
     /// The same as for [`DistributedReadWriteLock::read`].
@@ -107,12 +109,15 @@ impl DistributedReadWriteLock {
 
 /// # Path and opening
 impl DistributedReadWriteLock {
-    /// The path of the lock.
+    /// Returns the path of the lock.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.handle().path()
     }
 
+    /// Prefer `atomix.read_write_lock(path)`, unless you have only a [`Session`], as in a test without a
+    /// cluster.
+    ///
     /// Opens the lock at a path, and creates it if there is none.
     ///
     /// # Errors

@@ -7,11 +7,10 @@
 //! semaphore, and gets an error if the numbers differ. A semaphore that no client has open, and of which no
 //! permit is held, is removed.
 //!
-//! **Changing the number.** [`DistributedSemaphore::set_permits`] changes it while the semaphore is in use.
-//! From then on the cluster has the say: the semaphore stays until it is deleted, and the number that a
-//! client names when it opens it is not compared. So the change survives an outage, and an instance of the
-//! former release can still start. A release with a new number opens the semaphore with
-//! [`DistributedSemaphore::open_as_is`], and then sets its number.
+//! **Changing the number.** [`DistributedSemaphore::set_permits`] changes the number while the semaphore is
+//! in use. From then on, the semaphore stays until it is deleted, and clients can open it with any number. So
+//! the change survives an outage, and an instance of the former release can still start. A release with a new
+//! number opens the semaphore with [`DistributedSemaphore::open_as_is`], and then sets its number.
 //!
 //! **Loss.** Permits return when their [`Permit`] is dropped, or when the session has ended. Before that,
 //! [`Permit::valid_for`] has reached zero. [The lock's page](crate::lock) describes what this assumes of

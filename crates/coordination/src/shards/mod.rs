@@ -33,7 +33,7 @@ let stop = async {
     }
     Departure::HandOver
 };
-member.run_until(stop, async |shard| {
+member.run_spawned_until(stop, async |shard| {
     // Work on the shard, until it has to move.
     shard.stopping().await;
     Ok(())

@@ -34,7 +34,7 @@ pub enum Delivery {
 
 /// A topic with messages of the type `T`.
 ///
-/// See [the module](crate::topic) for what it promises.
+/// `atomix.topic(path)` returns this handle. The [module](crate::topic) has the guarantees and an example.
 ///
 /// Clones are cheap and share the open topic. Each method submits its command when it is called.
 pub struct DistributedTopic<T> {
@@ -85,6 +85,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
+    #[doc(alias = "subscribe")]
     pub fn on_message(&self) -> impl Future<Output = Result<Messages<T>, ResourceError>> + Send + use<T> {
         let messages =
             ValueWatch::later::<_, _, Unsubscribe>(&self.handle, &Subscribe {}, |event| match event {
@@ -94,8 +95,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
         async move { Ok(Messages { messages: messages.await?, is_over: false, types: PhantomData }) }
     }
 
-    /// Returns a handle whose [`publish`](DistributedTopic::publish) completes at this moment. The default is
-    /// [`Delivery::Sequential`].
+    /// Returns a handle whose [`publish`](DistributedTopic::publish) waits for another kind of delivery. For
+    /// example, with [`Delivery::Atomic`] it waits until the live subscribers have the message. The default
+    /// is [`Delivery::Sequential`].
     #[must_use]
     pub fn with(&self, delivery: Delivery) -> Self {
         DistributedTopic { delivery, ..self.clone() }
@@ -112,12 +114,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
 
 /// # Path and opening
 impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
-    /// The path of the topic.
+    /// Returns the path of the topic.
     #[must_use]
     pub fn path(&self) -> &str {
         self.handle.path()
     }
 
+    /// Prefer `atomix.topic(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the topic at a path, and creates it if there is none.
     ///
     /// # Errors

@@ -12,9 +12,9 @@ use super::state::Ids;
 /// How many bits of an id count within a block.
 const BLOCK_BITS: u32 = 12;
 
-/// Gives out numbers, each once.
+/// A generator of ids that are unique in the whole cluster, for example for orders.
 ///
-/// See [the module](crate::ids).
+/// `atomix.ids(path)` returns this handle. The [module](crate::ids) has the guarantees and an example.
 ///
 /// Clones are cheap. All handles of a generator in one client share the reserved ids.
 #[derive(Clone, Debug)]
@@ -53,12 +53,14 @@ impl DistributedIdGenerator {
 
 /// # Path and opening
 impl DistributedIdGenerator {
-    /// The path of the generator.
+    /// Returns the path of the generator.
     #[must_use]
     pub fn path(&self) -> &str {
         self.handle.path()
     }
 
+    /// Prefer `atomix.ids(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the generator at a path, and creates it if there is none.
     ///
     /// # Errors

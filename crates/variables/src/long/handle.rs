@@ -12,9 +12,9 @@ use atomix_resource::{
 use super::op::{Add, Get, LongEvent, Overflow, Set, Unwatch, Watch};
 use super::state::Long;
 
-/// A number that clients add to.
+/// A shared counter: an `i64` that clients change atomically.
 ///
-/// See [the module](crate::long).
+/// `atomix.long(path)` returns this handle. The [module](crate::long) has the guarantees and an example.
 ///
 /// Clones are cheap and share the open number. Each method submits its operation when it is called.
 #[derive(Clone, Debug)]
@@ -74,7 +74,7 @@ impl DistributedLong {
         async move { set.await.map(drop) }
     }
 
-    /// Sets the number if it is `old`. Returns whether it was.
+    /// Sets the number if it is `old`. Returns whether the number was set.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -106,7 +106,7 @@ assert_eq!((numbers.next().await?, numbers.next().await?), (0, 5));
 
 /// # Writes that return the previous number
 impl DistributedLong {
-    /// Adds to the number, and returns the one before.
+    /// Adds to the number, and returns the previous number.
     ///
     /// # Errors
     /// The same as for [`DistributedLong::add_and_get`].
@@ -134,7 +134,7 @@ impl DistributedLong {
         self.get_and_add(-1)
     }
 
-    /// Sets the number, and returns the one before.
+    /// Sets the number, and returns the previous number.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -161,12 +161,14 @@ impl DistributedLong {
 
 /// # Path and opening
 impl DistributedLong {
-    /// The path of the number.
+    /// Returns the path of the number.
     #[must_use]
     pub fn path(&self) -> &str {
         self.handle.path()
     }
 
+    /// Prefer `atomix.long(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the number at a path, and creates it if there is none.
     ///
     /// # Errors

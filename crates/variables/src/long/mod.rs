@@ -1,7 +1,8 @@
 //! A number that all clients share, from -2^63 to 2^63 - 1. It begins at zero.
 //!
-//! Each change is one command, so it costs no read, and no client has to retry. It belongs to no session.
-//! A number that was never written goes with its last handle. A client that recovers creates it again.
+//! Each change is one command, so it costs no read, and no client has to retry. It belongs to no session. A
+//! number that was never written is deleted when its last handle is dropped. A client that recovers creates
+//! it again.
 #![doc = example!(r#"
 let visits = DistributedLong::open(&session, "/visits").await?;
 let (first, second) = (visits.increment_and_get(), visits.increment_and_get());

@@ -1,8 +1,8 @@
 //! A value: one variable of any serde type, which all clients share.
 //!
 //! A variable has a value or none. It belongs to no session, and stays until it is cleared, its time is up,
-//! or the resource is deleted. A resource that never had a value goes with its last handle. A client that
-//! recovers creates it again.
+//! or the resource is deleted. A resource that never had a value is deleted when its last handle is dropped.
+//! A client that recovers creates it again.
 #![doc = example!(r#"
 let leader: DistributedValue<String> = DistributedValue::open(&session, "/leader").await?;
 let mut values = leader.watch().await?;

@@ -25,13 +25,14 @@ enum Next<T> {
 
 /// # Updating a value
 ///
-/// Writes that depend on the value before. Each takes a read and a write, and both again if another client
-/// has written in between. They are not done before they are awaited.
+/// These methods read the value, and then write if the entry has not changed. If another client has written
+/// in between, they retry. Unlike `put`, they do nothing until they are awaited. If a future is dropped, a
+/// write that it has already submitted can still take effect.
 ///
-/// Such writes of one key take turns in their order of arrival, so each needs about two attempts at most,
-/// however many clients there are. A caller that takes more than half a second is overtaken, and gets a
-/// longer turn next time. Other writes, such as `put`, never wait. While a server has an earlier version, a
-/// client pauses after a failed attempt instead.
+/// Updates of one key wait for each other in their order of arrival. So even if a hundred clients increment
+/// one counter, each needs about two attempts at most. If a client takes more than half a second, the next
+/// client goes ahead, and the slow client gets more time for its retry. Other writes, such as `put`, never
+/// wait. While a server has an earlier version, a client pauses after a failed attempt instead.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -67,8 +68,8 @@ assert_eq!(map.update("visits", |_| None).await?, None);
         Ok(new)
     }
 
-    /// As [`DistributedMap::update`], but `change` can refuse. Then nothing is written, and the inner result
-    /// is its error.
+    /// Prefer this to [`update`](DistributedMap::update) if `change` can refuse, for example because an item
+    /// is sold out. Then nothing is written, and the inner result is the error of `change`.
     ///
     #[doc = example!(r#"
 let take = |stock: Option<u64>| stock.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
@@ -102,10 +103,10 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
         .await
     }
 
-    /// Sets a key if it has a certain value. Returns whether it had.
+    /// Sets a key if it has the expected value. Returns whether the key was set.
     ///
     /// Values are equal if their encodings are. If the program has changed its types, the present value is
-    /// first read as the type of today.
+    /// first read as the type `V`.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -125,8 +126,8 @@ assert!(!map.replace_value("a", &1, &3).await?);
         self.exchange_equal(key, old, Some(new)).await
     }
 
-    /// Removes a key if it has a certain value. Returns whether it had: see
-    /// [`DistributedMap::replace_value`].
+    /// Removes a key if it has the expected value. Returns whether the key was removed. Values are compared
+    /// as in [`DistributedMap::replace_value`].
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;

@@ -29,7 +29,7 @@ where
     /// Copies the entries of another map into this one. With the returned value, this map follows the other
     /// one until all clients write here.
     ///
-    /// So a program moves a map that the first release has created, or that has other types:
+    /// Use these steps to migrate a map that the first release has created, or that has other types:
     ///
     /// 1. While clients write to `old`, call `copy_from`, and then [`Copying::catch_up`] until it returns
     ///    little.
@@ -57,8 +57,8 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
     ///
     /// # Errors
     /// [`MapError::Unreadable`] if an entry does not decode as the types of `old`; otherwise as
-    /// [`DistributedMap::put`]. If part of the entries may have been copied, the effect of the error is
-    /// *unknown*.
+    /// [`DistributedMap::put`]. If part of the entries may have been copied, the error's `is_unknown()` is
+    /// true.
     pub fn copy_from(
         &self,
         old: &DistributedMap<K, V>,

@@ -72,7 +72,7 @@ use example;
 
 /// A replicated map from `K` to `V`.
 ///
-/// The [module](crate::map) describes its guarantees.
+/// `atomix.map(path)` returns this handle. The [module](crate::map) has the guarantees and an example.
 ///
 /// Clones are cheap and share the open instance. A method submits its operation when it is called, not when
 /// its future is polled. So several calls can be in progress at once. Writes take effect in the order of the
@@ -107,6 +107,8 @@ where
         self.backend.path()
     }
 
+    /// Prefer `atomix.map(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the map at a path, and creates it if there is none. Handles of one session share the instance.
     ///
     /// ```

@@ -13,10 +13,13 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Returns the same map, but with writes that carry the fencing token of a lock's guard. Once the lock
-    /// has a later holder, the servers refuse them with [`MapError::Fenced`](crate::MapError::Fenced). This holds even if the earlier
-    /// holder does not know yet that it has lost the lock: see [`fencing`](atomix_resource::fencing). Reads
-    /// are not affected. The returned map ends with the present session, also if the client recovers.
+    /// Returns the same map, but with writes that carry the fencing token of a lock's guard, a leadership, a
+    /// shard or a task's attempt.
+    ///
+    /// For example, once a lock has a later holder, the servers refuse these writes with
+    /// [`MapError::Fenced`](crate::MapError::Fenced). This holds even if the earlier holder does not know yet
+    /// that it has lost the lock: see [`fencing`](atomix_resource::fencing). Reads are not affected. The
+    /// returned map ends with the present session, also if the client recovers.
     ///
     #[doc = example!(r#"
 # let session = Loopback::new(atomix_coordination::register(register(Default::default()))).session();
@@ -51,10 +54,10 @@ assert_eq!(replica.get("a").await?, Some(1)); // sees at least what this client 
         DistributedMap { consistency, ..self.clone() }
     }
 
-    /// Returns the same map with another queue size for the streams that it creates from then on. A queue has
-    /// room for at least one change, and by default for
+    /// Returns the same map with another buffer size for its watches. A stream whose buffer overflows ends as
+    /// lagged. A buffer has room for at least one change, and by default for
     /// [`STREAM_EVENTS`](atomix_resource::limits::STREAM_EVENTS). It never holds more than
-    /// [`STREAM_BYTES`](atomix_resource::limits::STREAM_BYTES) of them.
+    /// [`STREAM_BYTES`](atomix_resource::limits::STREAM_BYTES) of changes.
     ///
     #[doc = example!(r#"
 let mut changes = map.with_queue(16).watch().await?;

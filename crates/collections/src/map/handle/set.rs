@@ -19,8 +19,10 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Sets a key. Unlike [`DistributedMap::put`], it does not return the previous value. So the servers neither
-    /// keep that value for a retry, nor send it.
+    /// Prefer this to [`put`](DistributedMap::put) for large values or high write rates, if you don't need
+    /// the previous value.
+    ///
+    /// Sets a key. The servers neither send the previous value, nor keep it for a retry.
     ///
     #[doc = example!(r#"
 map.set("a", &1).await?;
@@ -49,7 +51,8 @@ assert_eq!(map.get("a").await?, Some(1));
         async move { set?.await.map(drop) }
     }
 
-    /// As [`DistributedMap::put`], but a previous value that does not decode is an error.
+    /// Prefer this to [`put`](DistributedMap::put) if a previous value that does not decode must be an error,
+    /// and not `None`.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapError;

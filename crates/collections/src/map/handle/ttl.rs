@@ -22,8 +22,12 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Sets a key for at least this long from now, whichever deadline it had: see
-    /// [`DistributedMap::with_ttl`]. Returns its previous value.
+    /// Sets a key that expires after `ttl`, and returns its previous value. The new deadline replaces any
+    /// earlier one.
+    ///
+    /// At the deadline, the servers remove the entry, and watches get a
+    /// [`MapChange::Removed`](crate::map::MapChange::Removed). An entry never expires early. It can expire
+    /// late, because the cluster's time stands still while there is no leader.
     ///
     /// # Errors
     /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
@@ -45,9 +49,10 @@ where
         self.with_lifetime(Lifetime::of(ttl)).put(key, value)
     }
 
-    /// Returns the same map, but with writes whose entries live at least this long. Then the servers remove
-    /// them, and watches get a [`MapChange::Removed`](crate::map::MapChange::Removed). While the cluster has
-    /// no leader, time stands still.
+    /// Prefer this to [`put_for`](DistributedMap::put_for) if other writes need a time to live too, such as
+    /// `put_if_absent` or `update`.
+    ///
+    /// Returns a handle of the same map. Each entry that this handle writes expires after `ttl`.
     ///
     /// A later write of the key ends the earlier deadline, unless its handle is
     /// [`keeping_ttl`](DistributedMap::keeping_ttl).
@@ -136,7 +141,8 @@ assert!(map.renew("a", hour).await?);
         self.set_deadline(self.backend.encoding().key(key), Some(ttl))
     }
 
-    /// Ends the deadline of a key's entry, so that it stays. Returns whether there is such an entry.
+    /// Removes the deadline of a key's entry, so that the entry never expires. Returns whether there is such
+    /// an entry.
     ///
     #[doc = example!(r#"
 map.put_for("a", &1, std::time::Duration::from_secs(60)).await?;

@@ -50,11 +50,11 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
 
 /// A local copy of a map. [`DistributedMap::view`] returns it.
 ///
-/// Events update it while they arrive, so slow tasks of the program do not delay it. A program that needs
-/// each change uses [`DistributedMap::watch`].
+/// The client updates the copy as events arrive, so slow tasks of the program do not delay the copy. A
+/// program that needs each change uses [`DistributedMap::watch`].
 ///
 /// If the whole client was too slow, or has recovered, a background task reads the copy again. Until then the
-/// copy is old, and [`MapView::is_confirmed`] returns false. If the copy can't catch up any more,
+/// copy is stale, and [`MapView::is_confirmed`] returns false. If the copy can't catch up any more,
 /// [`MapView::end`] returns why, and [`MapView::get`] and [`MapView::entries`] fail.
 ///
 /// Clones share the copy. Each clone remembers for itself which changes [`MapView::changed`] has reported, so

@@ -27,7 +27,7 @@ where
 {
     /// Watches all keys. Once this has returned the stream, every later change arrives.
     ///
-    /// To end the watch, drop the future or the stream.
+    /// To end the watch, drop the stream.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -51,7 +51,7 @@ assert_eq!((old, new.value), (entry, 2));
 
     /// Watches one key. Once this has returned the stream, every later change of the key arrives.
     ///
-    /// To end the watch, drop the future or the stream.
+    /// To end the watch, drop the stream.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -82,7 +82,7 @@ assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.va
 
     /// Watches a range of keys. Once this has returned the stream, every later change of them arrives.
     ///
-    /// To end the watch, drop the future or the stream.
+    /// To end the watch, drop the stream.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;

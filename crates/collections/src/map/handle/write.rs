@@ -16,10 +16,11 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Sets a key. Returns its previous value. If you don't need that, [`DistributedMap::set`] costs less.
+    /// Sets a key, and returns its previous value. To compute the new value from the previous one, use
+    /// [`DistributedMap::update`].
     ///
-    /// A program that has changed its types can replace any entry with this. So a previous value that does
-    /// not decode is returned as `None`. [`DistributedMap::get_and_put`] tells it from an absent key.
+    /// A previous value that does not decode is returned as `None`. So a new release of a program can
+    /// overwrite entries that have its former type.
     ///
     #[doc = example!(r#"
 assert_eq!(map.put("a", &1).await?, None);
@@ -30,6 +31,7 @@ assert_eq!(map.put("a", &2).await?, Some(1));
     /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
+    #[doc(alias = "insert")]
     pub fn put<Q, W>(
         &self,
         key: &Q,
@@ -134,8 +136,8 @@ assert_eq!(map.remove("a").await?, None);
         async move { remove?.before().await }
     }
 
-    /// Removes the keys of a range, and returns their number. Up to 1,000 keys and 256 KiB are removed at
-    /// once, more of them in steps. If the future is dropped, no further step follows.
+    /// Removes the keys of a range, and returns their number. One step removes up to 1,000 keys and 256 KiB
+    /// atomically, and a larger range takes several steps. If the future is dropped, no further step follows.
     ///
     #[doc = example!(r#"
 # use atomix_collections::map::Prefix;

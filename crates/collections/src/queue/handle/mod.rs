@@ -38,9 +38,10 @@ use super::op::{
 use super::settings::milliseconds;
 use super::state::Queue;
 
-/// A queue with items of the type `T`.
+/// A queue with items of the type `T`. For jobs that need retries with a backoff, prefer
+/// [`DistributedTaskQueue`](crate::DistributedTaskQueue).
 ///
-/// See [the module](crate::queue) for what it promises.
+/// `atomix.queue(path)` returns this handle. The [module](crate::queue) has the guarantees and an example.
 ///
 /// Clones are cheap and share the open queue. Each method submits its operation when it is called.
 pub struct DistributedQueue<T> {
@@ -69,7 +70,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { push?.await?.1.map_err(|_| QueueError::Full) }
     }
 
-    /// Waits for an item, and takes it. Clients get items in the order of their calls. If the future is
+    /// Waits for an item, and takes it. The servers keep the item until [`Taken::done`], so it returns to the
+    /// queue if this process crashes. Clients get items in the order of their calls. If the future is
     /// dropped, no item is lost, and no attempt is used up.
     ///
     /// # Errors
@@ -108,9 +110,12 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         }
     }
 
-    /// Removes the first item, and returns it. `None` if there is none.
+    /// Prefer this to [`take`](DistributedQueue::take) only if you can afford to lose an item, for example
+    /// when the process crashes.
     ///
-    /// As every write, it takes effect even if its future is dropped. With a timeout or in `select!`, call
+    /// Removes the first item, and returns it. Returns `None` if the queue is empty.
+    ///
+    /// The item is removed even if the future is dropped. With a timeout or in `select!`, call
     /// [`DistributedQueue::take_for`], which loses no item.
     ///
     /// # Errors
@@ -154,7 +159,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { peek.await?.1.map(|value| read(&value)).transpose() }
     }
 
-    /// Returns whether an item has this value. Items that are in a client's hands do not count.
+    /// Returns whether an item has this value. Items that a client has taken do not count.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -193,8 +198,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
 
 /// # Removing items
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Removes the first item with this value. Returns whether there was one. Items that are in a client's
-    /// hands do not count.
+    /// Removes the first item with this value. Returns whether there was one. Items that a client has taken
+    /// do not count.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -208,7 +213,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { Ok(remove?.await?.1) }
     }
 
-    /// Removes all items. Those that are in a client's hands stay.
+    /// Removes all waiting items. Items that a client has taken stay.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -263,12 +268,14 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
 
 /// # Path and opening
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// The path of the queue.
+    /// Returns the path of the queue.
     #[must_use]
     pub fn path(&self) -> &str {
         self.queue.handle().path()
     }
 
+    /// Prefer `atomix.queue(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the queue at a path, and creates it if there is none. An existing one keeps its settings.
     ///
     /// # Errors

@@ -34,7 +34,7 @@ impl LeaderWithData {
         self.leader.session
     }
 
-    /// Returns the epoch of the leadership. A later leader has a greater one.
+    /// Returns the epoch, which is the leader's fencing token. Every later leader has a greater epoch.
     #[must_use]
     pub fn epoch(&self) -> Token {
         self.leader.epoch

@@ -20,9 +20,11 @@ use crate::error::LockError;
 use crate::guard::contender::Contender;
 use crate::token::Token;
 
-/// A leader election: one leader among the candidates.
+/// A leader election: one leader among the candidates. A leader's [`epoch`](crate::Leadership::epoch) is its
+/// fencing token.
 ///
-/// See [the module](crate::election) for what it promises.
+/// `atomix.election(path)` returns this handle. The [module](crate::election) has the guarantees and an
+/// example.
 ///
 /// Clones are cheap and share the open election. Each method submits its command when it is called.
 #[derive(Clone, Debug)]
@@ -49,8 +51,8 @@ assert!(election.is_leader(leadership.epoch()).await?);
         Elections::register(self.0.clone(), None)
     }
 
-    /// As [`DistributedLeaderElection::on_election`], for a candidate with data, such as its address. Other
-    /// clients get the data with each leadership of this candidacy.
+    /// Prefer this to [`on_election`](Self::on_election) if other clients need data about the leader, such as
+    /// its address. They get the data with each leadership of this candidacy.
     #[doc = example!(r#"
 let mut elections = election.on_election_with("10.0.0.7:80").await?;
 let leadership = elections.next().await?;
@@ -125,7 +127,8 @@ assert_eq!(leader.data::<u16>()?, Some(8080));
         async move { Ok(LeaderWatch::new(handle, changes.await?.resubscribing())) }
     }
 
-    /// Follows the leader. The stream begins with the present one.
+    /// Prefer this to [`watch_with_data`](Self::watch_with_data) if you need only each leader's session and
+    /// epoch. The stream begins with the present leader.
     #[doc = example!(r#"
 let mut leaders = election.watch().await?;
 assert_eq!(leaders.next().await?, None); // there is no leader yet
@@ -168,7 +171,7 @@ impl DistributedLeaderElection {
         self.0.handle().command(&Evict { epoch }).reply()
     }
 
-    /// Moves a client's candidate to the head of the queue. Returns false if it has none.
+    /// Moves a client's candidate to the head of the queue. Returns `false` if the client is no candidate.
     ///
     /// # Errors
     /// The same as for [`DistributedLeaderElection::evict`].
@@ -179,12 +182,14 @@ impl DistributedLeaderElection {
 
 /// # Path and opening
 impl DistributedLeaderElection {
-    /// The path of the election.
+    /// Returns the path of the election.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.handle().path()
     }
 
+    /// Prefer `atomix.election(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the election at a path, and creates it if there is none.
     ///
     /// # Errors

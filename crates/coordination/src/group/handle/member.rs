@@ -30,19 +30,19 @@ impl<M> GroupMember<M> {
         GroupMember { group, id, listed, data: PhantomData }
     }
 
-    /// Its id.
+    /// Returns the id of the member.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Whether its session goes on.
+    /// Returns whether the member's session is alive.
     #[must_use]
     pub fn status(&self) -> Status {
         self.listed.status
     }
 
-    /// Its data.
+    /// Decodes the data of the member.
     ///
     /// # Errors
     /// If another release of the program wrote data that `M` can't hold.

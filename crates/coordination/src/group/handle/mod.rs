@@ -31,8 +31,8 @@ use super::state::{Group, is_last_page};
 
 /// A membership group: clients that know of each other, and run tasks for each other.
 ///
-/// See [the module](crate::group) for what it promises. `M` is the type of the members'
-/// data.
+/// `atomix.group(path)` returns this handle. The [module](crate::group) has the guarantees and an example.
+/// `M` is the type of the members' data.
 ///
 /// Clones are cheap and share the open group. Each method submits its command when it is called.
 ///
@@ -49,8 +49,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Joins the group until this client leaves, or its session ends. The group chooses the id. If the client
     /// recovers, it joins again. Keep this handle or the returned member: dropping both leaves the group.
     ///
-    /// When the future completes, each live client that follows the members has the new one. Dropping it ends
-    /// the membership.
+    /// When the future completes, each live client that follows the members knows the new member. Dropping
+    /// the future ends the membership.
     ///
     /// # Errors
     /// [`GroupError::NotJoined`] if the group refuses the member, for example because it is full. If the
@@ -62,7 +62,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.join_with(&M::default())
     }
 
-    /// As [`DistributedMembershipGroup::join`], with data.
+    /// Prefer this to [`join`](Self::join) if other clients need data about the member, such as its address.
     ///
     /// # Errors
     /// The same as for [`DistributedMembershipGroup::join`].
@@ -73,10 +73,12 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.join_how(How::Temporary, data)
     }
 
-    /// Joins as a persistent member. After the end of this client's session it is [dead](Status::Dead), until
-    /// a client joins with its id again.
+    /// Prefer this to [`join`](Self::join) if the member must keep its id across restarts.
     ///
-    /// The last client that has joined with an id has it. The one before is no member any more.
+    /// Joins as a persistent member. After the end of this client's session, the member is
+    /// [dead](Status::Dead), until a client joins with its id again.
+    ///
+    /// If two clients join with the same id, the later client replaces the earlier one.
     ///
     /// # Errors
     /// The same as for [`DistributedMembershipGroup::join`].
@@ -145,7 +147,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         Ok(members.all())
     }
 
-    /// Returns a local copy of the members, which stays exact.
+    /// Returns a local copy of the members, which events keep up to date.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -199,8 +201,9 @@ assert_eq!(joined.next().await?.id(), member.id());
 
 /// # Running tasks
 impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
-    /// Runs the tasks that other clients ask of this member, in their order, up to 64 at the same time. Run
-    /// this in a task of your own: tasks are lost when it is dropped. If the client recovers, this goes on.
+    /// Runs the tasks that other clients ask of this member, in their order, up to 64 at the same time. Spawn
+    /// this future, because dropping it loses the tasks in progress. If the client recovers, the future
+    /// continues in the new session.
     ///
     /// | if | then |
     /// |---|---|
@@ -247,8 +250,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.handle().command(&Remove { id: id.into() }).reply()
     }
 
-    /// Returns a handle that joins as persistent members which are removed when they have been dead for so
-    /// long. By default they stay.
+    /// Returns a handle whose [persistent members](Self::join_as) are removed after they have been dead for
+    /// this long. By default, dead members stay.
     #[must_use]
     pub fn forget_after(&self, limit: Duration) -> Self {
         DistributedMembershipGroup { forget_after: Some(limit), ..self.clone() }
@@ -257,12 +260,14 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
 
 /// # Path and opening
 impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
-    /// The path of the group.
+    /// Returns the path of the group.
     #[must_use]
     pub fn path(&self) -> &str {
         self.handle().path()
     }
 
+    /// Prefer `atomix.group(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the group at a path, and creates it if there is none.
     ///
     /// # Errors

@@ -15,7 +15,7 @@ use crate::token::Holder;
 
 /// A lock: one holder at a time.
 ///
-/// See [the module](crate::lock) for what it promises.
+/// `atomix.lock(path)` returns this handle. The [module](crate::lock) has the guarantees and an example.
 ///
 /// Clones are cheap and share the open lock. Each method submits its request when it is called, not when its
 /// future is polled. So requests queue in the order of calls. The lock is not reentrant: a second call of the
@@ -116,12 +116,14 @@ assert_eq!(lock.queue_len().await?, 2);
 
 /// # Path and opening
 impl DistributedLock {
-    /// The path of the lock.
+    /// Returns the path of the lock.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.path()
     }
 
+    /// Prefer `atomix.lock(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the lock at a path, and creates it if there is none. Handles of one session share the open lock.
     ///
     /// # Errors

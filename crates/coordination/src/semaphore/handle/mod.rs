@@ -21,7 +21,8 @@ const AS_IS: u64 = 1 << 32;
 
 /// A semaphore: a number of permits for the whole cluster.
 ///
-/// See [the module](crate::semaphore) for what it promises.
+/// `atomix.semaphore(path, permits)` returns this handle. The [module](crate::semaphore) has the guarantees
+/// and an example.
 ///
 /// Clones are cheap and share the open semaphore. Each method submits its request when it is called. Dropping
 /// a future ends its request, or gives the permits back.
@@ -30,8 +31,8 @@ pub struct DistributedSemaphore(Arc<Contender<Semaphore>>);
 
 /// # Acquiring permits
 impl DistributedSemaphore {
-    /// Waits for a number of permits, behind earlier requests. No permits are granted as soon as it is their
-    /// turn, and protect nothing.
+    /// Waits for a number of permits, behind earlier requests. A request for zero permits succeeds when it
+    /// reaches the head of the queue, and protects nothing.
     ///
     /// The call gives back lost permits of its own task, as
     /// [`DistributedLock::lock`](crate::DistributedLock::lock) does.
@@ -137,12 +138,15 @@ assert_eq!(old.available().await?, 2);
 
 /// # Path and opening
 impl DistributedSemaphore {
-    /// The path of the semaphore.
+    /// Returns the path of the semaphore.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.handle().path()
     }
 
+    /// Prefer `atomix.semaphore(path, permits)`, unless you have only a [`Session`], as in a test without a
+    /// cluster.
+    ///
     /// Opens the semaphore at a path, and creates it with this number of permits if there is none.
     ///
     /// # Errors
@@ -158,8 +162,9 @@ impl DistributedSemaphore {
         open(session, path, &Some(permits), Sharing::Shared)
     }
 
-    /// Opens the semaphore at a path, whatever its number of permits. If there is none, creates it with this
-    /// number.
+    /// Prefer this to [`DistributedSemaphore::open`] if the semaphore may have another number of permits, for example
+    /// before a new release calls [`set_permits`](Self::set_permits). Only a new semaphore gets the number
+    /// `permits`.
     ///
     #[doc = example!(r#"
 let _running = DistributedSemaphore::open(&session, "/downloads", 3).await?;

@@ -96,11 +96,11 @@ impl ShardMember {
 
 /// # Running handlers that borrow
 impl ShardMember {
-    /// As [`ShardMember::run`], until `stop` resolves. Then all handlers stop as for a move, and the member
-    /// leaves in the way that `stop` has returned.
+    /// Prefer this to [`run_spawned_until`](Self::run_spawned_until) if the handler must borrow, or is not
+    /// `Send`.
     ///
-    /// If the cluster is out of reach, the call returns a second after the stop timeout, or when the session's
-    /// validity ends, if that is earlier. The shards then move after the session timeout and the grace period.
+    /// All handlers run within this future, as with `join!`. So they share one core, and a handler that
+    /// blocks delays all others.
     ///
     /// # Errors
     /// The same as for [`ShardMember::run_spawned_until`].
@@ -130,19 +130,8 @@ impl ShardMember {
         }
     }
 
-    /// Joins, and runs a clone of `handler` for each shard that this member owns.
-    ///
-    /// | event | what happens |
-    /// |---|---|
-    /// | The shard must move. | [`Shard::stopping`] resolves. The shard moves when the handler has returned, or after the [stop timeout](ShardMember::stop_timeout). |
-    /// | The shard is lost. | The handler is dropped at once. It starts again if the member gets the shard back. |
-    /// | The handler returns, fails or panics. | The shard is released. The handler starts again after 100 ms, which double up to 10 s. Other shards go on. |
-    /// | A handler keeps failing. | The shard gets a trial at a sound member. If it runs there, it stays for one to five minutes. Otherwise it returns. |
-    /// | The session ends. | All shards are lost. If the client recovers, the member joins again. |
-    /// | This future is dropped. | All handlers are dropped, and the shards wait for a [restart](Departure::Restart). |
-    ///
-    /// All handlers run in this future, so they can borrow, and must not block. [`ShardMember::run_spawned`] runs each as a
-    /// task of its own.
+    /// Prefer this to [`run_until`](Self::run_until) if the member needs no graceful stop. The call ends only
+    /// with an error.
     ///
     /// # Errors
     /// The same as for [`ShardMember::run_spawned_until`].

@@ -34,7 +34,8 @@ use super::state::Shards;
 
 /// Shards of work, whose members have data of the type `M`, such as an address.
 ///
-/// See [the module](crate::shards) for what it promises.
+/// `atomix.shards(path, layout)` returns this handle. The [module](crate::shards) has the guarantees and an
+/// example.
 ///
 /// Clones are cheap and share the open resource. Each method submits its operation when it is called.
 pub struct DistributedShards<M = ()> {
@@ -44,7 +45,7 @@ pub struct DistributedShards<M = ()> {
 
 /// # Owning shards
 impl<M> DistributedShards<M> {
-    /// Prepares a member, which joins when it [runs](ShardMember::run).
+    /// Prepares a member, which joins when it [runs](ShardMember::run_spawned_until).
     ///
     /// The name must be unique among the processes, and the same after a restart: for example the name of the
     /// host or the pod. Other clients get `data` when they look up an owner.
@@ -175,6 +176,9 @@ impl<M> DistributedShards<M> {
         self.handle.path()
     }
 
+    /// Prefer `atomix.shards(path, layout)`, unless you have only a [`Session`], as in a test without a
+    /// cluster.
+    ///
     /// Opens the shards at a path, and creates them with this layout if there are none. They stay until they
     /// are deleted.
     ///

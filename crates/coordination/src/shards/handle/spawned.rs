@@ -13,7 +13,25 @@ use crate::shards::op::Departure;
 
 /// # Running
 impl ShardMember {
-    /// As [`ShardMember::run_until`], with handlers as in [`ShardMember::run_spawned`].
+    /// Joins, and runs a clone of `handler` for each shard that this member owns, until `stop` resolves.
+    ///
+    /// Each handler is a tokio task, so a handler that computes or blocks delays no other handler while the
+    /// runtime has a free thread. To drop a handler, the member aborts that task. It releases the shard only
+    /// after the task has ended.
+    ///
+    /// | event | what happens |
+    /// |---|---|
+    /// | The shard must move. | [`Shard::stopping`] resolves. The shard moves when the handler has returned, or after the [stop timeout](ShardMember::stop_timeout). |
+    /// | The shard is lost. | The handler is dropped at once. It starts again if the member gets the shard back. |
+    /// | The handler returns, fails or panics. | The shard is released. The handler starts again after 100 ms, which double up to 10 s. Other shards go on. |
+    /// | A handler keeps failing. | The shard gets a trial at a sound member. If it runs there, it stays for one to five minutes. Otherwise it returns. |
+    /// | The session ends. | All shards are lost. If the client recovers, the member joins again. |
+    /// | This future is dropped. | All handlers are dropped, and the shards wait for a [restart](Departure::Restart). |
+    ///
+    /// After `stop`, all handlers stop as for a move, and the member leaves in the way that `stop` has
+    /// returned.
+    /// If the cluster is out of reach, the call returns a second after the stop timeout, or when the session's
+    /// validity ends, if that is earlier. The shards then move after the session timeout and the grace period.
     ///
     #[doc = example!(r#"
 use atomix_coordination::shards::Departure;
@@ -51,10 +69,8 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
         self.run_until(stop, spawning).await
     }
 
-    /// As [`ShardMember::run`], but each handler is a task of tokio's runtime. So handlers use all its threads,
-    /// and one that computes or blocks delays no other while a thread is free.
-    ///
-    /// The member ends such a task where it would drop a handler. It releases the shard only after that end.
+    /// Prefer this to [`run_spawned_until`](Self::run_spawned_until) if the member needs no graceful stop.
+    /// The call ends only with an error.
     ///
     /// # Errors
     /// The same as for [`ShardMember::run_spawned_until`].

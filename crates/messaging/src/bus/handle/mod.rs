@@ -37,7 +37,7 @@ use super::state::Bus;
 
 /// A message bus: requests and replies, directly between clients.
 ///
-/// See [the module](crate::bus) for what it promises.
+/// `atomix.bus(path)` returns this handle. The [module](crate::bus) has the guarantees and an example.
 ///
 /// Clones are cheap and share the bus. So do the other handles of this bus in this client: once one has
 /// opened it, all can use it. It closes when all these handles, their producers and their consumers are
@@ -105,8 +105,9 @@ impl Siblings {
 
 /// # Sending and serving requests
 impl DistributedMessageBus {
-    /// Listens at an address at which the other clients reach this one. Completes when all of them know.
-    /// Returns the address; a port of zero is replaced by the one that was given.
+    /// Listens at an address at which the other clients reach this one. Completes when all clients of the bus
+    /// know the address, and returns it. A port of zero is replaced by the port that the operating system has
+    /// chosen.
     ///
     /// If another handle of this client has opened the bus at this address, this returns at once. At another
     /// address, this handle listens by itself from then on.
@@ -175,8 +176,8 @@ impl DistributedMessageBus {
         Ok(address)
     }
 
-    /// Serves a name. When the future completes, all clients know. Several consumers of a name share its
-    /// requests.
+    /// Registers a consumer for the requests to a name. When the future completes, all clients know the
+    /// consumer. Several consumers of a name share its requests.
     ///
     /// # Errors
     /// - [`BusError::NotOpen`] if the program has not [opened](DistributedMessageBus::open) the bus.
@@ -197,7 +198,7 @@ impl DistributedMessageBus {
         }
     }
 
-    /// Sends requests to the consumers of a name.
+    /// Returns a producer, which sends requests to the consumers of a name.
     #[must_use]
     pub fn producer(&self, name: &str) -> Producer {
         Producer::new(self.clone(), name)
@@ -206,12 +207,14 @@ impl DistributedMessageBus {
 
 /// # Path and lookup
 impl DistributedMessageBus {
-    /// The path of the bus.
+    /// Returns the path of the bus.
     #[must_use]
     pub fn path(&self) -> &str {
         self.0.handle.path()
     }
 
+    /// Prefer `atomix.bus(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Finds the bus at a path, and creates it if there is none. Its clients connect to each other over
     /// `transport`.
     ///
@@ -225,7 +228,8 @@ impl DistributedMessageBus {
         Self::find_on(Arc::new(System), session, path, transport)
     }
 
-    /// As [`DistributedMessageBus::find`], with the random numbers of another host than the operating system.
+    /// Prefer this to [`find`](Self::find) in a simulation, where random numbers must come from the simulated
+    /// host.
     ///
     /// # Errors
     /// The same as for [`DistributedMessageBus::find`].

@@ -31,9 +31,9 @@ use super::op::{
 };
 use super::state::Value;
 
-/// A value of the type `T`.
+/// One shared value of the type `T`, such as the configuration of a service.
 ///
-/// See [the module](crate::value) for what it promises.
+/// `atomix.value(path)` returns this handle. The [module](crate::value) has the guarantees and an example.
 ///
 /// Clones are cheap and share the open value.
 pub struct DistributedValue<T> {
@@ -104,8 +104,9 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Changes the value: `change` gets the present one, and returns the new one. `None` stands for no value.
     /// Returns the new value.
     ///
-    /// If another client writes in between, `change` is called again. The write sets the deadline as `set`
-    /// does: see [`DistributedValue::keeping_ttl`].
+    /// Unlike `set`, the call does nothing until it is awaited. If another client writes between its read and
+    /// its write, `change` is called again. The write sets the deadline as `set` does: see
+    /// [`DistributedValue::keeping_ttl`].
     ///
     /// # Errors
     /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed.
@@ -119,8 +120,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         Ok(new)
     }
 
-    /// As [`DistributedValue::update`], but `change` can refuse. Then nothing is written, and the inner
-    /// result is its error.
+    /// Prefer this to [`update`](Self::update) if `change` can refuse, for example because a budget is spent.
+    /// Then nothing is written, and the inner result is the error of `change`.
     #[doc = example!(r#"
 let seats: DistributedValue<u32> = DistributedValue::open(&session, "/seats").await?;
 let book = |free: Option<u32>| free.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
@@ -143,10 +144,10 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
         .await
     }
 
-    /// Sets the value if it is `old`. `None` stands for no value. Returns whether it was.
+    /// Sets the value if it is `old`. `None` stands for no value. Returns whether the value was set.
     ///
     /// Values are equal if their encodings are. If the program has changed its type, the present value is
-    /// first read as the type of today.
+    /// first read as the type `T`.
     ///
     /// # Errors
     /// The same as for [`DistributedValue::update`].
@@ -168,7 +169,7 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
         .await
     }
 
-    /// Sets the value, and returns the one before.
+    /// Prefer this to [`set`](Self::set) if you need the previous value, which this method returns.
     ///
     /// # Errors
     /// The same as for [`DistributedValue::set`]. After [`ValueError::Unreadable`], the value is set.
@@ -207,7 +208,10 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         DistributedValue { lifetime: Lifetime::of(ttl), ..self.clone() }.set(value)
     }
 
-    /// Returns the same value, but what it writes lives at least this long. Then the servers remove it.
+    /// Prefer this to [`set_for`](Self::set_for) if other writes need a time to live too, such as `update`.
+    ///
+    /// Returns a handle of the same resource. Each value that this handle writes lives at least this long,
+    /// and then the servers remove it.
     ///
     /// A later write ends the earlier deadline, unless its handle is
     /// [`keeping_ttl`](DistributedValue::keeping_ttl).
@@ -373,12 +377,14 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
 
 /// # Path and opening
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// The path of the value.
+    /// Returns the path of the value.
     #[must_use]
     pub fn path(&self) -> &str {
         self.handle.path()
     }
 
+    /// Prefer `atomix.value(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    ///
     /// Opens the value at a path, and creates it if there is none.
     ///
     /// # Errors

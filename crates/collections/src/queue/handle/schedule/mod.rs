@@ -57,8 +57,8 @@ enum Times {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Missed {
-    /// Adds one task, for the latest of them. It adds none if a later tick is due, whose task then makes up
-    /// for them.
+    /// Adds one task, for the latest missed tick. After three nights of downtime, a nightly job runs once,
+    /// not three times. If a later tick is due, only that tick gets a task.
     #[default]
     Latest,
     /// Adds a task for each tick.

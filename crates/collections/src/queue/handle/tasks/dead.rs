@@ -19,14 +19,15 @@ pub struct DeadTask<T> {
     pub task: Result<T, QueueError>,
     /// How often it was handed out.
     pub attempts: u32,
-    /// Why it returned the last time.
+    /// Why the task last returned to the queue.
     pub returned: Option<Returned>,
 }
 
 /// # Dead tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Returns a dead task to its place, with all its attempts. Returns `false` if there is none with this
-    /// id, or if another task with its key waits or is in progress.
+    /// Retries a dead task, for example after you have fixed its handler. The task returns to its place, and
+    /// gets all its attempts again. Returns `false` if there is no dead task with this id, or if another task
+    /// with its key waits or is in progress.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -37,7 +38,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// [Revives](DistributedTaskQueue::revive) all dead tasks whose keys are free, and returns their number. A
     /// task that dies again meanwhile stays dead.
     ///
-    /// One command handles up to 1,000 tasks. If the future is dropped, no further one follows.
+    /// One command handles up to 1,000 tasks. If the future is dropped, no further command follows.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -80,7 +81,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.in_bulk(|from| DiscardAll { from })
     }
 
-    /// Returns all dead tasks.
+    /// Prefer this to [`list`](DistributedTaskQueue::list) to get all dead tasks in one call, if you don't
+    /// need their errors.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]

@@ -24,7 +24,7 @@ use crate::queue::op::{
 pub struct TaskInfo<T> {
     /// Names the task. Later tasks have greater ids.
     pub id: Index,
-    /// Where it is.
+    /// Whether the task waits, is in progress, or is dead.
     pub state: TaskState,
     /// The task, unless it does not decode.
     pub task: Result<T, QueueError>,
@@ -36,7 +36,7 @@ pub struct TaskInfo<T> {
     pub running_for: Option<Duration>,
     /// Attempts so far, including one that is in progress.
     pub attempts: u32,
-    /// Why it returned the last time.
+    /// Why the task last returned to the queue.
     pub returned: Option<Returned>,
     /// Its last five errors, oldest first.
     pub errors: Vec<AttemptError>,
@@ -62,7 +62,7 @@ pub struct AttemptError {
     pub attempt: u32,
     /// Time since the attempt has ended.
     pub age: Duration,
-    /// The kind of the end.
+    /// How the attempt has ended.
     pub reason: Returned,
     /// The handler's error, or a description of the reason. Above 1,024 bytes, its middle is left out.
     pub text: String,
@@ -177,7 +177,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Counts the tasks by what they wait for. The cost grows with the number of delayed and unreadable
-    /// tasks. [`DistributedTaskQueue::inspect`] costs the same for any queue.
+    /// tasks.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -195,7 +195,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(Duration::from_millis(status.await?.longest_wait_ms)) }
     }
 
-    /// Returns the settings, and how many tasks there are.
+    /// Prefer this to [`counts`](DistributedTaskQueue::counts) to read the settings, or to poll a large queue
+    /// often. Returns the settings, and the numbers of waiting, running and dead tasks, at a constant cost.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]

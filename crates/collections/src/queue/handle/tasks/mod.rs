@@ -36,9 +36,13 @@ use crate::queue::op::{Cancel, Pause, Reader, Reconfigure, Selector};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
-/// A queue of tasks of the type `T`, which workers do.
+/// A queue of tasks of the type `T`, with retries, delays and schedules.
 ///
-/// See [the module](crate::queue) for what it promises.
+/// Producers [`submit`](DistributedTaskQueue::submit) tasks, and each instance of a service runs a
+/// [`worker`](DistributedTaskQueue::worker).
+///
+/// `atomix.task_queue(path, settings)` returns this handle. The [module](crate::queue) has the guarantees and
+/// an example.
 ///
 /// Clones are cheap and share the open queue.
 pub struct DistributedTaskQueue<T> {
@@ -61,7 +65,7 @@ impl<T> DistributedTaskQueue<T> {
 
 /// # Cancelling tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Removes a task that waits. Returns `false` if it is in progress, dead or gone.
+    /// Removes a waiting task. Returns `false` if the task is in progress, dead or gone.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -69,7 +73,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
     }
 
-    /// As [`DistributedTaskQueue::cancel`], for the tasks with a key.
+    /// Prefer this to [`cancel`](DistributedTaskQueue::cancel) if you know the [key](TaskOptions::key) of the
+    /// task, but not its id.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -105,7 +110,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Pause { is_paused: true }).reply()
     }
 
-    /// Ends a [pause](DistributedTaskQueue::pause). Returns whether there was one.
+    /// Ends a [pause](DistributedTaskQueue::pause). Returns `false` if the queue was not paused.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -123,11 +128,11 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on,
-    /// and later openings with other settings succeed with a warning in the log. An attempt that is in progress
-    /// keeps its patience and its time limit, and a task that waits keeps its time.
+    /// and later openings with other settings succeed with a warning in the log. An attempt that is in
+    /// progress keeps its patience and its time limit, and a waiting task stays due at the same time.
     ///
-    /// A new release with other settings opens the queue with the default ones, and then calls this. If the
-    /// queue may have a capacity, open it with `atomix.get(path)`.
+    /// To deploy a release with other settings, open the queue with `atomix.get(path)`, which accepts any
+    /// settings, and then call this method.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -135,7 +140,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
+    /// # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
     /// mails.configure(QueueSettings::default().attempts(5)).await?;
     /// # assert_eq!(mails.inspect().await?.settings.get_attempts(), Some(5));
     /// # Ok(())
@@ -163,16 +168,20 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
 /// # Path and opening
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// The path of the queue.
+    /// Returns the path of the queue.
     #[must_use]
     pub fn path(&self) -> &str {
         self.queue.path()
     }
 
-    /// Opens the task queue at a path, and creates it with these settings if there is none. They also replace
-    /// the default settings, and those of a queue that is empty, unused, and was never configured.
+    /// Prefer `atomix.task_queue(path, settings)`, unless you have only a [`Session`], as in a test without a
+    /// cluster.
     ///
-    /// The default settings replace none: an empty, unused queue keeps those of its workers.
+    /// Opens the task queue at a path, and creates it with these settings if there is none. An existing queue
+    /// adopts these settings if it has the default ones, or if it is empty, unused, and was never configured.
+    ///
+    /// Opening with the default settings changes nothing. For example, a producer that starts while all
+    /// workers are down does not reset their settings.
     ///
     /// # Errors
     /// [`ResourceError::OtherConfiguration`] if the queue has other settings.

@@ -18,10 +18,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Adds `task` at each tick of a schedule, until this future is dropped. The first tick is the next one
     /// after the schedule was first run.
     ///
-    /// Run it in every instance of a service, with the same `name`. Each tick gets exactly one task, from the
-    /// first client whose wall clock reaches it. The queue remembers the ticks while no client runs the
-    /// schedule: see [`Missed`](crate::queue::Missed). A full queue, quota or disk delays a tick. The future goes on through the recoveries of its
-    /// client.
+    /// Run the schedule in every instance of a service, with the same `name`. Each tick gets exactly one
+    /// task, from the first client whose wall clock reaches it. The queue remembers the ticks while no client
+    /// runs the schedule: see [`Missed`](crate::queue::Missed). A full queue, quota or disk delays a tick.
+    /// The future goes on through the recoveries of its client.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -36,6 +36,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// The future ends only with an error: the queue was deleted or has 1,000 other schedules, the session
     /// has ended and the client does not recover, or a server has an earlier version. It also fails for a
     /// task that [`DistributedTaskQueue::submit`] could never add, such as one that is too large.
+    #[doc(alias = "cron", alias = "periodic")]
     pub fn schedule<Q>(
         &self,
         name: &str,
@@ -68,8 +69,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
     /// Forgets the ticks of a schedule that no program runs any more. Returns whether the queue knew it.
     ///
-    /// This stops no [`DistributedTaskQueue::schedule`] future. One that still runs brings the schedule back
-    /// with its next tick.
+    /// This stops no [`DistributedTaskQueue::schedule`] future. A future that still runs brings the schedule
+    /// back with its next tick.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]

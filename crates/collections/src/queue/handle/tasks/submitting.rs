@@ -112,7 +112,9 @@ type EnqueueCall = Call<Result<Vec<Submitted>, Rejected>>;
 
 /// # Submitting tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Adds a task. A worker does it at least once, or it ends as dead, also if this client is gone by then.
+    /// Adds a task. Workers retry the task until one succeeds or no attempts are left, even if this client
+    /// has exited. After its last attempt, a failed task stays in the queue as
+    /// [dead](DistributedTaskQueue::revive).
     ///
     /// # Errors
     /// - [`QueueError::Full`] if the queue has reached its capacity.
@@ -127,7 +129,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.queue.push(task)
     }
 
-    /// Adds a task with options, such as a delay, a key or a group. Returns its id.
+    /// Prefer this to [`submit`](DistributedTaskQueue::submit) if the task needs options, such as a delay, a
+    /// key or a group, or if you need its id.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -160,10 +163,11 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(enqueuing?.await?.1?.pop().ok_or(ResourceError::Undecodable)?) }
     }
 
-    /// Adds many tasks, in their order. Returns their ids.
+    /// Prefer this to [`submit`](DistributedTaskQueue::submit) for a batch of tasks. Adds the tasks in their
+    /// order, and returns their ids.
     ///
-    /// Up to 1,000 tasks with up to 512 KiB in all are one command, so the queue adds all of them or none.
-    /// More take several commands.
+    /// Up to 1,000 tasks with up to 512 KiB in all are one command, so the queue adds all of them or none. A
+    /// larger batch takes several commands.
     ///
     /// # Errors
     /// The same as for [`DistributedTaskQueue::submit`]. [`ResourceError::PartlyDone`] if only some of
@@ -180,7 +184,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         )
     }
 
-    /// As [`DistributedTaskQueue::submit_all`], with options for each task.
+    /// Prefer this to [`submit_all`](DistributedTaskQueue::submit_all) if the tasks of a batch need options.
     ///
     /// # Errors
     /// The same as for [`DistributedTaskQueue::submit_all`].
@@ -197,12 +201,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         )
     }
 
-    /// Adds a task, and waits for its outcome. If the future is dropped, the task stays.
+    /// Prefer this to [`submit`](DistributedTaskQueue::submit) if the caller must wait for the outcome of the
+    /// task. If the future is dropped, the task stays in the queue.
     ///
     /// # Errors
     /// The same as for [`DistributedTaskQueue::submit`]. If the session ends during the wait, the error's
-    /// `is_unknown()` is true, and the task stays in the queue. It is also true if the queue is deleted,
-    /// because a worker may have done the task.
+    /// `is_unknown()` is true, and the task stays in the queue. The outcome is also unknown if the queue is
+    /// deleted, because a worker may have done the task.
     pub fn submit_and_wait<Q>(
         &self,
         task: &Q,

@@ -75,12 +75,11 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// Runs a handler for the tasks of a queue, several at a time. [`DistributedTaskQueue::worker`] creates it.
 ///
 /// A task is done when the handler returns `Ok`. A [`Failure`] or a panic is a failed attempt. The worker
-/// drops a handler as soon as it has lost the task: see [the module](crate::queue). It goes on through the
-/// recoveries of its client.
+/// drops a handler as soon as it has lost the task: see [the module](crate::queue). If the client recovers,
+/// the worker continues in the new session.
 ///
-/// With [`Worker::run_spawned_until`], each handler is a task of the runtime, so a busy one delays no other. With
-/// [`Worker::run_until`], all handlers run within the worker's future, as with `join!`. So they may borrow, but
-/// use one core together.
+/// Start a worker with [`Worker::run_spawned_until`]. That method stops gracefully, and a busy handler delays
+/// no other handler.
 ///
 /// If a worker keeps failing tasks that other workers then do, it pauses between tasks for up to 5 s, until it
 /// succeeds. So one broken instance does not use up the attempts of a backlog, provided that a task's backoffs
@@ -89,23 +88,6 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// If a task was in progress at two crashes in a row, it may have caused them. Its worker then begins no
 /// other task until this one has ended, for 30 s at most. So a task that ends its process does not use up all
 /// attempts of the tasks beside it.
-///
-/// ```
-/// # use atomix_collections::{DistributedTaskQueue, register};
-/// # use atomix_collections::queue::QueueSettings;
-/// # #[tokio::main(flavor = "current_thread")]
-/// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-/// let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
-/// let stop = mails.submit_and_wait("ada@example.org"); // in a service: `tokio::signal::ctrl_c()`
-/// let send = async |address: String, attempt: atomix_collections::queue::Attempt| {
-///     println!("attempt {} at a mail to {address}", attempt.number());
-///     Ok(())
-/// };
-/// mails.worker().concurrency(16).run_until(stop, send).await?;
-/// # Ok(())
-/// # }
-/// ```
 #[must_use = "a worker does nothing until it runs"]
 pub struct Worker<T> {
     tasks: DistributedTaskQueue<T>,
@@ -116,13 +98,15 @@ pub struct Worker<T> {
 
 /// # Settings
 impl<T: Serialize + DeserializeOwned> Worker<T> {
-    /// Runs at most this many handlers at a time. The default is 1, which is also the least.
+    /// Runs at most this many handlers at a time. The default is 1, which is also the minimum.
     pub fn concurrency(self, handlers: usize) -> Self {
         Worker { concurrency: handlers.max(1), ..self }
     }
 
-    /// Waits at most this long for its handlers when it stops. Then it cancels them, and gives their tasks
-    /// back without using up an attempt, unless a task has only one. By default it waits for all.
+    /// Sets how long a stopping worker waits for its handlers. By default, it waits until all have returned.
+    ///
+    /// After this time, the worker cancels the handlers and gives their tasks back. That uses up no attempt,
+    /// unless a task has only one.
     pub fn grace(self, grace: Duration) -> Self {
         Worker { grace: Some(grace), ..self }
     }
@@ -130,10 +114,11 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 
 /// # Running handlers that borrow
 impl<T: Serialize + DeserializeOwned> Worker<T> {
-    /// Does tasks until `stop` resolves, and then stops gracefully. The worker takes no new task, and
-    /// finishes those that it has begun. When this returns `Ok`, the cluster has their results. It waits for
-    /// that until a second after the grace period. Without a grace period, it waits while its session is surely
-    /// valid, so an outage delays the stop by about a session timeout at most.
+    /// Prefer this to [`run_spawned_until`](Self::run_spawned_until) if the handler must borrow, or is not
+    /// `Send`.
+    ///
+    /// All handlers run within this future, as with `join!`. So they share one core, and a handler that
+    /// blocks delays all others.
     ///
     /// # Errors
     /// The same as for [`Worker::run_spawned_until`].
@@ -180,8 +165,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         end.and(has_reported)
     }
 
-    /// Does tasks until this future is dropped. The tasks that are in progress then return: see [the
-    /// module](crate::queue).
+    /// Prefer this to [`run_until`](Self::run_until) if the worker needs no graceful stop. When this future
+    /// is dropped, the tasks in progress return to the queue: see [the module](crate::queue).
     ///
     /// # Errors
     /// The same as for [`Worker::run_spawned_until`].

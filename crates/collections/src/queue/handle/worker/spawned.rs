@@ -17,11 +17,18 @@ use crate::queue::error::QueueError;
 
 /// # Running
 impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
-    /// As [`Worker::run_until`], but each attempt runs a clone of `handler` as a task of tokio's runtime. So
-    /// handlers use all its threads, and one that computes or blocks delays no other while a thread is free.
+    /// Runs `handler` for each task until `stop` resolves, and then stops gracefully.
     ///
-    /// Such a task checks its grant before each poll of the handler. So a handler that has lost its task is
-    /// dropped, even while the worker's own future is blocked. Only that future reports results.
+    /// Each attempt runs a clone of `handler` as a tokio task. So a handler that computes or blocks delays no
+    /// other handler while the runtime has a free thread.
+    ///
+    /// After `stop`, the worker takes no new task, and finishes the tasks that it has begun. When the call
+    /// returns `Ok`, the cluster has their results. The worker waits for the cluster until a second after the
+    /// [grace period](Worker::grace). Without a grace period, an outage delays the stop by about a session
+    /// timeout at most.
+    ///
+    /// The tokio task checks its grant before each poll of the handler. So a handler that has lost its task
+    /// is dropped, even while the worker's own future is blocked. Only that future reports results.
     ///
     /// A handler can be dropped only at an await point. Until then it counts for the concurrency, but a worker
     /// that stops does not wait for it beyond the grace period.
@@ -70,7 +77,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
         self.run_until(stop, spawning).await
     }
 
-    /// As [`Worker::run`], with handlers as in [`Worker::run_spawned_until`].
+    /// Prefer this to [`run_spawned_until`](Self::run_spawned_until) if the worker needs no graceful stop.
+    /// When this future is dropped, the tasks in progress return to the queue.
     ///
     /// # Errors
     /// The same as for [`Worker::run_spawned_until`].

@@ -56,8 +56,8 @@ impl Drop for ClaimGuard {
 
 /// # Taking tasks without a worker
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Waits for a task, and takes it. This is for a program with a loop of its own: most use
-    /// [`DistributedTaskQueue::worker`].
+    /// Prefer this to [`worker`](DistributedTaskQueue::worker) only if the program needs a loop of its own,
+    /// for example to collect tasks into batches. Waits for a task, and takes it.
     ///
     /// A task that does not decode stays for another client, and this call goes on waiting. If the future is
     /// dropped, no attempt is used up.
