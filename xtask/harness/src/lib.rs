@@ -9,6 +9,7 @@ pub mod task;
 pub mod command;
 #[cfg(feature = "servers")]
 pub mod figures;
+pub mod history;
 #[cfg(feature = "servers")]
 pub mod load;
 #[cfg(feature = "servers")]

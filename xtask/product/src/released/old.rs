@@ -2,36 +2,26 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::process::Command;
+
+use harness::history::check_out;
 
 use super::release::{COMMIT, Release};
-use crate::command::{cargo, output, pass, words};
+use crate::command::{cargo, pass, words};
 use crate::copy;
 use crate::metadata::Metadata;
-use crate::task::{Context as _, Result, root};
+use crate::task::{Result, root};
 
 /// Places of source and binary in the target folder of a release.
 const SOURCE: &str = "source";
 const BINARY: &str = "debug/atomix";
 
-/// Checks out the source of a release, unless an earlier run has built it. Takes it from this clone, or else
-/// from the clone's origin.
+/// Checks out the source of a release, unless an earlier run has built it.
 pub(super) fn fetch(release: &Release) -> Result<()> {
     let target = target(release)?;
     if target.join(BINARY).exists() {
         return Ok(());
     }
-    let folder = target.join(SOURCE);
-    let commit = release.text(COMMIT)?;
-    fs::create_dir_all(&folder)?;
-    git(&folder, &["init", "--quiet"])?;
-    let fetch = |from: &str| git(&folder, &["fetch", "--quiet", "--depth", "1", from, commit.trim()]);
-    fetch(&root().display().to_string())
-        .or_else(|_| fetch(git(root(), &["remote", "get-url", "origin"])?.trim()))
-        .context(
-            "needs git history, which neither this clone nor its origin has; try `git fetch --unshallow`",
-        )?;
-    git(&folder, &["checkout", "--quiet", "--force", "--detach", "FETCH_HEAD"]).map(drop)
+    check_out(root(), release.text(COMMIT)?.trim(), &target.join(SOURCE))
 }
 
 /// Builds the binary `atomix` from the fetched source, unless an earlier run has built it.
@@ -90,12 +80,4 @@ fn with_our_profiles(manifest: &str) -> Result<String> {
     let ours = ours.split_once(PROFILES).map_or("", |(_, profiles)| profiles);
     let rest = manifest.split_once(PROFILES).map_or(manifest, |(rest, _)| rest);
     Ok(format!("{rest}{PROFILES}{ours}"))
-}
-
-/// Runs git in a folder, and returns its output.
-pub(super) fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
-    let mut git = Command::new("git");
-    // A hook that runs this task has set these variables for its own repository.
-    git.env_remove("GIT_DIR").env_remove("GIT_INDEX_FILE").env_remove("GIT_WORK_TREE");
-    output(git.arg("-C").arg(folder).args(arguments))
 }

@@ -8,12 +8,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
 use atomix_cli::cluster::free_addresses;
+use harness::history::git;
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
 
 use super::binaries::Binaries;
 use super::data::{self, Case};
 use super::kind::Kind;
-use super::old::{self, git};
+use super::old;
 use super::release::{self, Release};
 use super::script::{Finished, Shell};
 use super::servers::Servers;
