@@ -1,24 +1,53 @@
-//! `cargo xtask instructions`: builds the package in `xtask/instructions` for release, and runs it.
+//! `cargo xtask instructions`: builds the package in `xtask/instructions` for release, and runs it. For
+//! `--check`, it also builds that package of the last release, as the baseline.
 
+use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
-use crate::command::{cargo, output, pass, words};
-use crate::task::{End, Result, root};
+use harness::history::check_out;
+
+use crate::command::{cargo, pass, words};
+use crate::metadata::Metadata;
+use crate::task::{Context as _, End, Result, root};
 
 pub(crate) fn run(arguments: &[OsString]) -> Result<End> {
     if Command::new("valgrind").arg("--version").output().is_err() {
         return Ok(End::Skipped("needs valgrind".into()));
     }
+    let mut count = cargo(&words("run --release --locked --package instructions --"));
     if arguments.iter().any(|argument| argument == "--check") {
-        let recorded = fs::read_to_string(root().join("xtask/instructions/recorded.txt"))?;
-        let recorded = recorded.lines().next().unwrap_or_default();
-        let rustc = output(Command::new("rustc").arg("--version"))?;
-        if recorded != format!("{} on {}", rustc.trim(), std::env::consts::ARCH) {
-            return Ok(End::Skipped(format!("needs the recorded toolchain, {recorded}")));
+        let commit = last_release()?;
+        // In a shared folder, cargo would confuse the crates of both trees while they have the same version.
+        let target = Metadata::load()?.target_directory.join("instructions");
+        let source = target.join("source");
+        if let Err(problem) = check_out(root(), &commit, &source) {
+            return Ok(End::Skipped(problem.to_string()));
+        }
+        println!("instructions: building the last release, {commit}");
+        let mut build = cargo(&words("build --release --locked --package instructions"));
+        build.envs([("CARGO_BUILD_BUILD_DIR", &target), ("CARGO_TARGET_DIR", &target)]);
+        pass(build.current_dir(source))?;
+        count.arg("--baseline").arg(target.join("release/instructions"));
+    }
+    pass(count.args(arguments))?;
+    Ok(End::Passed)
+}
+
+/// Returns the commit of the recorded release with the highest version.
+fn last_release() -> Result<String> {
+    let read = |file: &Path| fs::read_to_string(file).context(file.display());
+    let mut commits = BTreeMap::new();
+    for entry in fs::read_dir(root().join("tests/released"))? {
+        let folder = entry?.path();
+        if folder.join("commit").exists() {
+            let version = read(&folder.join("version"))?;
+            let version: Vec<u32> = version.trim().split('.').map(str::parse).collect::<Result<_, _>>()?;
+            commits.insert(version, read(&folder.join("commit"))?);
         }
     }
-    pass(cargo(&words("run --release --locked --package instructions --")).args(arguments))?;
-    Ok(End::Passed)
+    let (_, commit) = commits.pop_last().ok_or("tests/released has no release")?;
+    Ok(commit.trim().to_owned())
 }

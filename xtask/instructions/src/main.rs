@@ -6,10 +6,11 @@
 #[macro_use]
 extern crate harness;
 
+mod baseline;
 mod callgrind;
 mod cluster;
 mod load;
-mod recorded;
+mod table;
 
 use std::collections::BTreeMap;
 use std::fs;
@@ -31,12 +32,12 @@ struct Arguments {
     /// Rounds, all on the same members. At most 5, so that none includes a snapshot
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=5))]
     rounds: u32,
-    /// Fail if the lowest count of the rounds is more than 10 % above the recorded one
-    #[arg(long, conflicts_with_all = ["record", "atomix"])]
-    check: bool,
-    /// Replace the recorded counts
+    /// Also count the last release, and fail if a count of this tree is more than 10 % higher
     #[arg(long, conflicts_with = "atomix")]
-    record: bool,
+    check: bool,
+    /// The last release's build of this program, which `cargo xtask` passes with `--check`
+    #[arg(long, hide = true)]
+    baseline: Option<PathBuf>,
     /// Count this binary `atomix` as the server, for example that of an earlier version
     #[arg(long, value_name = "PATH")]
     atomix: Option<PathBuf>,
@@ -80,22 +81,12 @@ fn run(arguments: &Arguments) -> Result<()> {
     if let Some(folder) = &arguments.profiles {
         fs::create_dir_all(folder).context(folder.display())?;
     }
-    let counts = count(arguments)?;
-    println!("| instructions per operation | {} |\n|---|--:|--:|--:|", ROLES.join(" | "));
-    for load in Load::value_variants() {
-        let cells = ROLES.map(|role| {
-            let rounds = &counts[&format!("{load} {role}")];
-            format!("{} ({}–{})", median(rounds), rounds[0], rounds[rounds.len() - 1])
-        });
-        println!("| `{load}` | {} |", cells.join(" | "));
-    }
-    println!("\nMedian (minimum–maximum) of {} rounds of {OPERATIONS} operations", arguments.rounds);
-    // A busy machine or a full disk only adds instructions, and a slower path adds them to each round.
-    let minimums = counts.iter().map(|(name, rounds)| (name.clone(), rounds[0])).collect();
-    if arguments.record {
-        recorded::replace(&minimums)?;
-    } else if arguments.check {
-        recorded::check(&minimums)?;
+    let table = table::write(&count(arguments)?);
+    println!("{table}\nMedian (minimum–maximum) of {} rounds of {OPERATIONS} operations", arguments.rounds);
+    if arguments.check {
+        let program =
+            arguments.baseline.as_deref().ok_or("no baseline: run `cargo xtask instructions --check`")?;
+        baseline::check(program, arguments.rounds, &table)?;
     }
     Ok(())
 }
@@ -118,8 +109,4 @@ fn count(arguments: &Arguments) -> Result<Counts> {
         }
     }
     Ok(counts)
-}
-
-fn median(sorted: &[u64]) -> u64 {
-    sorted[sorted.len() / 2]
 }
