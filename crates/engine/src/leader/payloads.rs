@@ -2,6 +2,9 @@
 //!
 //! A command arrives as a slice of a receive buffer. In the log, that slice would keep the whole buffer alive,
 //! with its queries and its refused commands, and only the slice would count towards the log's memory.
+//!
+//! The leader also copies a command that seems to fill its buffer, because a slice does not show the buffer's
+//! size. For example, the only frame of a batch may share its buffer with a megabyte of an incomplete frame.
 
 use bytes::{Bytes, BytesMut};
 
