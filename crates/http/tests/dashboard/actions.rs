@@ -23,6 +23,7 @@ async fn the_keyboard_revokes_the_grant_that_was_shown_and_ends_a_session() {
     browser.shows("/a/lock/in/the/row/above").await;
     browser.press(ENTER).await;
     browser.shows(&format!("with token {}", first.token())).await;
+    browser.shows("A connected holder learns of the revocation at once.").await;
     browser.press(ESCAPE).await;
     browser.until("!$('dialog') && document.activeElement.ariaLabel.includes('/jobs/nightly')").await;
 

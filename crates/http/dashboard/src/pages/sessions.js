@@ -18,7 +18,14 @@ import {
   pageHead,
   table,
 } from "../parts/blocks.js";
-import { clientCell, clientFacts, participantTable, reported, verified } from "../parts/clients.js";
+import {
+  clientCell,
+  clientFacts,
+  isHttpCaller,
+  participantTable,
+  reported,
+  verified,
+} from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
 import { href } from "../route.js";
 
@@ -98,13 +105,16 @@ function stateOf({ ending, own, silence_ms, timeout_ms }) {
 /** @param {Session} session */
 function endButton({ session, client, timeout_ms, ending, own }) {
   if (ending || own) return null;
+  const consequence = isHttpCaller(client)
+    ? "The client uses HTTP, so it may keep working until it next renews its session. The session therefore " +
+      "keeps its grants until their validity has passed. The client can open a new session."
+    : `A connected client learns of the end at once. The session keeps its grants for ${duration(timeout_ms)}, ` +
+      "because a client that is out of reach counts on them. A client that recovers opens a new session.";
   const ask = () =>
     confirm({
       title: `End session ${session}?`,
       subject: clientFacts(client),
-      consequence:
-        `The client learns of it at once. The session keeps what it holds for ${duration(timeout_ms)}, because a ` +
-        "client that is out of reach counts on that. A client that recovers opens a new session.",
+      consequence,
       verb: "End session",
       run: async () => {
         await call("cluster/session", { method: "DELETE", query: { id: session } });

@@ -54,10 +54,23 @@ export function clientFacts(client) {
 }
 
 /**
+ * Returns whether a gateway has opened the session for an HTTP caller. Other clients report a version.
+ * @param {Client} client
+ */
+export function isHttpCaller({ reported }) {
+  return !reported?.version && /^HTTP($|: | from )/.test(String(reported?.label));
+}
+
+/**
  * @param {Participant} grant
  * @param {string} caveat
  */
 function askToRevoke({ path, detail, token, session, client }, caveat) {
+  const handover = isHttpCaller(client)
+    ? "The holder uses HTTP, so it may keep working until it next renews its session. The next client goes " +
+      "on when the holder releases the grant, or when the grant's validity has passed."
+    : "A connected holder learns of the revocation at once. The next client goes on when the holder " +
+      "releases the grant. If the holder keeps the grant, the cluster ends the holder's session.";
   confirm({
     title: "Revoke this grant?",
     subject: [
@@ -66,9 +79,7 @@ function askToRevoke({ path, detail, token, session, client }, caveat) {
       ["Session", session],
       ...clientFacts(client),
     ],
-    consequence:
-      "The holder learns of it at once, and also loses its earlier grants of this resource. The next client " +
-      `goes on when the holder has let go. If it does not, the cluster ends its session.${caveat}`,
+    consequence: `${handover} The holder also loses its earlier grants of this resource.${caveat}`,
     verb: "Revoke",
     run: async () => {
       await call(at("cluster/revoke", path), { method: "POST", query: { token, session } });
