@@ -116,6 +116,13 @@ impl Browser {
         self.run(&format!("location.hash = {}; await frame(); await frame();", json!(place))).await;
     }
 
+    /// Sets the width of the page in pixels. A window could not become as narrow as a phone.
+    pub(super) async fn set_width(&self, width: u32) {
+        let size = json!({"width": width, "height": 900, "deviceScaleFactor": 1, "mobile": false});
+        self.post("goog/cdp/execute", json!({"cmd": "Emulation.setDeviceMetricsOverride", "params": size}))
+            .await;
+    }
+
     /// Clicks an element with the mouse, as soon as it exists.
     pub(super) async fn click(&self, css: &str) {
         self.until(&format!("$({})", json!(css))).await;

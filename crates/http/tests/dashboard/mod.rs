@@ -5,6 +5,7 @@ mod browser;
 mod content;
 mod failover;
 mod host_names;
+mod layout;
 mod scale;
 
 use std::path::Path;

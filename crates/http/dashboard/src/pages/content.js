@@ -20,7 +20,7 @@ import {
 } from "../parts/blocks.js";
 import { participantTable } from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
-import { jsonBlock, jsonCell, message, paragraph, visible } from "../parts/text.js";
+import { jsonBlock, jsonCell, keyCell, message, paragraph, visible } from "../parts/text.js";
 import { href } from "../route.js";
 import { entryActions } from "./entries.js";
 import { groupView, shardsView } from "./groups.js";
@@ -149,7 +149,7 @@ function mapView(path) {
       return [empty(prefix ? "No key begins with this." : "The map is empty."), buttons(null)];
     const rows = found.entries.map((entry) => ({
       key: entry.key,
-      cells: [jsonCell(entry.key), jsonCell(entry.value), entry.version, entryActions(path, entry)],
+      cells: [keyCell(entry.key), jsonCell(entry.value), entry.version, entryActions(path, entry)],
     }));
     return [table("entries", ["Key", "Value", "#Version", "!Actions"], rows), buttons(found.next)];
   };
@@ -215,7 +215,7 @@ function sampleView(path) {
     if (elements.length === 0) return empty("It is empty.");
     const rows = elements.map(({ key, value }) => ({
       key: `${key} ${value}`,
-      cells: [key && jsonCell(key), jsonCell(value)].filter(Boolean),
+      cells: key ? [keyCell(key), jsonCell(value)] : [keyCell(value)],
     }));
     const heads = elements[0]?.key ? ["Key", "Value"] : ["Element"];
     return [table("elements", heads, rows), rows.length === SAMPLE && h("footer", {}, `The first ${SAMPLE}`)];

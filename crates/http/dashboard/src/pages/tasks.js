@@ -114,7 +114,7 @@ function queue(path, chosen) {
       present === "dead" &&
         dead > 1 &&
         h(
-          "div.tools.padded",
+          "div.tools.for-all",
           {},
           button("Revive all", () => askToReviveAll(path, dead)),
           button("Discard all", () => askToDiscardAll(path, dead)),
@@ -196,13 +196,8 @@ function taskItem(path, task) {
   return h(
     "li",
     { key: id },
-    h(
-      "div.beside",
-      {},
-      h("strong", {}, `Task ${id}`),
-      text(about.filter(Boolean).join(" · "), "muted small"),
-      actions,
-    ),
+    h("div.beside", {}, h("strong", {}, `Task ${id}`), actions),
+    text(about.filter(Boolean).join(" · "), "muted small"),
     jsonCell(task.data),
     last,
     earlier.length > 0 &&

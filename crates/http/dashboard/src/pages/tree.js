@@ -4,7 +4,7 @@ import { h } from "../dom.js";
 import { bytes, count } from "../format.js";
 import { redraw, useState } from "../live.js";
 import { badge, empty } from "../parts/blocks.js";
-import { text } from "../parts/text.js";
+import { line } from "../parts/text.js";
 import { href } from "../route.js";
 
 /** @import { Catalog, TreeNode } from "../data/catalog.js" */
@@ -191,9 +191,9 @@ function rowOf(state, node, row, selected) {
   return h(
     "div.row",
     props,
-    text(state.isFlat ? node.path : node.name),
+    line(state.isFlat ? node.path : node.name),
     resource?.stopped && badge("stopped", "bad"),
-    text(resource?.kind ?? count(node.count), resource ? "kind" : "kind count"),
+    line(resource?.kind ?? count(node.count), resource ? "kind" : "kind count"),
     h("span.size", {}, bytes(isFolder ? node.bytes : (resource?.bytes ?? 0))),
   );
 }

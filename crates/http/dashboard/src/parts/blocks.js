@@ -107,14 +107,15 @@ export function scopeField() {
  */
 export function table(name, heads, rows) {
   const classes = heads.map((head) => ({ "#": "number", "!": "actions" })[head.charAt(0)]);
-  const titles = heads.map((head, at) =>
-    h("th", { class: classes[at] }, h("span", {}, head.replace(/^[#!]/, ""))),
+  const labels = heads.map((head) => head.replace(/^[#!]/, ""));
+  const titles = labels.map((label, at) =>
+    h("th", { class: classes[at], "data-label": label }, h("span", {}, label)),
   );
   const body = rows.map((row) =>
     h(
       "tr",
       { key: row.key, class: row.class },
-      row.cells.map((cell, at) => h("td", { class: classes[at] }, cell)),
+      row.cells.map((cell, at) => h("td", { class: classes[at], "data-label": labels[at] }, cell)),
     ),
   );
   return h(

@@ -30,7 +30,7 @@ export function verified({ name, address }) {
  */
 export function reported({ reported }) {
   const { label, program, host, pid } = reported ?? {};
-  return [label, program, host, pid && `pid ${pid}`].filter(Boolean).join(" · ");
+  return [program, host, pid && `pid ${pid}`, label].filter(Boolean).join(" · ");
 }
 
 /**
@@ -133,7 +133,5 @@ export function participantTable(participants, { hasPaths, hasClients }) {
     "!Action",
   ];
   const shown = heads.filter((head) => head !== false);
-  return firstRows("participants", participants, (rows) =>
-    table(hasPaths ? "participants" : "participants of-one", shown, rows.map(row)),
-  );
+  return firstRows("participants", participants, (rows) => table("participants", shown, rows.map(row)));
 }

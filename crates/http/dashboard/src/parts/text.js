@@ -19,10 +19,18 @@ export function visible(raw, most = 600) {
 }
 
 /**
- * Returns a text on one line. Its tooltip has the part that does not fit.
+ * Returns a text that wraps. Paths and host names often differ only at their ends, so those must be in sight.
  * @param {string} raw
  */
 export function text(raw, classes = "") {
+  return h("bdi.wrapped", { class: classes, dir: "ltr" }, visible(raw));
+}
+
+/**
+ * Returns a text on one line. Its tooltip has the part that does not fit.
+ * @param {string} raw
+ */
+export function line(raw, classes = "") {
   const shown = visible(raw);
   return h("bdi.line", { class: classes, title: shown, dir: "ltr" }, shown);
 }
@@ -46,12 +54,20 @@ export function jsonBlock(json) {
 }
 
 /**
- * Returns JSON on one line. A long one opens on demand.
+ * Returns JSON for a table. Above `most` characters, it takes one line and opens on demand.
  * @param {RawJson} json
  */
-export function jsonCell(json) {
-  if (json.length <= 32) return paragraph(json, "mono");
-  return h("details.cell", {}, h("summary", {}, text(json, "mono")), jsonBlock(json));
+export function jsonCell(json, most = 32) {
+  if (json.length <= most) return paragraph(json, "mono");
+  return h("details.cell", {}, h("summary", {}, line(json, "mono")), jsonBlock(json));
+}
+
+/**
+ * Returns a key. It is shown whole up to a greater length than a value, because it tells the rows apart.
+ * @param {RawJson} json
+ */
+export function keyCell(json) {
+  return jsonCell(json, 128);
 }
 
 /**
