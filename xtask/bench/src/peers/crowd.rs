@@ -67,59 +67,96 @@ impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
         Ok((servers, format!("ms/s; {shares}")))
     }
 
-    /// Kills the leader, and lets each client write once. Returns the milliseconds until the last write has
-    /// succeeded, and a description. Fails if a client has lost its lock or its watch.
-    pub(crate) async fn failover(self) -> Result<(f64, String)> {
+    /// Replaces the leader, and lets each client write once.
+    pub(crate) async fn failover(self, change: Change) -> Result<Failover> {
         let Crowd { holders, cluster } = self;
         let leader = ready::<C>(cluster).await?;
         let mut followers = cluster.addresses();
-        let term = C::progress(&followers.remove(leader)).await?.term;
+        let old_leader = followers.remove(leader);
+        let term = C::progress(&old_leader).await?.term;
         let mut survivors = cluster.pids();
-        survivors.remove(leader);
+        if change == Change::Kill {
+            survivors.remove(leader);
+        }
         let clock = Clock::start(survivors)?;
+        let dials = dialed_connections()?;
         let elected = watch::Sender::new(false);
         let clients = holders.len();
-        let killed = Instant::now();
-        cluster.signal(leader, Signal::KILL)?;
+        let begin = Instant::now();
+        match change {
+            Change::Kill => cluster.signal(leader, Signal::KILL)?,
+            Change::HandOver => C::hand_over(&old_leader).await?,
+        }
         // A signal takes a moment to stop all threads. The old leader must not answer a write.
         sleep(POLL).await;
         let mut writes = JoinSet::new();
         for mut holder in holders {
             let elected = elected.subscribe();
-            writes.spawn(async move { holder.write(elected).await.map(|()| (holder, Instant::now())) });
+            writes.spawn(async move { (in_time(holder.write(elected)).await, Instant::now(), holder) });
         }
-        let election = async {
+        let election = in_time(async {
             let address = new_leader::<C>(&followers).await;
             elected.send_replace(true);
-            (address, killed.elapsed())
-        };
-        let both = timeout(OPERATION_TIMEOUT, async { tokio::join!(election, writes.join_all()) });
-        let ((leader, election), writes) = both.await.context("not all clients have written")?;
+            Ok((address, begin.elapsed()))
+        });
+        let (election, writes) = tokio::join!(election, writes.join_all());
         let (_, shares) = clock.shares()?;
+        let dials = (dialed_connections()? - dials) / clients as f64;
         let mut figures = Figures::default();
         let mut checks = JoinSet::new();
-        let mut problems = Vec::new();
-        for write in writes {
-            match write {
-                Ok((mut holder, end)) => {
-                    figures.add(killed, end);
-                    checks.spawn(async move { holder.confirm().await.map(|()| holder) });
-                }
-                Err(problem) => problems.push(problem),
-            }
+        for (written, end, mut holder) in writes {
+            figures.add(begin, end);
+            checks.spawn(async move {
+                let checked = if written.is_ok() { in_time(holder.confirm()).await } else { written };
+                (checked, holder)
+            });
         }
-        let checks = timeout(OPERATION_TIMEOUT, checks.join_all()).await.context("a watch is silent")?;
-        let terms = C::progress(leader).await?.term - term;
-        problems.extend(checks.into_iter().filter_map(Result::err));
+        let (checks, mut holders): (Vec<_>, Vec<_>) = checks.join_all().await.into_iter().unzip();
+        let lapsed = holders.iter_mut().map(Holder::has_lost).filter(|has_lost| *has_lost).count();
+        let problems = Vec::from_iter(checks.into_iter().filter_map(Result::err));
         let [first, p50] = [0.0, 0.5].map(|quantile| figure(figures.milliseconds(quantile)));
-        let details = format!(
-            "first {first}, p50 {p50}; leader seen after {election:.2?}, {terms} new terms; {shares}"
-        );
-        if let Some(first) = problems.first() {
-            bail!("{} of {clients} clients failed, the first with: {first}; {details}", problems.len());
+        let mut details = format!("ms; first {first}, p50 {p50}; {dials:.2} dials per client; {shares}");
+        // An overloaded server may not answer, and the other figures matter most then.
+        if let Ok((leader, seen)) = election
+            && let Ok(progress) = C::progress(leader).await
+        {
+            details += &format!("; leader seen after {seen:.2?}, {} new terms", progress.term - term);
         }
-        Ok((figures.milliseconds(1.0), format!("ms; {details}")))
+        if let Some(problem) = problems.first() {
+            details += &format!("; first failure: {problem}");
+        }
+        Ok(Failover { milliseconds: figures.milliseconds(1.0), lost: problems.len(), lapsed, details })
     }
+}
+
+/// How the leader is replaced.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Change {
+    Kill,
+    HandOver,
+}
+
+pub(crate) struct Failover {
+    /// Time until the last write has ended.
+    pub(crate) milliseconds: f64,
+    /// Clients that have lost their session or watch, or have had no answer in time.
+    pub(crate) lost: usize,
+    /// Clients that can no longer rely on their lock, even if their session goes on.
+    pub(crate) lapsed: usize,
+    pub(crate) details: String,
+}
+
+async fn in_time<T>(operation: impl Future<Output = Result<T>>) -> Result<T> {
+    timeout(OPERATION_TIMEOUT, operation).await.context("no answer")?
+}
+
+/// Returns the number of TCP connections that all processes of this machine have dialled.
+fn dialed_connections() -> Result<f64> {
+    let text = std::fs::read_to_string("/proc/net/snmp")?;
+    let mut lines = text.lines().filter(|line| line.starts_with("Tcp:")).map(str::split_whitespace);
+    let (names, values) = lines.next().zip(lines.next()).ok_or("no counters of TCP")?;
+    let (_, count) = names.zip(values).find(|(name, _)| *name == "ActiveOpens").ok_or("no ActiveOpens")?;
+    Ok(count.parse()?)
 }
 
 /// Waits until one of the members leads, and returns its address.

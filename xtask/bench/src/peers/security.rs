@@ -11,7 +11,7 @@ use atomix_transport_tcp::TcpTransport;
 use harness::task::Result;
 
 const CLIENT: &str = "bench";
-const OPERATOR: &str = "operator";
+pub(crate) const OPERATOR: &str = "operator";
 
 static AUTHORITY: LazyLock<Authority> =
     LazyLock::new(|| Authority::new("bench", Validity::days(1)).expect("the name is valid"));
@@ -20,7 +20,7 @@ static AUTHORITY: LazyLock<Authority> =
 pub(crate) static TRANSPORT: LazyLock<Arc<dyn Transport>> =
     LazyLock::new(|| transport(CLIENT).expect("the name is valid"));
 
-fn transport(client: &str) -> Result<Arc<dyn Transport>> {
+pub(crate) fn transport(client: &str) -> Result<Arc<dyn Transport>> {
     let files = AUTHORITY.client(client, Validity::days(1))?.files();
     Ok(Arc::new(TlsTransport::new(Arc::new(TcpTransport::default()), files)?))
 }

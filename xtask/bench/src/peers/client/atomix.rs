@@ -7,7 +7,8 @@ use atomix::{
     AtomixBuilder, DistributedLock, DistributedMap, DistributedTopic, Index, LockGuard, MapStream, Messages,
     Status, Transaction, TransactionError,
 };
-use atomix_client::Backup;
+use atomix_client::{Backup, manage};
+use atomix_protocol::client::{ManageAction, ManageOutcome};
 use atomix_transport_tcp::TcpTransport;
 use bytes::Bytes;
 use harness::task::Result;
@@ -162,13 +163,26 @@ impl<const IS_SECURE: bool> Operator for Atomix<IS_SECURE> {
     async fn add_learner(_leader: &str, _peer: &str) -> Result<()> {
         Ok(())
     }
+
+    async fn hand_over(leader: &str) -> Result<()> {
+        let transport = if IS_SECURE {
+            security::transport(security::OPERATOR)?
+        } else {
+            Arc::new(TcpTransport::default())
+        };
+        let outcome = manage(transport, &[leader.into()], ManageAction::Transfer(None), WAIT).await?;
+        ensure!(matches!(outcome, ManageOutcome::Transferred(_)), "the hand-over has failed: {outcome:?}");
+        Ok(())
+    }
 }
 
 pub(crate) struct AtomixHolder<const IS_SECURE: bool> {
     name: String,
     map: DistributedMap<String, Bytes>,
     lock: DistributedLock,
-    guard: LockGuard,
+    guard: Arc<LockGuard>,
+    /// Waits for the loss of the guard, as `run` does. A lapse counts only if the program looks meanwhile.
+    _observer: JoinSet<()>,
     watch: MapStream<String, Bytes>,
     _session: atomix::Atomix,
 }
@@ -182,9 +196,11 @@ impl<const IS_SECURE: bool> Holder for AtomixHolder<IS_SECURE> {
         let session = builder.connect(members).await?;
         let map: DistributedMap<String, Bytes> = session.map("/pb").await?;
         let lock = session.lock(&format!("/locks/{name}")).await?;
-        let guard = lock.lock().await?;
+        let guard = Arc::new(lock.lock().await?);
+        let observed = guard.clone();
+        let _observer = JoinSet::from_iter([async move { observed.lost().await }]);
         let watch = map.watch_key(&name).await?;
-        Ok(AtomixHolder { name, map, lock, guard, watch, _session: session })
+        Ok(AtomixHolder { name, map, lock, guard, _observer, watch, _session: session })
     }
 
     fn has_lost(&mut self) -> bool {
@@ -199,7 +215,7 @@ impl<const IS_SECURE: bool> Holder for AtomixHolder<IS_SECURE> {
 
     async fn confirm(&mut self) -> Result<()> {
         self.watch.next().await?;
-        ensure!(self.lock.holder().await?.is_some(), "the lock is free");
-        self.guard.loss().map_or(Ok(()), |loss| Err(format!("the lock is lost: {loss:?}").into()))
+        ensure!(self.lock.holder().await?.is_some() || self.has_lost(), "the lock is free");
+        Ok(())
     }
 }

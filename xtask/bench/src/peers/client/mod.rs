@@ -95,6 +95,11 @@ pub(crate) trait Operator: Client {
 
     /// Prepares the cluster for a learner that is about to start with this address for members.
     async fn add_learner(leader: &str, peer: &str) -> Result<()>;
+
+    /// Lets the leader hand its lead to any other member.
+    async fn hand_over(_leader: &str) -> Result<()> {
+        Err("this client can't ask for a hand-over".into())
+    }
 }
 
 /// A client with its own connection and session. It holds a lock, and watches a key.
@@ -106,12 +111,13 @@ pub(crate) trait Holder: Sized + Send + 'static {
         session_timeout: Option<Duration>,
     ) -> impl Future<Output = Result<Self>> + Send;
 
-    /// Returns whether the client has noticed the end of its session.
+    /// Returns whether the client has noticed that it can no longer rely on its lock.
     fn has_lost(&mut self) -> bool;
 
     /// Writes the key after the leader has died. `elected` becomes true when another member leads.
     fn write(&mut self, elected: watch::Receiver<bool>) -> impl Future<Output = Result<()>> + Send;
 
-    /// Waits until the watch reports that write. Fails if the cluster has taken the lock away.
+    /// Waits until the watch reports that write. Fails if the session has ended, or if the cluster has
+    /// taken the lock away unnoticed.
     fn confirm(&mut self) -> impl Future<Output = Result<()>> + Send;
 }

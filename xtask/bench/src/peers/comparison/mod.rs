@@ -44,7 +44,7 @@ pub(crate) struct Options {
     /// Size of the state in the rows `steady`, `snapshot` and `catch-up`
     #[arg(long, default_value_t = 1_024, value_name = "MIB")]
     state_mib: usize,
-    /// Clients of the row `crowd`
+    /// Clients of the rows `crowd` and `hand-over`
     #[arg(long, default_value_t = 10_000, value_name = "CLIENTS")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
     crowd_clients: u16,

@@ -7,7 +7,7 @@ use harness::task::Result;
 use super::round::Round;
 use super::row::Row;
 use crate::peers::client::Operator;
-use crate::peers::crowd::Crowd;
+use crate::peers::crowd::{Change, Crowd};
 use crate::peers::large::Large;
 use crate::peers::load::and_close;
 
@@ -28,9 +28,11 @@ impl<'a> Round<'a> {
             }
         }
         drop(shared);
-        if self.wants(Row::Crowd) {
-            let measured = self.crowd::<C>().await;
-            self.record_failure(Row::Crowd, measured);
+        for row in [Row::Crowd, Row::HandOver] {
+            if self.wants(row) {
+                let measured = self.crowd::<C>(row).await;
+                self.record_failure(row, measured);
+            }
         }
     }
 
@@ -55,19 +57,25 @@ impl<'a> Round<'a> {
         Ok(())
     }
 
-    async fn crowd<C: Operator>(&mut self) -> Result<()> {
+    async fn crowd<C: Operator>(&mut self, row: Row) -> Result<()> {
         let options = self.options;
         let mut cluster = self.fresh::<C>(3).await?;
         let session_timeout = options.crowd_timeout.map(Duration::from_secs);
         and_close(async {
             let mut crowd =
                 Crowd::<C>::gather(&mut cluster, options.crowd_clients.into(), session_timeout).await?;
-            let (time, details) = crowd.idle(IDLE.min(10 * options.seconds)).await?;
-            self.record(Row::Crowd, Some(time), &details);
-            match crowd.failover().await {
-                Ok((pause, details)) => self.record(Row::CrowdKill, Some(pause), &details),
-                failed => self.record_failure(Row::CrowdKill, failed.map(drop)),
-            }
+            let (change, [pause, lost, lapsed]) = if row == Row::Crowd {
+                let (time, details) = crowd.idle(IDLE.min(10 * options.seconds)).await?;
+                self.record(Row::Crowd, Some(time), &details);
+                (Change::Kill, [Row::CrowdKill, Row::CrowdLost, Row::CrowdLapsed])
+            } else {
+                (Change::HandOver, [Row::HandOver, Row::HandOverLost, Row::HandOverLapsed])
+            };
+            let failover = crowd.failover(change).await?;
+            self.record(pause, Some(failover.milliseconds), &failover.details);
+            self.record(lost, Some(failover.lost as f64), "clients");
+            self.record(lapsed, Some(failover.lapsed as f64), "clients");
+            ensure!(failover.lost == 0, "{} live clients are lost", failover.lost);
             Ok(())
         })
         .await

@@ -33,7 +33,8 @@ impl Column {
         let mut cell = text::cell(&self.values(row));
         let base = atomix
             .filter(|atomix| atomix.system.name != self.system.name)
-            .and_then(|atomix| atomix.median(row));
+            .and_then(|atomix| atomix.median(row))
+            .filter(|base| *base > 0.0);
         if let (Some(own), Some(base)) = (self.median(row), base) {
             cell += &format!(", {:.2} ×", own / base);
         }

@@ -44,7 +44,9 @@ impl<'a> Round<'a> {
         for &row in Row::value_variants() {
             let measured = match row {
                 _ if !self.wants(row) => continue,
-                Row::Steady | Row::Snapshot | Row::CatchUp | Row::Crowd | Row::Members => continue,
+                Row::Steady | Row::Snapshot | Row::CatchUp | Row::Crowd | Row::HandOver | Row::Members => {
+                    continue;
+                }
                 Row::Kill | Row::Freeze | Row::Start | Row::Million => {
                     // These rows start clusters of their own.
                     drop(shared.take());
@@ -69,8 +71,10 @@ impl<'a> Round<'a> {
         let rounds = if row == Row::Million { self.options.million_rounds } else { self.options.rounds };
         let offered = match self.system.kind {
             Kind::Atomix => true,
-            Kind::Secure | Kind::Threads => row.is_plain_write() || matches!(row, Row::Read | Row::Crowd),
-            _ if matches!(row, Row::Set256 | Row::Members) => false,
+            Kind::Secure | Kind::Threads => {
+                row.is_plain_write() || matches!(row, Row::Read | Row::Crowd | Row::HandOver)
+            }
+            _ if matches!(row, Row::Set256 | Row::HandOver | Row::Members) => false,
             // The reads of its cache are not linearizable.
             Kind::Hiqlite => row.is_plain_write(),
             Kind::Floor => row.has_floor(),
@@ -180,7 +184,11 @@ impl<'a> Round<'a> {
             None => measured.to_string(),
         };
         self.record(row, Some(value), &details);
+        if row == Row::Young {
+            self.record(Row::YoungP99, Some(measured.figures.milliseconds(0.99)), "ms");
+        }
         if row == Row::Write256 {
+            self.record(Row::WarmP99, Some(measured.figures.milliseconds(0.99)), "ms");
             self.record(Row::ServersTime, Some(measured.cost.servers_micros), "µs");
             self.record(Row::MachineTime, Some(measured.cost.busy_micros), "µs");
             self.record(

@@ -29,6 +29,7 @@ pub(super) enum Row {
     Snapshot,
     CatchUp,
     Crowd,
+    HandOver,
     Members,
     // The rest are further figures of the rows above.
     #[value(skip)]
@@ -45,6 +46,18 @@ pub(super) enum Row {
     ColdStart,
     #[value(skip)]
     CrowdKill,
+    #[value(skip)]
+    CrowdLost,
+    #[value(skip)]
+    CrowdLapsed,
+    #[value(skip)]
+    HandOverLost,
+    #[value(skip)]
+    HandOverLapsed,
+    #[value(skip)]
+    YoungP99,
+    #[value(skip)]
+    WarmP99,
 }
 
 impl Row {
@@ -83,6 +96,11 @@ impl Row {
             Row::CatchUp => &format!("{paced}, while a new member catches up, p99.9 ms"),
             Row::Crowd => &format!("{crowd}, idle: processor time of all servers, ms/s"),
             Row::CrowdKill => &format!("{crowd}: leader killed, to the last client's next write, ms"),
+            Row::HandOver => &format!("{crowd}: planned hand-over, to the last client's next write, ms"),
+            Row::CrowdLost | Row::HandOverLost => "of those, clients without a session or an answer",
+            Row::CrowdLapsed | Row::HandOverLapsed => "of those, clients whose guard has lapsed",
+            Row::YoungP99 => "writes, 256 outstanding, in a young log, p99 ms",
+            Row::WarmP99 => "writes, 256 outstanding, p99 ms",
         };
         title.into()
     }
@@ -121,10 +139,12 @@ impl Row {
     /// Returns the rows that this row's measurement fills too.
     pub(super) fn further(self) -> &'static [Row] {
         match self {
-            Row::Write256 => &[Row::ServersTime, Row::MachineTime, Row::BusiestThread],
+            Row::Write256 => &[Row::WarmP99, Row::ServersTime, Row::MachineTime, Row::BusiestThread],
             Row::Members => &[Row::AtThreeMembers, Row::AtFiveMembers],
             Row::Million => &[Row::ColdStart],
-            Row::Crowd => &[Row::CrowdKill],
+            Row::Crowd => &[Row::CrowdKill, Row::CrowdLost, Row::CrowdLapsed],
+            Row::HandOver => &[Row::HandOverLost, Row::HandOverLapsed],
+            Row::Young => &[Row::YoungP99],
             _ => &[],
         }
     }
