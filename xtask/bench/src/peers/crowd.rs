@@ -30,8 +30,8 @@ pub(crate) struct Crowd<'a, 'b, C: Operator> {
 }
 
 impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
-    /// Starts clients, which are spread over the members. Without a `session_timeout`, each has its system's
-    /// default.
+    /// Starts clients, spread over the members that serve them. Without a `session_timeout`, each has its
+    /// system's default.
     pub(crate) async fn gather(
         cluster: &'a mut Cluster<'b>,
         clients: usize,
@@ -40,7 +40,10 @@ impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
         let files = clients as u64 + SPARE_FILES;
         let is_allowed = getrlimit(Resource::Nofile).current.is_none_or(|limit| limit >= files);
         ensure!(is_allowed, "{files} open files are needed; raise `ulimit -Hn`, or lower --crowd-clients");
-        let members = cluster.addresses();
+        let mut members = cluster.addresses();
+        if C::Holder::MOVES_TO_LEADER {
+            members = vec![members.remove(ready::<C>(cluster).await?)];
+        }
         let join = move |number: usize| {
             let mut members = members.clone();
             let first = number % members.len();

@@ -188,6 +188,8 @@ pub(crate) struct AtomixHolder<const IS_SECURE: bool> {
 }
 
 impl<const IS_SECURE: bool> Holder for AtomixHolder<IS_SECURE> {
+    const MOVES_TO_LEADER: bool = true;
+
     async fn join(members: Vec<String>, name: String, session_timeout: Option<Duration>) -> Result<Self> {
         let mut builder = builder(IS_SECURE);
         if let Some(timeout) = session_timeout {

@@ -104,6 +104,9 @@ pub(crate) trait Operator: Client {
 
 /// A client with its own connection and session. It holds a lock, and watches a key.
 pub(crate) trait Holder: Sized + Send + 'static {
+    /// Whether all clients end up at the leader, and learn of the other members there.
+    const MOVES_TO_LEADER: bool = false;
+
     /// Connects to the first member. The lock and the key have this name.
     fn join(
         members: Vec<String>,
