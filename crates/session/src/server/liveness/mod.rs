@@ -8,8 +8,9 @@ use atomix_protocol::{Index, LocalTime, Round, SessionId};
 /// Maximum number of contacts of one session that wait for different rounds. Further ones are merged into the latest,
 /// which delays their confirmation.
 const CONTACTS_WAITING: usize = 8;
-/// Each time so many sessions have returned to a new leader, all sessions get a full timeout again.
-const RECONNECT_BATCH: u32 = 100;
+/// Time for each returned session, by which a new leader may postpone the timeouts of the silent ones. So a
+/// few stragglers keep a dead client's lock only a little longer.
+const RETURN_CREDIT: Duration = Duration::from_millis(500);
 
 /// Decides when the leader proposes to expire a session, and which keep-alives are confirmed. Only a
 /// committed entry ends a session.
@@ -22,7 +23,8 @@ const RECONNECT_BATCH: u32 = 100;
 /// and takes a step with every heartbeat.
 ///
 /// After an election, all clients connect at once, and thousands of TLS handshakes can take longer than a
-/// session timeout. So the timeouts begin again each time 100 more sessions have returned.
+/// session timeout. So the timeouts begin again with each session that returns, but one return
+/// postpones them by at most 500 ms.
 #[derive(Debug)]
 pub struct Liveness {
     heartbeat: Duration,
@@ -34,9 +36,9 @@ pub struct Liveness {
     checks: BTreeSet<(LocalTime, SessionId)>,
     /// Sessions whose earliest unconfirmed keep-alive waits only for a round, by [`SessionContacts::round`].
     unconfirmed: BTreeSet<(Round, SessionId)>,
-    /// Number of sessions of earlier leaders that have had a contact with this one.
-    returned: u32,
-    /// When that number last reached a multiple of [`RECONNECT_BATCH`], on the clock without stalls.
+    /// Whether a session of an earlier leader has had a contact with this one.
+    has_returns: bool,
+    /// The time to which such returns have postponed the start of all timeouts, on the clock without stalls.
     extended_at: LocalTime,
 }
 
@@ -138,7 +140,7 @@ impl Liveness {
             sessions: BTreeMap::new(),
             checks: BTreeSet::new(),
             unconfirmed: BTreeSet::new(),
-            returned: 0,
+            has_returns: false,
             extended_at: LocalTime::ZERO,
         }
     }
@@ -146,6 +148,7 @@ impl Liveness {
     /// Begins a term as leader. Every session gets a full timeout from now.
     pub fn elected(&mut self, now: LocalTime, sessions: &mut dyn Iterator<Item = (SessionId, Duration)>) {
         self.deposed();
+        self.extended_at = now;
         self.clock = Some(StallFreeClock { last: now, stalled: Duration::ZERO });
         for (session, timeout) in sessions {
             self.opened(now, session, timeout);
@@ -173,7 +176,7 @@ impl Liveness {
             contacts: VecDeque::new(),
             withheld: None,
             // Openings of earlier leaders may be applied after the election, but before any contact counts.
-            is_awaited: self.returned == 0,
+            is_awaited: !self.has_returns,
         };
         self.sessions.insert(session, record);
         self.checks.insert((check, session));
@@ -221,10 +224,8 @@ impl Liveness {
             }
         });
         if has_returned {
-            self.returned += 1;
-            if self.returned.is_multiple_of(RECONNECT_BATCH) {
-                self.extended_at = now;
-            }
+            self.has_returns = true;
+            self.extended_at = now.min(self.extended_at + RETURN_CREDIT);
         }
     }
 
