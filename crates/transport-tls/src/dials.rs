@@ -5,104 +5,134 @@
 
 use std::collections::HashMap;
 use std::pin::pin;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
+use atomix_transport::report_busy;
 use parking_lot::Mutex;
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::timeout;
 
 use crate::listener::HANDSHAKES_PER_HOST;
 
 /// Maximum for one queue. Both queues of an address together stay within the share of a host.
 pub(crate) const DIALS: usize = HANDSHAKES_PER_HOST / 2;
+/// Time until a dial first checks whether other dials succeed. It is below a session's shortest timeout for a
+/// dial.
+const FIRST_CHECK: Duration = Duration::from_millis(200);
+/// Time between later checks. Thousands of dials may wait, so they must wake rarely.
+const LATER_CHECK: Duration = Duration::from_millis(500);
 
 /// Queues by address, and by whether the dial is anonymous. A server's gateways dial anonymously, and must not
 /// delay its links to other servers.
 #[derive(Default)]
 pub(crate) struct Dials(Mutex<HashMap<(String, bool), Weak<Queue>>>);
 
-struct Queue {
+pub(crate) struct Queue {
     free: Semaphore,
-    released: Notify,
+    /// Number of dials that have begun.
+    begun: AtomicU64,
+    /// Highest number of a dial that has succeeded. The first dial has the number 1.
+    succeeded: AtomicU64,
 }
 
-/// Permission for one dial, until it is dropped.
-pub(crate) struct Permit(Arc<Queue>);
-
 impl Dials {
-    /// Waits until a dial may begin. The newest one goes first, because the oldest is about to time out,
-    /// and its handshake would be wasted.
-    pub(crate) async fn admit(&self, address: &str, is_anonymous: bool) -> Permit {
-        let queue = self.queue((address.into(), is_anonymous));
-        loop {
-            let mut released = pin!(queue.released.notified());
-            released.as_mut().enable();
-            if let Ok(permit) = queue.free.try_acquire() {
-                permit.forget();
-                return Permit(queue.clone());
-            }
-            released.await;
-        }
-    }
-
-    fn queue(&self, key: (String, bool)) -> Arc<Queue> {
+    pub(crate) fn queue(&self, address: &str, is_anonymous: bool) -> Arc<Queue> {
+        let key = (address.into(), is_anonymous);
         let mut queues = self.0.lock();
         if let Some(queue) = queues.get(&key).and_then(Weak::upgrade) {
             return queue;
         }
         queues.retain(|_, queue| queue.strong_count() > 0);
-        let queue = Arc::new(Queue { free: Semaphore::new(DIALS), released: Notify::new() });
+        let queue = Arc::new(Queue { free: Semaphore::new(DIALS), begun: 0.into(), succeeded: 0.into() });
         queues.insert(key, Arc::downgrade(&queue));
         queue
     }
 }
 
-impl Drop for Permit {
-    fn drop(&mut self) {
-        self.0.free.add_permits(1);
-        self.0.released.notify_last();
+impl Queue {
+    /// Runs a dial when its turn has come.
+    pub(crate) async fn run<T, E>(
+        &self,
+        mut dial: impl Future<Output = Result<T, E>> + Unpin,
+    ) -> Result<T, E> {
+        let turn = self.turn().await;
+        let number = self.begun.fetch_add(1, Relaxed) + 1;
+        let dialed = loop {
+            if let Ok(dialed) = timeout(FIRST_CHECK, &mut dial).await {
+                break dialed;
+            }
+            // An address may stand for several servers. A dial that later ones have overtaken has probably
+            // met a frozen server, and such dials would soon fill all places.
+            if self.succeeded.load(Relaxed) > number {
+                drop(turn);
+                break dial.await;
+            }
+        };
+        dialed.inspect(|_| _ = self.succeeded.fetch_max(number, Relaxed))
+    }
+
+    /// Waits for a free place. While earlier dials succeed, the wait does not count towards the caller's
+    /// timeout.
+    async fn turn(&self) -> SemaphorePermit<'_> {
+        let mut turn = pin!(self.free.acquire());
+        let mut pause = FIRST_CHECK;
+        loop {
+            let before = self.succeeded.load(Relaxed);
+            let waited = timeout(pause, &mut turn).await;
+            if self.succeeded.load(Relaxed) > before {
+                report_busy(LATER_CHECK);
+            }
+            if let Ok(turn) = waited {
+                return turn.expect("the semaphore is never closed");
+            }
+            pause = LATER_CHECK;
+        }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::pin::Pin;
-    use std::task::{Context, Poll, Waker};
+    use std::future::{pending, ready};
+
+    use tokio::task::JoinSet;
+    use tokio::time::sleep;
 
     use super::*;
 
-    fn poll(dial: Pin<&mut impl Future<Output = Permit>>) -> Poll<Permit> {
-        dial.poll(&mut Context::from_waker(Waker::noop()))
+    const LONG: Duration = Duration::from_secs(60);
+
+    /// Begins dials that never end.
+    async fn freeze(queue: &Arc<Queue>, dials: usize) -> JoinSet<Result<(), ()>> {
+        let queues = std::iter::repeat_n(queue.clone(), dials);
+        let frozen = queues.map(|queue| async move { queue.run(pending()).await }).collect();
+        sleep(LATER_CHECK).await;
+        frozen
     }
 
-    fn fill(dials: &Dials, address: &str) -> Vec<Poll<Permit>> {
-        let permits = Vec::from_iter((0..DIALS).map(|_| poll(pin!(dials.admit(address, true)))));
-        assert!(permits.iter().all(Poll::is_ready));
-        permits
+    async fn has_room(queue: &Queue) -> bool {
+        timeout(LONG, queue.run(ready(Ok::<(), ()>(())))).await.is_ok()
     }
 
-    #[test]
-    fn the_newest_dial_goes_first_and_a_cancelled_one_passes_its_turn_on() {
+    #[tokio::test(start_paused = true)]
+    async fn a_frozen_server_behind_a_shared_address_does_not_hold_all_dials() {
+        let queue = Dials::default().queue("a", false);
+        let mut frozen = Vec::new();
+        for _ in 0..4 {
+            frozen.push(freeze(&queue, DIALS / 2).await);
+            assert!(has_room(&queue).await);
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_full_queue_delays_no_other_one_and_unused_ones_are_forgotten() {
         let dials = Dials::default();
-        let mut permits = fill(&dials, "a");
-        let [mut oldest, mut older, mut newest] =
-            ["a"; 3].map(|address| Box::pin(dials.admit(address, true)));
-        assert!(
-            [&mut oldest, &mut older, &mut newest].iter_mut().all(|dial| poll(dial.as_mut()).is_pending())
-        );
-        permits.pop();
-        drop(newest);
-        assert!(poll(oldest.as_mut()).is_pending());
-        assert!(poll(older.as_mut()).is_ready());
-        assert!(poll(oldest.as_mut()).is_ready());
-    }
-
-    #[test]
-    fn a_full_queue_delays_no_other_one_and_unused_ones_are_forgotten() {
-        let dials = Dials::default();
-        let _silent = fill(&dials, "a");
-        assert!(poll(pin!(dials.admit("a", false))).is_ready());
-        for address in ["b", "c", "d"] {
-            fill(&dials, address);
+        let _frozen = freeze(&dials.queue("a", true), DIALS).await;
+        assert!(!has_room(&dials.queue("a", true)).await);
+        for (address, is_anonymous) in [("a", false), ("b", true), ("c", true)] {
+            assert!(has_room(&dials.queue(address, is_anonymous)).await);
         }
         assert_eq!(dials.0.lock().len(), 2);
     }

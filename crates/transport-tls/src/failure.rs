@@ -50,7 +50,8 @@ causes! {
     NO_CERTIFICATE "no_certificate" "{} is missing" "Give each client of the message bus a certificate";
     NO_TLS "no_tls" "the other end speaks no TLS" "Check the address, and set up TLS on both ends or on neither";
     TIMEOUT "timeout" "the handshake timed out" "Check the network and the load of both ends";
-    BUSY "busy" "the listener has too many unfinished handshakes" "Retry, and look for programs that connect and stay silent";
+    BUSY "busy" "the listener has too many unfinished handshakes"
+        "Retry. Unless many clients connect at once, look for programs that connect and stay silent";
     CLOSED "closed" "the connection ended during the handshake" "See the log of the other end";
     PROTOCOL "protocol" "the TLS protocol was violated" "Check that both ends are Atomix programs";
 }

@@ -7,8 +7,9 @@
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
+use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use atomix_protocol::GroupId;
@@ -18,7 +19,8 @@ use atomix_transport::Connection;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use tokio::time::Instant;
+use tokio::task::coop::unconstrained;
+use tokio::time::{Instant, timeout};
 
 use crate::certificate::{Holder, SCHEME};
 use crate::credentials::Store;
@@ -74,6 +76,12 @@ impl Handshake {
 
     pub(crate) async fn accept(&mut self, store: Arc<Store>) -> Result<rustls::Connection, Failure> {
         let first = self.next().await?;
+        // A dialer that has given up during its wait is not worth a signature.
+        let mut further = Vec::new();
+        if at_once(self.inner.receiver.receive(&mut further)).transpose()? == Some(false) {
+            return Err(Cause::CLOSED.with(""));
+        }
+        self.received.extend(further);
         let endpoint = self.endpoint;
         let tls = self.workers.run(move || store.refresh().accept(endpoint)).await?;
         let mut tls = self.exchange(tls, first).await?;
@@ -101,10 +109,16 @@ impl Handshake {
                 Frame::Refusal(Refusal { reason: RefusalReason::Version, detail: detail.into() })
                     .encode(GroupId::DEFAULT)
             }
-            cause => [&[NOTICE], cause.label.as_bytes()].concat().into(),
+            cause => notice(cause),
         };
-        let _ =
-            self.inner.sender.send(&mut vec![frame]).as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        at_once(self.inner.sender.send(&mut vec![frame]));
+    }
+
+    /// Tells a dialer that the listener has no room.
+    pub(crate) async fn turn_away(mut self) {
+        let _ = timeout(FIRST_FRAME_STALL, self.inner.sender.send(&mut vec![notice(Cause::BUSY)])).await;
+        // A close with unread bytes resets the connection, which may lose the notice.
+        at_once(self.next());
     }
 
     async fn exchange(
@@ -155,6 +169,18 @@ impl Handshake {
             }
             _ => Ok(frame),
         }
+    }
+}
+
+fn notice(cause: Cause) -> Bytes {
+    [&[NOTICE], cause.label.as_bytes()].concat().into()
+}
+
+/// Returns the output of a future, if it needs no wait.
+pub(crate) fn at_once<T>(future: impl Future<Output = T>) -> Option<T> {
+    match pin!(unconstrained(future)).poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(output) => Some(output),
+        Poll::Pending => None,
     }
 }
 

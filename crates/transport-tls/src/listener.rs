@@ -2,6 +2,9 @@
 //!
 //! A host with more than its share of handshakes loses its stalled ones. Handshakes that make progress are
 //! never dropped, because all clients of one host connect at once when a leader fails.
+//!
+//! Connections that have waited too long for a handshake are told to come back later. Otherwise the listener
+//! would spend all its time on dialers that are about to give up, and no handshake would finish.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
@@ -14,18 +17,25 @@ use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, TransportError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
+use tokio::task::coop::consume_budget;
 use tokio::task::{Id, JoinHandle, JoinSet};
-use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
+use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
 
 use crate::certificate::host;
 use crate::failure::{Cause, FailureLog};
-use crate::handshake::{FIRST_FRAME_STALL, HANDSHAKE_TIMEOUT, Handshake, LATER_FRAME_STALL, Waiting};
+use crate::handshake::{
+    FIRST_FRAME_STALL, HANDSHAKE_TIMEOUT, Handshake, LATER_FRAME_STALL, Waiting, at_once,
+};
 use crate::transport::TlsTransport;
 use crate::workers::Workers;
 
 /// Maximum number of handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner
 /// listener.
 pub(crate) const HANDSHAKES: usize = 256;
+/// Time for which connections may wait in the inner listener without a break, before all of them are refused.
+pub(crate) const BACKLOG_WAIT: Duration = Duration::from_millis(500);
+/// Maximum number of those refusals at once. Each needs a file descriptor.
+const REFUSALS: usize = 64;
 /// Maximum number of stalled handshakes of one host.
 pub(crate) const HANDSHAKES_PER_HOST: usize = 128;
 /// A host that used up the long wait gets only the short one for this time. Otherwise it could keep the
@@ -121,6 +131,34 @@ async fn refresh(transport: &TlsTransport) {
     }
 }
 
+/// The connections that wait in the inner listener.
+struct Backlog {
+    inner: Box<dyn Listener>,
+    /// Since when connections may have waited.
+    since: Option<Instant>,
+}
+
+impl Backlog {
+    /// Returns the next connection. Without room for its handshake, it first waits until the backlog is too
+    /// old. Cancel-safe.
+    async fn next(&mut self, has_room: bool) -> Accepted {
+        loop {
+            if !has_room {
+                sleep_until(*self.since.get_or_insert_with(Instant::now) + BACKLOG_WAIT).await;
+            }
+            // Tokio's budget would make a full backlog seem empty, so it is used up separately.
+            consume_budget().await;
+            if let Some(accepted) = at_once(self.inner.accept()) {
+                return accepted;
+            }
+            self.since = None;
+            if has_room {
+                return self.inner.accept().await;
+            }
+        }
+    }
+}
+
 struct Pending {
     host: String,
     waiting: Waiting,
@@ -128,28 +166,37 @@ struct Pending {
 }
 
 async fn serve(
-    mut inner: Box<dyn Listener>,
+    inner: Box<dyn Listener>,
     transport: &TlsTransport,
     ready: &mpsc::Sender<Accepted>,
 ) -> TransportError {
     // Not the workers of `transport`: a server's own dials must not wait behind its clients.
     let workers = Workers::default();
     let mut tasks = JoinSet::new();
+    let mut refusals = JoinSet::new();
     let mut pending = HashMap::new();
     let mut distrusted = HashMap::new();
     let mut sweep = interval(SWEEP);
     sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut backlog = Backlog { inner, since: None };
     loop {
+        let has_room = tasks.len() < HANDSHAKES;
         tokio::select! {
             Some(ended) = tasks.join_next_with_id() => {
                 pending.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
             }
+            Some(_) = refusals.join_next() => {}
             _ = sweep.tick(), if pending.len() > HANDSHAKES_PER_HOST => evict(&mut pending, &mut distrusted),
-            accepted = inner.accept(), if tasks.len() < HANDSHAKES => {
+            accepted = backlog.next(has_room), if has_room || refusals.len() < REFUSALS => {
                 let handshake = match accepted {
                     Ok(connection) => Handshake::new(connection, transport.endpoint, workers.clone()),
                     Err(error) => return error,
                 };
+                if !has_room {
+                    transport.failures.record(&handshake.inner.remote, &Cause::BUSY.with(""));
+                    refusals.spawn(handshake.turn_away());
+                    continue;
+                }
                 let host = host(&handshake.inner.remote).into();
                 let entry = Pending { host, waiting: handshake.waiting.clone(), evicted: Arc::default() };
                 let task = tasks.spawn(admit(handshake, transport.clone(), entry.evicted.clone(), ready.clone()));

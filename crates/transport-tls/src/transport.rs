@@ -1,12 +1,14 @@
 //! Connects and listens with TLS.
 
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::pin::pin;
 use std::sync::Arc;
-use std::time::SystemTime;
+use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use atomix_transport::{Connection, Listener, Transport, TransportError};
-use tokio::time::timeout;
+use atomix_transport::{Connection, Listener, Transport, TransportError, report_busy};
+use tokio::time::{sleep, timeout};
 
 use crate::certificate::host;
 use crate::credentials::Store;
@@ -14,7 +16,7 @@ use crate::dials::Dials;
 use crate::failure::{Cause, Failure, FailureLog};
 use crate::files::{TlsError, TlsFiles};
 use crate::handshake::{HANDSHAKE_TIMEOUT, Handshake, expected_name};
-use crate::listener::TlsListener;
+use crate::listener::{BACKLOG_WAIT, TlsListener};
 use crate::verifier::Endpoint;
 use crate::workers::Workers;
 
@@ -24,6 +26,7 @@ use crate::workers::Workers;
 /// Each new connection uses the current content of the files. If that can't be used, the previous content
 /// stays in use. An established connection goes on until the other end's certificate expires. Clones share
 /// their certificates. Together they dial at most 64 handshakes to one address at once. Further ones wait.
+/// If an overloaded listener refuses a dial, the transport retries twice, after random pauses.
 ///
 /// ```
 /// # #[cfg(feature = "issue")]
@@ -122,6 +125,44 @@ impl TlsTransport {
     pub fn cluster(&self) -> Option<String> {
         self.store.current().verifier.cluster.clone()
     }
+
+    /// Opens one connection to `target`, whose certificate must name `host`.
+    async fn dial(&self, target: &str, host: &str) -> Result<Connection, DialError> {
+        let TlsTransport { endpoint, is_anonymous, .. } = *self;
+        let name = expected_name(endpoint, host)?;
+        // The first flight is ready before the connection exists, because a busy listener drops silent
+        // connections.
+        let store = self.store.clone();
+        let tls = self.workers.run(move || store.refresh().dial(endpoint, name, is_anonymous)).await?;
+        let mut handshake = Handshake::new(self.inner.connect(target).await?, endpoint, self.workers.clone());
+        let dialed = timeout(HANDSHAKE_TIMEOUT, handshake.dial(tls)).await;
+        match dialed.unwrap_or_else(|_| Err(Cause::TIMEOUT.with(""))) {
+            Ok(tls) => Ok(handshake.finish(tls, &self.store)),
+            Err(failure) => {
+                if failure.cause != Cause::NO_TLS {
+                    handshake.refuse(&failure);
+                }
+                Err(failure.into())
+            }
+        }
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+enum DialError {
+    Inner(#[from] TransportError),
+    Handshake(#[from] Failure),
+}
+
+/// Mean pauses before the retries at a listener that has no room. They are few, because another server may
+/// have room.
+const BUSY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(1)];
+
+/// Changes a pause by up to half. A listener refuses many dials at once, and they must not return together.
+fn with_jitter(pause: Duration) -> Duration {
+    let per_mille = 500 + RandomState::new().hash_one(()) % 1_000;
+    pause * per_mille as u32 / 1_000
 }
 
 /// Stands between a resolved address and the name that it was found for.
@@ -130,36 +171,28 @@ const NAMED: &str = " as ";
 #[async_trait]
 impl Transport for TlsTransport {
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
-        let failed = |failure: Failure| {
-            self.failures.record(address, &failure);
-            TransportError::Unreachable { address: address.into(), reason: failure.to_string() }
-        };
-        let store = self.store.clone();
-        let endpoint = self.endpoint;
         let (target, named) = address.split_once(NAMED).unwrap_or((address, address));
-        let name = expected_name(endpoint, host(named)).map_err(failed)?;
-        let _permit = self.dials.admit(target, self.is_anonymous).await;
-        // The first flight is ready before the connection exists, because a busy listener drops silent
-        // connections.
-        let is_anonymous = self.is_anonymous;
-        let tls = self
-            .workers
-            .run(move || store.refresh().dial(endpoint, name, is_anonymous))
-            .await
-            .map_err(failed)?;
-        let mut handshake = Handshake::new(self.inner.connect(target).await?, endpoint, self.workers.clone());
-        match timeout(HANDSHAKE_TIMEOUT, handshake.dial(tls))
-            .await
-            .unwrap_or_else(|_| Err(Cause::TIMEOUT.with("")))
-        {
-            Ok(tls) => Ok(handshake.finish(tls, &self.store)),
-            Err(failure) => {
-                if failure.cause != Cause::NO_TLS {
-                    handshake.refuse(&failure);
-                }
-                Err(failed(failure))
+        let dial = pin!(async {
+            let mut pauses = BUSY_PAUSES.into_iter();
+            loop {
+                let failure = match self.dial(target, host(named)).await {
+                    Ok(connection) => return Ok(connection),
+                    Err(DialError::Inner(error)) => return Err(error),
+                    Err(DialError::Handshake(failure)) => failure,
+                };
+                let Some(pause) = pauses.next().filter(|_| failure.cause == Cause::BUSY) else {
+                    self.failures.record(address, &failure);
+                    return Err(TransportError::Unreachable {
+                        address: address.into(),
+                        reason: failure.to_string(),
+                    });
+                };
+                let pause = with_jitter(pause);
+                report_busy(pause + BACKLOG_WAIT);
+                sleep(pause).await;
             }
-        }
+        });
+        self.dials.queue(target, self.is_anonymous).run(dial).await
     }
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {

@@ -15,6 +15,7 @@
 #![forbid(unsafe_code)]
 
 mod allowance;
+mod busy;
 mod delegated;
 mod error;
 mod inbox;
@@ -25,6 +26,7 @@ mod transport;
 mod waiting;
 
 pub use allowance::Allowance;
+pub use busy::report_busy;
 pub use delegated::DelegatedWrites;
 pub use error::TransportError;
 pub use links::{LinkEvent, LinkLimits, Links};

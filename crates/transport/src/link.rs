@@ -8,11 +8,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 use tokio::sync::oneshot::error::TryRecvError;
+use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio::task::coop::unconstrained;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::inbox::{Inbox, Report};
 use crate::{FrameReceiver, FrameSender, TransportError};
@@ -44,7 +44,10 @@ pub(crate) struct Link {
 }
 
 pub(crate) enum Outgoing {
-    Dialing,
+    /// Holds the end of the latest wait that the transport has reported.
+    Dialing(watch::Receiver<Option<Instant>>),
+    /// Stands in while the sender is being moved.
+    Taken,
     Idle(Box<dyn FrameSender>),
     /// A task finishes a write that the connection could not take at once, and then returns the sender.
     Sending(oneshot::Receiver<Sent>, Task),
@@ -200,7 +203,7 @@ async fn send(mut sender: Box<dyn FrameSender>, mut frames: Vec<Bytes>) -> Sent 
 /// Sends the remaining frames, then keeps reading until the other end has closed too. If a socket is closed
 /// while it holds unread bytes, the system resets the connection, and the last frames may be lost.
 pub(crate) async fn finish(mut link: Link) {
-    let outgoing = mem::replace(&mut link.outgoing, Outgoing::Dialing);
+    let outgoing = mem::replace(&mut link.outgoing, Outgoing::Taken);
     let Some(mut sender) = free_sender(outgoing).await else { return };
     if !link.queue.is_empty() && sender.send(&mut link.queue).await.is_err() {
         return;
@@ -212,7 +215,7 @@ pub(crate) async fn finish(mut link: Link) {
 /// Waits for the end of the write that is in progress. Returns the sender, unless the connection is lost.
 async fn free_sender(outgoing: Outgoing) -> Option<Box<dyn FrameSender>> {
     let sent = match outgoing {
-        Outgoing::Dialing => return None,
+        Outgoing::Dialing(_) | Outgoing::Taken => return None,
         Outgoing::Idle(sender) => return Some(sender),
         Outgoing::Sending(result, _task) => result.await.ok()?,
         Outgoing::Delegated(attempt) => match attempt.await.ok()? {

@@ -15,13 +15,13 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 
 use crate::allowance::Allowances;
 use crate::inbox::{Inbox, Notice, Queue, Report};
 use crate::link::{Link, Outgoing, Task, finish, read};
 use crate::waiting::Waiting;
-use crate::{Connection, DelegatedWrites, Listener, Transport, TransportError};
+use crate::{Connection, DelegatedWrites, Listener, Transport, TransportError, busy};
 
 /// Accepted connections that may wait for the event loop. When there are more, the listener pauses.
 const ACCEPTED: usize = 128;
@@ -42,7 +42,7 @@ const OWN_FRAMES: usize = 4;
 /// Limits of [`Links`].
 #[derive(Clone, Debug)]
 pub struct LinkLimits {
-    /// Timeout of a connection attempt.
+    /// Timeout of a connection attempt. It begins again with each [`report_busy`](crate::report_busy).
     pub connect_timeout: Duration,
     /// How long a closed link may still take to deliver its last frames.
     pub linger: Duration,
@@ -215,15 +215,28 @@ impl Links {
         let reporter = inbox.clone();
         let address = address.to_owned();
         let connect_timeout = self.limits.connect_timeout;
+        let (reports, busy_until) = watch::channel(None);
         let task = Task::spawn(async move {
-            let connected = match timeout(connect_timeout, transport.connect(&address)).await {
-                Ok(connected) => connected,
-                Err(_) => Err(TransportError::Unreachable { address, reason: "timed out".into() }),
+            let connected = match busy::within(connect_timeout, reports, transport.connect(&address)).await {
+                Some(connected) => connected,
+                None => Err(TransportError::Unreachable { address, reason: "timed out".into() }),
             };
             reporter.post(connected.map_or_else(Report::Ended, Report::Connected)).await;
         });
         self.remove(link);
-        self.links.insert(link, Link::new(None, inbox, Outgoing::Dialing, task));
+        self.links.insert(link, Link::new(None, inbox, Outgoing::Dialing(busy_until), task));
+    }
+
+    /// Returns the dials for which the transport has called [`report_busy`](crate::report_busy) since the last
+    /// call, each with the rest of its wait.
+    #[doc(hidden)]
+    pub fn busy_dials(&mut self) -> impl Iterator<Item = (u64, Duration)> {
+        self.links.iter_mut().filter_map(|(link, entry)| {
+            let Outgoing::Dialing(reports) = &mut entry.outgoing else { return None };
+            let report = reports.borrow_and_update();
+            let until = report.filter(|_| report.has_changed())?;
+            Some((*link, until.saturating_duration_since(Instant::now())))
+        })
     }
 
     /// Gives an accepted connection its number. The number must be new.
@@ -416,7 +429,7 @@ impl Links {
         if let Err(error) = entry.collect_delegated(self.waiting.limit.is_some()) {
             return self.lost(link, error);
         }
-        match mem::replace(&mut entry.outgoing, Outgoing::Dialing) {
+        match mem::replace(&mut entry.outgoing, Outgoing::Taken) {
             Outgoing::Idle(sender) if !entry.queue.is_empty() => {
                 self.counters.sent += entry.queued as u64;
                 let write = entry.begin(sender);
