@@ -179,7 +179,7 @@ impl Leader {
         self.applied(node, Index(u64::MAX));
         node.accounts.pending_memory = PendingMemory::default();
         let mut waited = !self.opening.is_empty() || !self.held.is_empty();
-        let response = node.not_leader();
+        let response = node.referral_to_successor();
         for (session, attachment) in self.attachments {
             let info = if node.is_lent() { None } else { node.table.session(session) };
             let applied = info.map_or(attachment.logged, |info| info.last_sequence);

@@ -307,6 +307,22 @@ impl Node {
         ClientResponse::NotLeader { leader: self.leader_address(), term }
     }
 
+    /// As [`Node::not_leader`], for the clients of a leader that steps down. In a hand-over, it names the
+    /// candidate that has this server's vote. Otherwise most clients would connect twice to find that one.
+    pub(crate) fn referral_to_successor(&self) -> ClientResponse {
+        if let Some(raft) =
+            self.raft.as_ref().filter(|raft| raft.began_by_transfer() && raft.leader().is_none())
+            && let Some(successor) =
+                raft.hard_state().voted_for.and_then(|vote| raft.configuration().member(vote))
+        {
+            return ClientResponse::NotLeader {
+                leader: Some(successor.client_address.clone()),
+                term: raft.term(),
+            };
+        }
+        self.not_leader()
+    }
+
     /// Returns the index of a configuration that is committed, but whose removed servers this leader has not
     /// noted yet. Until then no change starts. Otherwise a removed server could be added a second time, and
     /// keep its earlier id.

@@ -97,8 +97,8 @@ impl Core {
     pub(super) fn on_closed(&mut self, now: LocalTime, link: LinkId) {
         match self.role_of(link) {
             Some(LinkRole::Main) => {
-                if let Some(leader) = self.link.as_ref().filter(|link| link.confirmed && link.relays == 0) {
-                    self.router.lose_leader(&leader.to, self.timeout / 4);
+                if let Some(leader) = self.link.as_ref().filter(|link| link.leads_directly()) {
+                    self.router.lose_leader(&leader.to, self.crowd_timeout());
                 }
                 let next = self.router.failed(now);
                 self.count_closing();

@@ -81,6 +81,11 @@ impl Link {
         self.stage == LinkStage::Bound
     }
 
+    /// Returns whether the link has reached a leader without a relay.
+    pub(super) fn leads_directly(&self) -> bool {
+        self.confirmed && self.relays == 0
+    }
+
     /// Notes that a request was sent that needs an answer.
     pub(super) fn asked(&mut self, now: LocalTime) {
         self.silent_since.get_or_insert(now);

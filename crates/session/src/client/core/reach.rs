@@ -76,8 +76,8 @@ impl Reach {
         self.leader = leader.cloned();
     }
 
-    /// Notes that a relay has led to no leader. The leader's address gets another attempt of its own.
-    pub(super) fn relay_failed(&mut self) {
+    /// Gives the leader's address another attempt of its own, for example after a relay has led to no leader.
+    pub(super) fn retry_leader(&mut self) {
         if let Some(attempt @ Attempt::Unreachable) =
             self.leader.as_ref().and_then(|at| self.attempts.get_mut(at))
         {

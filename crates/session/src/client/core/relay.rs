@@ -49,8 +49,12 @@ impl Core {
 
     /// The server at the main link does not lead. The client asks it for a relay, or dials another one.
     pub(super) fn on_not_leader(&mut self, now: LocalTime, leader: Option<Address>) {
+        let crowd_timeout = self.crowd_timeout();
         let Some(link) = &mut self.link else { return };
-        self.router.reach.heard_of(leader.as_ref());
+        if link.leads_directly() {
+            self.router.leave_leader(&link.to);
+        }
+        self.router.heard_of(leader.as_ref(), crowd_timeout);
         // If the leader's address has led to this server, it means something else in this client's network.
         let is_misled = link.relays == 0 && leader.as_ref() == Some(&link.to);
         let needs_relay = is_misled || self.router.needs_relay(leader.as_ref());
@@ -102,7 +106,7 @@ impl Core {
         if !link.has_answered {
             self.router.reach.unanswered(&link.to, link.give_up <= now);
         } else if link.relays > 0 && !link.confirmed {
-            self.router.reach.relay_failed();
+            self.router.reach.retry_leader();
         }
         self.side_links.next_at = self.side_links.next_at.min(now + SEARCH_PAUSE);
     }

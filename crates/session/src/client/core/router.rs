@@ -55,6 +55,8 @@ pub(super) struct Router {
     slowest: Duration,
     /// The leader whose closed link has started this search.
     lost_leader: Option<Address>,
+    /// The leader that the client has left, until a server names another one.
+    left_leader: Option<Address>,
     /// Servers that have reported another cluster since then, in their last answer.
     foreign: BTreeSet<Address>,
     /// Cluster of the last server that has accepted the client.
@@ -82,6 +84,7 @@ impl Router {
             failures: 0,
             slowest: Duration::ZERO,
             lost_leader: None,
+            left_leader: None,
             foreign: BTreeSet::new(),
             cluster: None,
             reach: Reach::default(),
@@ -208,16 +211,34 @@ impl Router {
         self.avoided = Some((server, self.in_turn()));
     }
 
-    /// Notes that the link to the leader has closed. That server has most likely ended, so the search begins at
-    /// any other one. Those are about to be busy, and get `adaptive_timeout` from the start.
-    pub(super) fn lose_leader(&mut self, leader: &Address, adaptive_timeout: Duration) {
-        let others = self.reported.saturating_sub(1) as u64;
-        if let Some(place) = self.reported().iter().position(|server| server == leader)
-            && let Some(step) = self.random.next_u64().checked_rem(others)
+    /// Notes that the link to the leader has closed. That server has most likely ended, and the first other
+    /// voter then campaigns first. So the search begins there, with `crowd_timeout` for each step.
+    pub(super) fn lose_leader(&mut self, leader: &Address, crowd_timeout: Duration) {
+        if self.reported().contains(leader)
+            && let Some(successor) = self.reported().iter().position(|server| server != leader)
         {
-            self.turn = (place + 1 + step as usize) % self.reported;
+            self.turn = successor;
             self.lost_leader = Some(leader.clone());
-            self.waited(adaptive_timeout / TIMEOUT_FACTOR);
+            self.waited(crowd_timeout / TIMEOUT_FACTOR);
+        }
+    }
+
+    /// Notes that the leader has fallen silent or stepped down. Other servers may be gone too, so timeouts stay
+    /// short until a server names a successor.
+    pub(super) fn leave_leader(&mut self, leader: &Address) {
+        self.left_leader = Some(leader.clone()).filter(|leader| self.reported().contains(leader));
+    }
+
+    /// Notes the leader that a server has named. All clients hurry to a new leader, so it gets an attempt with
+    /// `crowd_timeout`, even if a shorter one has failed. A relay would only add to its load.
+    pub(super) fn heard_of(&mut self, leader: Option<&Address>, crowd_timeout: Duration) {
+        self.reach.heard_of(leader);
+        if let Some(leader) = leader
+            && self.left_leader.take_if(|left| left != leader).is_some()
+        {
+            self.avoided.take_if(|(avoided, _)| avoided == leader);
+            self.reach.retry_leader();
+            self.waited(crowd_timeout / TIMEOUT_FACTOR);
         }
     }
 
@@ -227,6 +248,7 @@ impl Router {
         self.failures = 0;
         self.slowest = Duration::ZERO;
         self.lost_leader = None;
+        self.left_leader = None;
         self.free_hint = true;
         self.foreign.clear();
     }
@@ -369,15 +391,13 @@ mod tests {
     }
 
     #[test]
-    fn the_search_begins_at_any_server_but_the_lost_leader() {
+    fn the_search_begins_at_the_voter_that_campaigns_first() {
         let mut router = router();
         router.learn(Servers { configuration: Index(1), addresses: router.servers().to_vec() });
-        let mut first = BTreeSet::new();
-        for _ in 0..50 {
-            router.lose_leader(&"b".into(), 4 * ATTEMPT_TIMEOUT);
-            first.extend(router.pick());
+        for (lost, successor) in [("a", "b"), ("c", "a"), ("b", "a")] {
+            router.lose_leader(&lost.into(), 4 * ATTEMPT_TIMEOUT);
+            assert_eq!(router.pick(), Some(successor.into()));
         }
-        assert_eq!(first, ["a", "c"].map(Address::from).into());
         assert_eq!(
             ["a", "b"].map(|server| router.dial_timeout(&server.into())),
             [4 * ATTEMPT_TIMEOUT, ATTEMPT_TIMEOUT]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_protocol::LocalTime;
+use atomix_protocol::{LinkId, LocalTime};
 
 use super::Core;
 use super::connection::LinkRole;
@@ -48,6 +48,21 @@ impl Core {
         }
     }
 
+    /// Returns the time that a new leader gets for each step, because all clients connect to it at once.
+    pub(super) fn crowd_timeout(&self) -> Duration {
+        self.timeout / 4
+    }
+
+    /// Keeps a dial that must `wait` for its turn at a live server. If the dial fails later, that server is
+    /// still not unreachable, so the client asks for no relay to it.
+    #[doc(hidden)]
+    pub fn note_busy_dial(&mut self, now: LocalTime, id: LinkId, wait: Duration) {
+        let Some(link) = self.link.as_mut().filter(|link| link.id == id) else { return };
+        self.router.waited(now.since(link.dialed));
+        link.has_answered = true;
+        link.give_up = now + wait + self.router.attempt_timeout().min(self.options.connect_timeout);
+    }
+
     pub(super) fn handshake_deadline(&self, now: LocalTime, role: LinkRole) -> LocalTime {
         let timeout = match role {
             LinkRole::Main => self.router.attempt_timeout().min(self.options.handshake_timeout),
@@ -82,7 +97,7 @@ impl Core {
 
     fn give_up_main_link(&mut self, now: LocalTime) {
         let Some(link) = &mut self.link else { return };
-        let latest = link.dialed + self.options.handshake_timeout;
+        let latest = link.dialed.max(link.greeted) + self.options.handshake_timeout;
         if link.is_bound() {
             self.unresponsive_links = self.unresponsive_links.saturating_add(1);
         } else if now.since(link.give_up) > OWN_DELAY && now < latest {
@@ -92,6 +107,9 @@ impl Core {
         } else if link.stage != LinkStage::Dialing {
             // A machine that is gone accepts no connection, and says nothing about the load of the others.
             self.router.waited(now.since(link.dialed));
+        }
+        if link.leads_directly() {
+            self.router.leave_leader(&link.to);
         }
         self.router.avoid(link.to.clone());
         self.leave(now, LinkRole::Main);
