@@ -12,15 +12,11 @@
 //! A call that requests something leaves nothing behind when it is dropped. If its grant is already on the
 //! way, the grant is given back.
 
-mod client;
-mod state;
-mod wire;
-
-pub use self::client::hold::{Hold, Loss, Lost, WeakHold};
-pub use self::client::pending::{Pending, Queued};
-pub use self::client::requests::{Denied, Granting, Requests};
+pub use crate::client::grant::hold::{Hold, Loss, Lost, WeakHold};
+pub use crate::client::grant::pending::{Pending, Queued};
+pub use crate::client::grant::requests::{Denied, Granting, Requests};
 #[doc(hidden)]
-pub use self::client::running::run_while_valid;
-pub use self::state::capacity::{Capacity, Exclusive, Permits};
-pub use self::state::grants::Grants;
-pub use self::wire::{GrantEvent, Refusal, Verdict, Wait};
+pub use crate::client::grant::running::run_while_valid;
+pub use crate::state::grant::capacity::{Capacity, Exclusive, Permits};
+pub use crate::state::grant::grants::Grants;
+pub use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};

@@ -91,8 +91,9 @@
 //! | store a program's values | [`Opaque`], [`ordered`] | [`encoding`] |
 //! | manage resources and rights | | [`management`], [`permissions`], [`revocation`] |
 
-// `state` and `registry` run on servers, and `client` runs on clients. A feature with two sides, such as
-// `grant`, has the same names inside its folder. Both sides use `encoding` and the files at the root.
+// `client` runs on clients, and `server` runs on servers. Neither imports the other, which `cargo xtask layers`
+// checks. Both use `state`, `wire` and `encoding`. A feature such as `fencing` has the same name in each folder
+// that has a part of it. The files beside this one only describe a feature, and re-export its public items.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
@@ -100,38 +101,25 @@
 // The code that `#[resource]` writes in the tests of this crate names it so.
 extern crate self as atomix_resource;
 
-mod audit_log;
-mod call_error;
 mod client;
 #[doc(hidden)]
 pub mod delegation;
-mod docs;
 pub mod encoding;
 mod error;
 pub mod fencing;
-#[doc(hidden)]
-pub mod generated;
 pub mod grant;
 mod legacy;
-mod opaque;
-mod own_writes;
-mod path;
 pub mod permissions;
 pub mod prelude;
 #[doc(hidden)]
 pub mod receipts;
-mod registry;
-mod request;
 pub mod revocation;
-#[doc(hidden)]
-pub mod shortage;
+mod server;
 mod state;
 pub mod transaction;
-mod ttl;
 #[doc(hidden)]
 pub mod turns;
-mod unwritten;
-mod version;
+mod wire;
 
 #[cfg(test)]
 mod tests;
@@ -156,10 +144,10 @@ pub use atomix_session::{
 pub use bytes::Bytes;
 pub use imbl::{OrdMap, OrdSet, Vector};
 
-pub use crate::call_error::CallError;
 pub use crate::client::call::Call;
 pub use crate::client::configuration::{open_checked, open_configured};
-pub use crate::client::current_or_legacy::CurrentOrLegacy;
+#[doc(hidden)]
+pub use crate::client::generated;
 pub use crate::client::handle::{Handle, ResourceHandle, open};
 pub use crate::client::joinable::Joinable;
 pub use crate::client::opening::Opening;
@@ -171,24 +159,25 @@ pub use crate::client::value_watch::{ValueWatch, WatchEvent};
 pub use crate::client::view::{Content, Fact, View, ViewChange, ViewChanges};
 pub use crate::client::{management, stream};
 pub use crate::encoding::Encoding;
+pub use crate::encoding::opaque::Opaque;
 pub use crate::error::ResourceError;
+pub use crate::error::call::CallError;
+#[doc(hidden)]
+pub use crate::error::shortage;
+#[doc(hidden)]
+pub use crate::error::shortage::is_shortage;
+pub use crate::legacy::kinds::CurrentOrLegacy;
 #[expect(deprecated, reason = "programs of earlier releases use these names")]
-pub use crate::legacy::{Following, News, Renewed, Replaced};
-pub use crate::opaque::Opaque;
+pub use crate::legacy::names::{Following, News, Renewed, Replaced};
+pub use crate::server::registry::Registry;
+pub use crate::server::registry::local::SharedState;
 #[doc(hidden)]
-pub use crate::own_writes::footprint;
-pub use crate::path::is_valid_path;
+pub use crate::server::registry::releases::RELEASES;
 #[doc(hidden)]
-pub use crate::path::{full_path, is_below};
-pub use crate::registry::Registry;
-pub use crate::registry::local::SharedState;
-#[doc(hidden)]
-pub use crate::registry::releases::RELEASES;
-#[doc(hidden)]
-pub use crate::registry::snapshot::{StoredResource, stored_resources, stored_resources_with_ids};
-#[doc(hidden)]
-pub use crate::shortage::is_shortage;
+pub use crate::server::registry::snapshot::{StoredResource, stored_resources, stored_resources_with_ids};
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
+#[doc(hidden)]
+pub use crate::state::footprint;
 #[doc(hidden)]
 pub use crate::state::hooks::Hooks;
 #[doc(hidden)]
@@ -201,5 +190,8 @@ pub use crate::state::size::{Measure, SizeChange, StateSize, decode_as};
 pub use crate::state::stored::{Stored, StoredList};
 pub use crate::state::{operation, ordered, parts};
 pub use crate::transaction::{Transaction, TransactionError};
-pub use crate::ttl::{Lifetime, Ttl};
-pub use crate::version::{Version, Versioned};
+pub use crate::wire::path::is_valid_path;
+#[doc(hidden)]
+pub use crate::wire::path::{full_path, is_below};
+pub use crate::wire::ttl::{Lifetime, Ttl};
+pub use crate::wire::version::{Version, Versioned};

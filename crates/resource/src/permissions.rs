@@ -18,14 +18,9 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod handle;
-pub mod op;
-mod state;
-#[cfg(test)]
-mod tests;
-
 pub use atomix_protocol::access::{ANONYMOUS, AccessToken, Right};
 
-pub use self::handle::DistributedPermissions;
-pub use self::op::{Listing, PermissionRefusal, Rule, TokenInfo};
-pub use self::state::{PATH, Permissions};
+pub use crate::client::permissions::DistributedPermissions;
+pub use crate::state::permissions::{PATH, Permissions};
+pub use crate::wire::permissions as op;
+pub use crate::wire::permissions::{Listing, PermissionRefusal, Rule, TokenInfo};

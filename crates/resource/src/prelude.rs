@@ -55,11 +55,11 @@
 
 pub use atomix_macros::resource;
 
-pub use crate::call_error::CallError;
+pub use crate::encoding::opaque::Opaque;
 pub use crate::error::ResourceError;
+pub use crate::error::call::CallError;
 pub use crate::fencing::FencedHandle;
-pub use crate::opaque::Opaque;
-pub use crate::registry::Registry;
+pub use crate::server::registry::Registry;
 pub use crate::state::context::{Caller, CommandContext, Context, QueryContext};
 pub use crate::state::parts::{Deadlines, WaitQueue, Watchers};
 pub use crate::state::resource::BadConfiguration;

@@ -11,10 +11,6 @@
 //!
 //! All steps are part of the replicated state. They go on after a change of leader, and without the operator.
 
-mod client;
-mod registry;
-mod wire;
-
-pub use self::client::{EndingSession, Handover, Revocation, Revoked, RevokedHolder, end_session, revoke};
-pub(crate) use self::registry::{Revocations, millis};
-pub(crate) use self::wire::{Progress, notice_address, noticed_instance};
+pub use crate::client::revocation::{
+    EndingSession, Handover, Revocation, Revoked, RevokedHolder, end_session, revoke,
+};

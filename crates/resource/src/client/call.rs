@@ -14,11 +14,11 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use super::instance::OpenInstance;
+use crate::client::own_writes::OwnWrite;
+use crate::client::receipts::Attempt;
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
-use crate::fencing::wire;
-use crate::own_writes::OwnWrite;
-use crate::receipts::Attempt;
+use crate::wire::fencing as wire;
 
 /// Returns the error of a reply that does not decode.
 fn unreadable(error: EncodingError) -> ResourceError {

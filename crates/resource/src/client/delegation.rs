@@ -10,7 +10,6 @@ use atomix_session::{NotDone, Session, SessionError, Subscription};
 use bytes::Bytes;
 use tokio::sync::Notify;
 
-use super::wire::{Action, Answer, Command, Key, Name, wake_address};
 use crate::client::call::own_reply;
 use crate::client::deferred::state_of;
 use crate::client::handle::delivered;
@@ -18,6 +17,7 @@ use crate::client::opening::{LEVEL_PAUSE, LEVEL_TIMEOUT};
 use crate::error::ResourceError;
 use crate::state::operation::Operation;
 use crate::state::resource::Resource;
+use crate::wire::delegation::{Action, Answer, Command, Key, Name, wake_address};
 
 /// Returns whether the cluster keeps delegated sessions. It does not until an upgrade is final.
 ///

@@ -7,13 +7,34 @@ use std::task::{Context, Poll, Waker};
 use atomix_session::{Completion, Session};
 use bytes::Bytes;
 
-use super::{FencingToken, wire};
-use crate::request::marks::marked_operation;
+use crate::wire::fencing::{self as wire, FencingToken};
+use crate::wire::marks::marked_operation;
+
+/// A guard, or anything else that was granted with a fencing token.
+pub trait Fencing {
+    /// Returns the lock and the token.
+    fn fencing_token(&self) -> FencingToken;
+}
+
+/// A token can be used without its guard, for example in another process.
+impl Fencing for FencingToken {
+    fn fencing_token(&self) -> FencingToken {
+        *self
+    }
+}
+
+/// A handle whose commands can carry a fencing token. [`#[resource]`](crate::resource) implements this trait.
+pub trait FencedHandle {
+    /// Returns the same resource, but with commands that are refused once the lock has a later holder. See
+    /// [`Handle::fenced`](crate::Handle::fenced).
+    #[must_use]
+    fn fenced(&self, guard: &impl Fencing) -> Self;
+}
 
 /// The form in which a command asks the lock.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Form {
-    /// The command is a [`Fenced`](super::Fenced) operation, which has its token.
+    /// The command is a [`Fenced`](crate::fencing::Fenced) operation, which has its token.
     Marked,
     /// The command is any other.
     Wrapped(FencingToken),

@@ -8,12 +8,14 @@ use serde::de::DeserializeOwned;
 
 pub use serde;
 
-use crate::call_error::CallError;
 use crate::client::call::Call;
+use crate::client::transaction::error::TransactionError;
+use crate::client::transaction::read::Read;
+use crate::client::transaction::scope::describe;
 pub use crate::encoding::outline::Outline;
 use crate::error::ResourceError;
+use crate::error::call::CallError;
 pub use crate::state::required::{Form, HasDefault, LacksDefault, Probe, Required};
-use crate::transaction::{Read, TransactionError, describe};
 
 /// Waits for a reply.
 pub async fn reply<T: DeserializeOwned>(call: Result<Call<T>, ResourceError>) -> Result<T, ResourceError> {

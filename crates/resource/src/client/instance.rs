@@ -12,9 +12,9 @@ use super::deferred::Deferred;
 use super::management::exists;
 use super::opening::OpenRequest;
 use super::retry::Backoff;
+use crate::client::fencing::Announcement;
+use crate::client::unwritten;
 use crate::error::ResourceError;
-use crate::fencing::Announcement;
-use crate::unwritten;
 
 /// The opening of a resource in one session. Dropping it closes the instance, if handles of this kind can be
 /// closed.

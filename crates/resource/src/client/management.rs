@@ -14,10 +14,10 @@ use atomix_protocol::{Index, codec};
 use atomix_session::Session;
 
 pub use super::sizes::sizes;
+use crate::client::own_writes::{Enclosing, ResourceInSession};
 use crate::error::ResourceError;
-use crate::own_writes::footprint::KeysWritten;
-use crate::own_writes::{Enclosing, ResourceInSession};
-use crate::path::{full_path, is_valid_path};
+use crate::state::footprint::KeysWritten;
+use crate::wire::path::{full_path, is_valid_path};
 
 /// Outcome of a deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -5,17 +5,29 @@
 
 pub(crate) mod call;
 pub(crate) mod configuration;
-pub(crate) mod current_or_legacy;
 pub(crate) mod deferred;
+pub(crate) mod delegation;
+mod docs;
+pub(crate) mod fencing;
+#[doc(hidden)]
+pub mod generated;
+pub(crate) mod grant;
 pub(crate) mod handle;
 pub(crate) mod instance;
 pub(crate) mod joinable;
 pub mod management;
 pub(crate) mod opening;
+pub(crate) mod own_writes;
 pub(crate) mod per_session;
+pub(crate) mod permissions;
+pub(crate) mod receipts;
 pub(crate) mod retry;
+pub(crate) mod revocation;
 mod sizes;
 pub mod stream;
+pub(crate) mod transaction;
+pub(crate) mod turns;
+pub(crate) mod unwritten;
 pub(crate) mod value_watch;
 pub(crate) mod view;
 pub(crate) mod waiting;

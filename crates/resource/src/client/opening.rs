@@ -14,14 +14,13 @@ use bytes::Bytes;
 use super::deferred::is_offered;
 use super::handle::{Handle, UntypedHandle};
 use super::instance::{InstanceRef, OpenInstance, RecoveringInstance, ReopenRequest};
+use crate::client::unwritten;
 use crate::encoding::EncodingError;
 use crate::error::ResourceError;
-use crate::path::{full_path, is_valid_path};
-use crate::registry::stopped::is_user_defined;
-use crate::request::marks::marked_opening;
 use crate::state::operation::Operations;
-use crate::state::resource::{CodecOf, Resource};
-use crate::unwritten;
+use crate::state::resource::{CodecOf, Resource, is_user_defined};
+use crate::wire::marks::marked_opening;
+use crate::wire::path::{full_path, is_valid_path};
 
 /// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
 /// or was upgraded, it takes a moment to commit the levels of its kinds.

@@ -7,11 +7,13 @@ use atomix_protocol::client::Consistency;
 use atomix_protocol::envelope::Sharing;
 use atomix_session::Session;
 
-use super::op::{Add, AddToken, Clear, List, Listing, PermissionRefusal, Remove, RemoveToken, Rule, hash};
-use super::state::{PATH, Permissions};
-use crate::call_error::CallError;
 use crate::client::handle::{Handle, ResourceHandle, open};
 use crate::error::ResourceError;
+use crate::error::call::CallError;
+use crate::state::permissions::{PATH, Permissions};
+use crate::wire::permissions::{
+    Add, AddToken, Clear, List, Listing, PermissionRefusal, Remove, RemoveToken, Rule, hash,
+};
 
 /// Minimum length of a token in bytes. A shorter one could be guessed.
 const MIN_TOKEN: usize = 16;

@@ -8,9 +8,8 @@ use atomix_protocol::oversize::ReplyTooLarge;
 use atomix_session::{Completion, NotDone, Outcome, Session, SessionError};
 use bytes::Bytes;
 
-use super::table::{KEPT_FOR, MOST_BYTES};
-use super::wire::{Hash, Keyed, LEVEL, NOTE_BYTES, Verdict, hash};
 use crate::error::ResourceError;
+use crate::wire::receipts::{Hash, KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, Verdict, hash};
 
 /// A handle whose write can have an idempotency key.
 pub trait Keyable {

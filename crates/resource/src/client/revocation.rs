@@ -11,11 +11,11 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Index, SessionId, codec};
 use atomix_session::{NotDone, Session, SessionError};
 
-use super::registry::millis;
-use super::wire::{Holding, Order, OrderReply, Progress, Selection};
 use crate::error::ResourceError;
-use crate::path::{full_path, is_valid_path};
-use crate::permissions;
+use crate::state::permissions;
+use crate::wire::millis;
+use crate::wire::path::{full_path, is_valid_path};
+use crate::wire::revocation::{Holding, Order, OrderReply, Progress, Selection};
 
 /// First pause between two queries for the progress. Most holders let go at once, so it is short, and grows.
 const FIRST_PAUSE: Duration = Duration::from_millis(20);

@@ -7,7 +7,7 @@ use atomix_protocol::sizes::{ListSizes, ResourceSize, SizesPage};
 use atomix_session::Session;
 
 use crate::error::ResourceError;
-use crate::path::full_path;
+use crate::wire::path::full_path;
 
 /// Returns the resources at a path and below it with their sizes, in the order of their paths. `/` stands for
 /// all. Each part of a long list is read linearizably.

@@ -13,14 +13,14 @@ use atomix_session::{Session, SessionState, Subscription};
 use bytes::Bytes;
 use tokio::sync::oneshot;
 
-use super::state::MAX_HOLD_MS;
-use super::{KeyHash, Turn, TurnRequest};
 use crate::client::handle::Handle;
+use crate::client::own_writes::ClosureLog;
 use crate::client::retry::pause_after_conflict;
 use crate::error::ResourceError;
-use crate::own_writes::ClosureLog;
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::Resource;
+use crate::state::turns::MAX_HOLD_MS;
+use crate::wire::turns::{KeyHash, Turn, TurnRequest};
 
 /// Time for which an update keeps others waiting. At the servers, it doubles with each failed write.
 const HOLD_MS: u32 = 500;
@@ -32,7 +32,7 @@ const RECHECK_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of doublings of a turn.
 const MAX_DOUBLINGS: u32 = 7;
 
-/// A resource whose state has [`Turns`](super::Turns).
+/// A resource whose state has [`Turns`](crate::turns::Turns).
 pub trait TakesTurns: Resource + Apply<Self::Take> + Apply<Self::End> {
     /// The command that asks for a turn.
     type Take: Operation<Reply = Turn> + From<TurnRequest>;

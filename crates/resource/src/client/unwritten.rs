@@ -6,8 +6,8 @@ use atomix_protocol::{ResourceId, codec};
 use atomix_session::Session;
 use bytes::Bytes;
 
-use super::Note;
-use crate::request::marks::marked_opening;
+use crate::wire::marks::marked_opening;
+use crate::wire::unwritten::Note;
 
 /// Returns the opening that continues `open` in a later session, where `resource` was unwritten.
 pub(crate) fn reopening(open: &Bytes, resource: ResourceId) -> Bytes {

@@ -7,7 +7,7 @@ use atomix_protocol::{Effect, HasEffect};
 use serde::{de, ser};
 use thiserror::Error;
 
-use crate::registry::stopped::MAX_REASON_CHARS;
+use crate::wire::MAX_REASON_CHARS;
 
 /// The reason in words, such as "missing field `age`". A long reason is [shortened](crate::text::brief).
 #[derive(Clone, PartialEq, Eq, Error)]

@@ -42,6 +42,7 @@ mod encoder;
 mod error;
 mod key;
 mod losses;
+pub(crate) mod opaque;
 pub(crate) mod outline;
 mod scratch;
 mod serializer;

@@ -1,18 +1,23 @@
 //! Errors that users of resources get.
 
+pub(crate) mod call;
+#[doc(hidden)]
+pub mod shortage;
+
 use std::fmt::{self, Display};
 
 use atomix_protocol::{Effect, HasEffect, limits};
 use atomix_session::{NotDone, SessionError};
 
+use crate::client::grant::hold::Lost;
+use crate::client::grant::requests::Denied;
 use crate::client::stream::StreamEnd;
 use crate::encoding::EncodingError;
-use crate::fencing::FenceRefusal;
-use crate::grant::{Denied, Lost, Refusal};
-use crate::path::KEPT_PATH_BYTES;
-use crate::permissions::PermissionRefusal;
-use crate::shortage;
 use crate::state::resource::{BadConfiguration, kind_name};
+use crate::wire::fencing::FenceRefusal;
+use crate::wire::grant::Refusal;
+use crate::wire::path::KEPT_PATH_BYTES;
+use crate::wire::permissions::PermissionRefusal;
 
 /// Beginning of the text of an error whose effect is unknown.
 const UNKNOWN: &str = "unknown whether it was done: ";

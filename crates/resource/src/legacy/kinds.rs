@@ -6,9 +6,9 @@ use std::time::Duration;
 use atomix_protocol::envelope::Sharing;
 use atomix_session::Session;
 
-use super::handle::Handle;
-use super::management;
-use super::opening::Opening;
+use crate::client::handle::Handle;
+use crate::client::management;
+use crate::client::opening::Opening;
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 

@@ -9,11 +9,13 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{FenceRefusal, FencingToken, wire};
-use crate::registry::Registry;
-use crate::registry::state::State;
-use crate::registry::stopped::{guarded, is_user_defined};
+use crate::server::registry::Registry;
+use crate::server::registry::state::State;
+use crate::server::registry::stopped::guarded;
+use crate::state::fencing::TokenCheck;
 use crate::state::operation::Reply;
+use crate::state::resource::is_user_defined;
+use crate::wire::fencing::{self as wire, FenceRefusal, FencingToken};
 
 /// What the registry keeps to check tokens. It stays empty until the first announcement, at which an earlier
 /// server stops. Until then such a server has the same state, and can read the snapshots.
@@ -23,7 +25,7 @@ pub(crate) struct Tokens {
     is_announced: bool,
     /// The latest token of each resource that has granted one. The lock itself forgets a token when its
     /// holder gives it back.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     latest: OrdMap<ResourceId, Index>,
 }
 
@@ -31,20 +33,6 @@ impl Tokens {
     /// Forgets a resource that was removed.
     pub(crate) fn forget(&mut self, resource: ResourceId) {
         self.latest.remove(&resource);
-    }
-}
-
-/// The answer of a lock about the token of the command that is being applied.
-#[derive(Clone, Copy, Debug)]
-pub(crate) struct TokenCheck {
-    pub(super) token: FencingToken,
-    pub(super) answer: Result<(), FenceRefusal>,
-}
-
-impl TokenCheck {
-    /// Returns the answer for a token that is held.
-    pub(crate) fn passed(token: FencingToken) -> Self {
-        TokenCheck { token, answer: Ok(()) }
     }
 }
 

@@ -11,12 +11,13 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::wire::{Holding, Order, OrderReply, Progress, Selection, notice_address};
-use crate::registry::state::State;
-use crate::registry::stopped::{CallOutcome, guarded};
+use crate::server::registry::state::State;
+use crate::server::registry::stopped::{CallOutcome, guarded};
 use crate::state::context::Caller;
 use crate::state::resource::kind_name;
-use crate::{audit_log, permissions};
+use crate::state::{audit_log, permissions};
+use crate::wire::millis;
+use crate::wire::revocation::{Holding, Order, OrderReply, Progress, Selection, notice_address};
 
 /// Maximum number of ended sessions whose expulsion is kept. A client that was out of reach learns the reason from it.
 const REMEMBERED: usize = 1_024;
@@ -31,13 +32,13 @@ const MAX_GRACE: Duration = limits::SESSION_TIMEOUT_MAX;
 pub(crate) struct Revocations {
     /// The revocations whose grace period runs, by the timer that ends it. An entry stays after the holder
     /// has given its grants back, so that a release costs nothing more.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     graces: OrdMap<TimerId, Grace>,
     /// Expelled sessions that are still open.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     expelled: OrdMap<SessionId, Expulsion>,
     /// The latest expelled sessions that have ended, by the index of their end.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     ended: OrdMap<(Index, SessionId), Expulsion>,
 }
 
@@ -271,10 +272,6 @@ fn publish_notices(
     for (session, instance, through) in instances.collect::<BTreeSet<_>>() {
         cx.publish(vec![(session, notice_address(instance))], codec::to_bytes(&through));
     }
-}
-
-pub(crate) fn millis(duration: Duration) -> u64 {
-    u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

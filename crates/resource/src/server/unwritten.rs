@@ -10,9 +10,9 @@ use bytes::Bytes;
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::Note;
-use crate::registry::Registry;
+use crate::server::registry::Registry;
 use crate::state::operation::Reply;
+use crate::wire::unwritten::Note;
 
 /// Maximum number of deletions that the registry remembers. After that many later ones, a handle that recovers creates its
 /// resource again.
@@ -23,7 +23,7 @@ const MAX_DELETED: usize = 4_096;
 pub(crate) struct Unwritten {
     is_announced: bool,
     /// Invariant: each of these resources exists.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     resources: OrdMap<ResourceId, ()>,
     /// The latest resources of such kinds that clients have deleted since the announcement, oldest first.
     deleted: VecDeque<ResourceId>,

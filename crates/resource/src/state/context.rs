@@ -16,11 +16,12 @@ use serde::{Deserialize, Serialize};
 
 use super::garbage::Garbage;
 use super::recorder::Recorder;
-use crate::audit_log;
-use crate::delegation::{Absence, Delegations};
 use crate::encoding::Encoding;
-use crate::fencing::TokenCheck;
-use crate::revocation::Revocations;
+use crate::server::delegation::table::Delegations;
+use crate::server::revocation::Revocations;
+use crate::state::audit_log;
+use crate::state::delegation::Absence;
+use crate::state::fencing::TokenCheck;
 
 /// The receivers of an event.
 type Instances = Vec<(SessionId, InstanceId)>;

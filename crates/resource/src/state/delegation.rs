@@ -1,46 +1,8 @@
-//! Delegated sessions: the cluster holds grants for a caller that has no client, and any gateway serves that
-//! caller (L31).
-//!
-//! A gateway opens an ordinary session, [delegates](Command::Delegate) it, and drops its client. From then on
-//! the registry does what the client did. It keeps the session's *holdings*, follows their events, and ends the
-//! session when its caller is silent. Each request of the caller is one command, which a gateway sends in a
-//! session of its own. So gateways keep nothing.
-//!
-//! Each holding has an instance of its own, and its request has the sequence [`REQUEST`]. So a gateway can encode
-//! the commands that end a holding in advance, and the registry needs to know little of a kind: see
-//! [`Holdable`].
-//!
-//! A request is *absent* between two polls. It keeps its place, but its resource passes over it, because the caller
-//! has had its answer and may never ask again.
-//!
-//! | module | job |
-//! |---|---|
-//! | `wire` | commands and answers |
-//! | `client` | runs in gateways: sends them |
-//! | `session`, `table` | the replicated state |
-//! | `agent` | acts for one session at its resources |
-//! | `registry` | applies commands, timers and the end of a session |
-//! | `admission` | what a leader asks before it logs a command |
-//! | `legacy` | frozen rules for the entries of earlier releases |
-
-mod admission;
-mod agent;
-mod client;
-mod legacy;
-mod registry;
-mod session;
-mod table;
-pub(crate) mod wire;
+//! What a kind tells the registry about the grants of [delegated sessions](crate::delegation).
 
 use atomix_protocol::{ClusterTime, Index};
 use bytes::Bytes;
 
-pub use self::client::{Wakes, await_delivery, check_completions, is_available, open_error, reply_of, send};
-pub(crate) use self::table::Delegations;
-pub use self::wire::{
-    Action, Answer, Ask, Call, Command, DONE, Key, Loss, Name, Origin, Poll, Promise, REQUEST, Renewal,
-    Shortage, Terms, digest,
-};
 use crate::state::context::Caller;
 
 /// The time between two polls of a request. The request gets no grant meanwhile.

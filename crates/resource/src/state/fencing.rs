@@ -1,95 +1,15 @@
-//! Writes that carry the fencing token of a lock, and are refused if the token is out of date.
-//!
-//! If the holder of a lock is paused, its session can expire, and the lock passes to another session. When
-//! the old holder resumes, it may not know this yet. Its writes must then be refused.
-//!
-//! So the guard of a lock has a fencing token ([`Fencing`]), and fenced commands carry it. The servers ask
-//! the lock about the token, and apply the command in the same log entry:
-//!
-//! | token | result |
-//! |---|---|
-//! | It is held now, or it is the latest that the lock has granted. | The command is applied. |
-//! | The lock has had a later holder, even one that only read or did nothing. | [`FenceRefusal::OutOfDate`] |
-//! | The lock never granted the number. | [`FenceRefusal::NotAToken`], or `OutOfDate` if it is below the latest token. The holder is not affected. |
-//! | The lock was deleted, or was removed because no client had it open. | [`FenceRefusal::NoSuchLock`] |
-//!
-//! Reads need no token: once the next holder can read, no write of an earlier holder passes any more.
-//!
-//! **Guarding a resource of your own.** [`Handle::fenced`](crate::Handle::fenced) works for every kind, and
-//! handles that [`#[resource]`](crate::resource) writes have it as [`FencedHandle::fenced`]. It needs servers
-//! of this version.
-//!
-//! **Earlier versions.** Earlier servers and clients know only [`Fenced`] operations. For these, the guarded
-//! resource stores the greatest token that it has seen of each lock ([`Fences`]), and refuses smaller ones.
-//! [`Handle::command_fenced`](crate::Handle::command_fenced) works with servers of both versions, and
-//! excludes clients of both. It asks the lock as soon as all servers can. Maps, sets, multimaps and values
-//! use it. A kind lists such operations like this:
-//!
-//! ```
-//! use atomix_resource::{Operation, operations};
-//! use serde::{Deserialize, Serialize};
-//!
-//! /// Adds a number. Replies with the sum.
-//! #[derive(Debug, Serialize, Deserialize)]
-//! pub struct Add(pub u64);
-//!
-//! operations! {
-//!     /// The operations of a counter.
-//!     pub struct CounterOperations;
-//!     commands { 1: Add -> u64 }
-//!     queries {}
-//!     fenced { 64: Add }
-//! }
-//! // The state also needs a field of type `atomix_resource::fencing::Fences`, and has to implement `Guarded`.
-//! // `Apply<Fenced<Add>>` then follows from `Apply<Add>`.
-//! ```
-
-mod client;
-mod registry;
-pub(crate) mod wire;
+//! The [fenced](crate::fencing) form of an operation, and the tokens that a guarded resource stores.
 
 use atomix_protocol::{Index, ResourceId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
-use thiserror::Error;
 
-pub(crate) use self::client::{Announcement, Form};
-pub(crate) use self::registry::{TokenCheck, Tokens};
 use crate::state::context::{CommandContext, Context};
 use crate::state::operation::{Apply, Operation};
+use crate::wire::fencing::{FenceRefusal, FencingToken};
 
 /// Maximum number of locks whose tokens one resource stores.
 const MAX_LOCKS: usize = 1_024;
-
-/// Proof that its bearer was granted a lock. The servers accept the token until the lock has a later holder.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct FencingToken {
-    /// Id of the lock.
-    pub lock: ResourceId,
-    /// Index of the log entry that granted the lock. It is greater than the token of every earlier holder.
-    pub token: Index,
-}
-
-/// A guard, or anything else that was granted with a fencing token.
-pub trait Fencing {
-    /// Returns the lock and the token.
-    fn fencing_token(&self) -> FencingToken;
-}
-
-/// A token can be used without its guard, for example in another process.
-impl Fencing for FencingToken {
-    fn fencing_token(&self) -> FencingToken {
-        *self
-    }
-}
-
-/// A handle whose commands can carry a fencing token. [`#[resource]`](crate::resource) implements this trait.
-pub trait FencedHandle {
-    /// Returns the same resource, but with commands that are refused once the lock has a later holder. See
-    /// [`Handle::fenced`](crate::Handle::fenced).
-    #[must_use]
-    fn fenced(&self, guard: &impl Fencing) -> Self;
-}
 
 /// An operation that has a fenced form. [`operations!`](crate::operations) implements this trait.
 pub trait Fenceable: Operation {
@@ -127,41 +47,12 @@ impl<S: Guarded + Apply<O>, O: Fenceable> Apply<Fenced<O>> for S {
     }
 }
 
-/// Why a fenced operation was refused. The state is unchanged.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[non_exhaustive]
-pub enum FenceRefusal {
-    /// The lock has had a later holder.
-    #[error("token {token} is out of date: a later holder of the lock has token {greatest}")]
-    OutOfDate {
-        /// Token of the refused operation.
-        token: Index,
-        /// Token of the later holder.
-        greatest: Index,
-    },
-    /// The lock was deleted, so it has no holder.
-    #[error("the lock was deleted")]
-    NoSuchLock,
-    /// The lock has not granted this token.
-    #[error("the lock has not granted this token")]
-    NotAToken,
-    /// Too many locks guard this resource.
-    #[error("too many locks guard this resource")]
-    TooManyLocks,
-    /// The lock is a program's own resource that does not tell its tokens, and the command has no [`Fenced`]
-    /// form.
-    #[error(
-        "the lock does not tell which tokens it has granted: its code must get them from `Context::grant_token`"
-    )]
-    LockDoesNotTell,
-}
-
 /// The greatest token seen of each lock. Keep it in the state of the guarded resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fences {
     /// Invariant: the token of a lock never decreases. A deleted lock may be missing, because all its tokens
     /// are refused.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     greatest: OrdMap<ResourceId, Index>,
 }
 
@@ -170,7 +61,7 @@ impl Fences {
     #[doc(hidden)]
     #[must_use]
     pub fn memory(&self) -> usize {
-        crate::memory::tree::<(ResourceId, Index)>(self.greatest.len())
+        crate::state::memory::tree::<(ResourceId, Index)>(self.greatest.len())
     }
 
     /// Accepts a token, and from then on refuses all smaller ones of the same lock.
@@ -226,5 +117,19 @@ impl Fences {
                 self.greatest.iter().filter(|(lock, _)| cx.exists(**lock)).map(|(l, t)| (*l, *t)).collect();
         }
         if self.greatest.len() < MAX_LOCKS { Ok(()) } else { Err(FenceRefusal::TooManyLocks) }
+    }
+}
+
+/// The answer of a lock about the token of the command that is being applied.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct TokenCheck {
+    pub(crate) token: FencingToken,
+    pub(crate) answer: Result<(), FenceRefusal>,
+}
+
+impl TokenCheck {
+    /// Returns the answer for a token that is held.
+    pub(crate) fn passed(token: FencingToken) -> Self {
+        TokenCheck { token, answer: Ok(()) }
     }
 }

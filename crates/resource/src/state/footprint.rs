@@ -125,7 +125,7 @@ impl KeysWritten {
     }
 
     /// Returns the bytes of the keys.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         match self {
             KeysWritten::Nothing | KeysWritten::Unknown => 0,
             KeysWritten::Stores(value) => value.len(),
@@ -137,7 +137,7 @@ impl KeysWritten {
     }
 
     /// Predicts the effect on a read of the same resource. Without `read`, the query may depend on anything.
-    pub(super) fn influence_on(&self, read: Option<&KeysRead>) -> Influence {
+    pub(crate) fn influence_on(&self, read: Option<&KeysRead>) -> Influence {
         let (keys, condition, is_removal, read) = match (self, read) {
             (KeysWritten::Nothing, _) => return Influence::None,
             (KeysWritten::Unknown, _) | (_, None) => return Influence::Unknown,

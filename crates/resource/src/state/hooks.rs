@@ -10,9 +10,9 @@ use bytes::Bytes;
 use super::context::{Caller, Context};
 use super::resource::Resource;
 use super::size::{Measure, SizeChange, StateSize};
-use crate::delegation::Holdable;
-use crate::fencing::FenceRefusal;
-use crate::own_writes::footprint::{KeysRead, KeysWritten};
+use crate::state::delegation::Holdable;
+use crate::state::footprint::{KeysRead, KeysWritten};
+use crate::wire::fencing::FenceRefusal;
 
 /// Returns what the reply of a query depends on, from its number, its body and perhaps its reply. `None` stands
 /// for the whole state.

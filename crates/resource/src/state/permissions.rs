@@ -6,17 +6,17 @@ use atomix_protocol::Index;
 use atomix_protocol::access::{ANONYMOUS, AccessToken, Right};
 use serde::{Deserialize, Serialize};
 
-use super::op::{
-    Add, AddToken, Clear, List, Listing, PermissionOperations, PermissionRefusal, Remove, RemoveToken, Rule,
-    TokenInfo, hash,
-};
-use crate::audit_log::{DONE, UNCHANGED, record};
-use crate::path::{is_below, is_valid_path};
+use crate::state::audit_log::{DONE, UNCHANGED, record};
 use crate::state::context::{CommandContext, Context, QueryContext};
 use crate::state::hooks::Hooks;
 use crate::state::operation::{Answer, Apply};
 use crate::state::resource::{BadConfiguration, Deletion, NoEvent, Resource};
 use crate::state::size::StateSize;
+use crate::wire::path::{is_below, is_valid_path};
+use crate::wire::permissions::{
+    Add, AddToken, Clear, List, Listing, PermissionOperations, PermissionRefusal, Remove, RemoveToken, Rule,
+    TokenInfo, hash,
+};
 
 /// The one path at which servers look for the permissions.
 pub const PATH: &str = "/.atomix/permissions";
@@ -67,7 +67,7 @@ impl Permissions {
     fn state_size(&self) -> StateSize {
         let entries = self.rules.len() + self.tokens.len();
         StateSize::new(entries, entries * ENTRY_BYTES)
-            .with_memory(entries * (ENTRY_BYTES + crate::memory::REQUEST))
+            .with_memory(entries * (ENTRY_BYTES + crate::state::memory::REQUEST))
     }
 }
 

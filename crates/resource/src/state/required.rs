@@ -10,8 +10,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::resource::BadConfiguration;
+use crate::encoding::opaque::Opaque;
 use crate::error::ResourceError;
-use crate::opaque::Opaque;
 
 /// A configuration without a default. It is encoded as `C` itself, so a later release of the program can give
 /// `C` a default.

@@ -1,8 +1,8 @@
 //! The trait that authors of resources implement.
 
-use atomix_protocol::SessionId;
 use atomix_protocol::access::Right;
-use atomix_session::{Participants, RestoreError, Slice, TimerId};
+use atomix_protocol::{Index, SessionId};
+use atomix_session::{Growth, Participants, RestoreError, Slice, TimerId};
 use bytes::Bytes;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -158,7 +158,7 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// A [fenced](crate::fencing) command passes while its token is among them.
     /// [`serve_grants!`](crate::serve_grants) writes this method. All servers must give the same answer. So
     /// add it to a released kind only while no client uses its tokens.
-    fn held_tokens(&self) -> Option<Vec<crate::Index>> {
+    fn held_tokens(&self) -> Option<Vec<Index>> {
         None
     }
 
@@ -179,14 +179,14 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
     /// A revoked grant counts until it is given back. [`serve_grants!`](crate::serve_grants) writes this
     /// method and [`Resource::revoke_grants`]. All servers must give the same answer. So after you add them
     /// to a released kind, revoke nothing until all servers have them.
-    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>> {
+    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
         let _ = session;
         None
     }
 
     /// Tells a session that an operator has revoked its grants with tokens up to `through`. The resource must
     /// keep them until the session gives them back or ends.
-    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index) {
+    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
         let _ = (cx, session, through);
     }
 
@@ -237,3 +237,25 @@ pub enum NoEvent {}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the configuration is invalid")]
 pub struct BadConfiguration;
+
+/// Returns whether a panic in the code of this kind stops only the resource. Atomix's own kinds lack this
+/// protection, because it costs a second copy of the state, and a journal of calls.
+#[inline]
+pub(crate) fn is_user_defined(kind: &str) -> bool {
+    // Each command asks several times. Patterns need no call of `memcmp`.
+    !matches!(kind.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock")
+}
+
+/// Returns how a command changes the size of the state.
+pub(crate) fn growth<R: Resource>(number: u16, body: &Bytes) -> Growth {
+    let closes = R::Operations::CLOSE == Some(number);
+    if closes || R::COMMANDS_THAT_FREE.contains(&number) || (R::HOOKS.is_removal)(number, body) {
+        Growth::Frees
+    } else if R::COMMANDS_OF_READERS.contains(&number) {
+        Growth::Reads
+    } else if R::Operations::FLAGGED.without_data.contains(&number) {
+        Growth::Passing
+    } else {
+        Growth::Stores
+    }
+}

@@ -7,7 +7,7 @@ use serde::de::DeserializeOwned;
 use serde::ser::{self, Serialize, Serializer};
 
 use super::memory;
-use crate::fencing::{Fenceable, Fenced};
+use crate::state::fencing::{Fenceable, Fenced};
 
 /// About the bytes of one holder, waiter or watcher in a snapshot.
 const REQUEST_BYTES: usize = 32;

@@ -7,14 +7,14 @@ use atomix_session::{Slice, TimerId};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize};
 
-use super::{KeyHash, Turn, TurnRequest};
 use crate::state::context::{Caller, CommandContext, Context};
 use crate::state::parts::Deadlines;
+use crate::wire::turns::{KeyHash, Turn, TurnRequest};
 
 /// Maximum number of requests at one resource. Their events fit into the outbox of one session.
 const MAX_REQUESTS: usize = 4_096;
 /// Maximum duration of a turn.
-pub(super) const MAX_HOLD_MS: u32 = 16_000;
+pub(crate) const MAX_HOLD_MS: u32 = 16_000;
 /// Maximum number of requests of an ended session that one log entry removes.
 const PER_SLICE: usize = 128;
 /// The smallest caller.
@@ -35,7 +35,7 @@ pub struct Turns {
 /// [`Turns`] in a snapshot.
 #[derive(Serialize, Deserialize)]
 struct SnapshotForm {
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     requests: OrdMap<Caller, (Index, TurnRequest)>,
     ends: Deadlines<KeyHash>,
 }

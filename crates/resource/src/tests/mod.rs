@@ -3,6 +3,7 @@
 mod decoding;
 mod handles;
 mod opening;
+mod permissions;
 mod receipts;
 mod session_end;
 mod snapshots;

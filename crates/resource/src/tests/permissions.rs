@@ -1,11 +1,11 @@
 use atomix_protocol::codec;
 use atomix_testkit::loopback::{Loopback, ready};
 
-use super::PermissionRefusal::{BadName, BadPrefix, BadToken, NoManager};
-use super::op::{Add, hash};
-use super::*;
 use crate::CallError::Refused;
 use crate::client::management;
+use crate::permissions::*;
+use crate::wire::permissions::PermissionRefusal::{BadName, BadPrefix, BadToken, NoManager};
+use crate::wire::permissions::{Add, hash};
 use crate::{Registry, ResourceError};
 
 fn open() -> (Loopback, DistributedPermissions) {

@@ -3,10 +3,10 @@
 use atomix_session::{Access, Action};
 
 use super::*;
-use crate::permissions::Permissions;
-use crate::permissions::op::{Add, Rule};
-use crate::receipts::wire::{Keyed, Verdict, hash};
-use crate::receipts::{Finding, KEPT_FOR, Keyable, KeyedRequest, LEVEL, MOST_BYTES, NOTE_BYTES};
+use crate::client::receipts::{Finding, Keyable, KeyedRequest};
+use crate::state::permissions::{PATH, Permissions};
+use crate::wire::permissions::{Add, Rule};
+use crate::wire::receipts::{KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, Verdict, hash};
 
 fn request(key: &str) -> KeyedRequest {
     KeyedRequest::new(&[key.as_bytes()], &[b"request"])
@@ -174,7 +174,7 @@ fn m11_a_full_table_refuses_new_keys_and_keeps_the_old_ones() {
 fn m11_a_key_needs_the_rights_of_its_command() {
     let registry = registry().with::<Permissions>();
     let mut bare = Bare { levels: registry.kinds().into_iter().collect(), registry, ..Bare::new() };
-    let opened = bare.open(ADA, permissions::PATH, Permissions::KIND, Sharing::Own);
+    let opened = bare.open(ADA, PATH, Permissions::KIND, Sharing::Own);
     let OpenReply::Opened { instance, .. } = opened else { panic!("{opened:?}") };
     let rules = vec![
         Rule::new("operator", Right::Manage, "/"),
@@ -198,7 +198,7 @@ fn m11_a_key_needs_the_rights_of_its_command() {
 fn m11_a_reader_leaves_no_receipt() {
     let mut bare = bare();
     let without = bare.snapshot();
-    let commit = transaction::wire::Commit { conditions: Vec::new(), effects: Vec::new() };
+    let commit = wire::transaction::Commit { conditions: Vec::new(), effects: Vec::new() };
     assert_eq!(verdict(&mut bare, &keyed(1, Bytes::new(), Some(commit.encode("/a")))), Verdict::NotRecorded);
     assert_eq!(bare.snapshot(), without);
 }

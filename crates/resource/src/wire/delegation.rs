@@ -6,9 +6,9 @@ use atomix_protocol::{Index, InstanceId, ResourceId, Sequence, SessionId, codec}
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::path::is_valid_path;
-use crate::receipts::wire::{Hash, hash};
 use crate::state::operation::Operation;
+use crate::wire::path::is_valid_path;
+use crate::wire::receipts::{Hash, hash};
 
 /// The sequence with which a resource sees the request of each holding.
 pub const REQUEST: Sequence = Sequence(1);
@@ -26,7 +26,7 @@ pub fn digest(parts: &[&[u8]]) -> [u8; 16] {
 }
 
 /// Returns the address of the event that wakes a poll. No instance has that id.
-pub(super) fn wake_address(poll: u64) -> InstanceId {
+pub(crate) fn wake_address(poll: u64) -> InstanceId {
     InstanceId(WAKE | (poll % WAKE))
 }
 
@@ -153,8 +153,8 @@ pub struct Poll {
 /// An encoded command of one of Atomix's own kinds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
-    pub(super) number: u16,
-    pub(super) body: Bytes,
+    pub(crate) number: u16,
+    pub(crate) body: Bytes,
 }
 
 impl Call {
@@ -243,11 +243,11 @@ pub struct Promise {
     pub valid_ms: u64,
     /// The resource.
     pub resource: ResourceId,
-    /// See [`Held::token`](super::Held::token).
+    /// See [`Held::token`](crate::delegation::Held::token).
     pub token: Option<Index>,
-    /// See [`Held::details`](super::Held::details).
+    /// See [`Held::details`](crate::delegation::Held::details).
     pub details: Bytes,
-    /// See [`Held::data`](super::Held::data).
+    /// See [`Held::data`](crate::delegation::Held::data).
     pub data: Bytes,
 }
 
@@ -277,7 +277,7 @@ impl Command {
         }
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         codec::tagged(DELEGATION, self, &[])
     }
 
@@ -301,7 +301,7 @@ impl Answer {
         codec::tagged(DELEGATION, self, &[])
     }
 
-    pub(super) fn decode(reply: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(reply: &[u8]) -> Option<Self> {
         codec::from_bytes(reply.strip_prefix(&[DELEGATION])?).ok()
     }
 }

@@ -1,6 +1,6 @@
-//! The two forms of a command that asks the lock.
+//! Fencing tokens, their refusals, and the two forms of a command that asks the lock.
 //!
-//! **Marked.** A [`Fenced`](super::Fenced) operation with a [mark](crate::request::marks). Earlier servers
+//! **Marked.** A [`Fenced`](crate::fencing::Fenced) operation with a [mark](crate::wire::marks). Earlier servers
 //! apply it as the released operation. Later servers ask the lock first.
 //!
 //! **Wrapped.** Any command inside the operation [`WRAPPER`]. Earlier servers refuse it.
@@ -8,22 +8,60 @@
 //! Both forms ask the lock only after an [`announcement`] is in the log. A server that lacks the feature stops
 //! at that entry (M2). Without it, such a server would apply a marked command that the others refuse.
 
-use atomix_protocol::codec;
 use atomix_protocol::envelope::{self, Envelope, OpenResource, OperationStatus, Sharing};
 use atomix_protocol::feature::Feature;
+use atomix_protocol::{Index, ResourceId, codec};
 use bytes::Bytes;
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
+use thiserror::Error;
 
-use super::{FenceRefusal, FencingToken};
 use crate::encoding::{Encoding, decode_self_describing_request};
 
+/// Proof that its bearer was granted a lock. The servers accept the token until the lock has a later holder.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct FencingToken {
+    /// Id of the lock.
+    pub lock: ResourceId,
+    /// Index of the log entry that granted the lock. It is greater than the token of every earlier holder.
+    pub token: Index,
+}
+
+/// Why a fenced operation was refused. The state is unchanged.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
+#[non_exhaustive]
+pub enum FenceRefusal {
+    /// The lock has had a later holder.
+    #[error("token {token} is out of date: a later holder of the lock has token {greatest}")]
+    OutOfDate {
+        /// Token of the refused operation.
+        token: Index,
+        /// Token of the later holder.
+        greatest: Index,
+    },
+    /// The lock was deleted, so it has no holder.
+    #[error("the lock was deleted")]
+    NoSuchLock,
+    /// The lock has not granted this token.
+    #[error("the lock has not granted this token")]
+    NotAToken,
+    /// Too many locks guard this resource.
+    #[error("too many locks guard this resource")]
+    TooManyLocks,
+    /// The lock is a program's own resource that does not tell its tokens, and the command has no
+    /// [`Fenced`](crate::fencing::Fenced) form.
+    #[error(
+        "the lock does not tell which tokens it has granted: its code must get them from `Context::grant_token`"
+    )]
+    LockDoesNotTell,
+}
+
 /// Number of the operation that wraps a command. The operations of a kind begin at 1.
-pub(super) const WRAPPER: u16 = 0;
+pub(crate) const WRAPPER: u16 = 0;
 /// First byte of the reply to a wrapped command that was refused. Lower values belong to [`OperationStatus`]
 /// and to other refusals.
 const REFUSED: u8 = 32;
 
-/// Returns the token in the body of a [`Fenced`](super::Fenced) operation.
+/// Returns the token in the body of a [`Fenced`](crate::fencing::Fenced) operation.
 pub(crate) fn token_in(encoding: Encoding, body: &Bytes) -> Option<FencingToken> {
     #[derive(Deserialize)]
     struct Head {
@@ -36,7 +74,7 @@ pub(crate) fn token_in(encoding: Encoding, body: &Bytes) -> Option<FencingToken>
 }
 
 /// Wraps an encoded operation.
-pub(super) fn wrap(token: FencingToken, command: &Bytes) -> Bytes {
+pub(crate) fn wrap(token: FencingToken, command: &Bytes) -> Bytes {
     let Ok(Envelope::Operation(inner, body)) = Envelope::decode(command) else {
         unreachable!("a handle wraps only operations that it has encoded")
     };
@@ -48,7 +86,7 @@ pub(super) fn wrap(token: FencingToken, command: &Bytes) -> Bytes {
 }
 
 /// Returns the token, number and body of the command inside the body of a [`WRAPPER`].
-pub(super) fn unwrap(body: &Bytes) -> Option<(FencingToken, u16, Bytes)> {
+pub(crate) fn unwrap(body: &Bytes) -> Option<(FencingToken, u16, Bytes)> {
     codec::take_from_bytes(body).ok().map(|((token, number), body)| (token, number, body))
 }
 
@@ -60,7 +98,7 @@ pub(crate) fn innermost(number: u16, body: Bytes) -> (u16, Bytes) {
 }
 
 /// Encodes the reply to a wrapped command that was refused.
-pub(super) fn refused(refusal: FenceRefusal) -> Bytes {
+pub(crate) fn refused(refusal: FenceRefusal) -> Bytes {
     codec::to_bytes(&(REFUSED, refusal))
 }
 
@@ -71,7 +109,7 @@ pub(crate) fn refusal_in(reply: &[u8]) -> Option<FenceRefusal> {
 
 /// Encodes the announcement that a client will send commands that ask locks. `path` is any path that
 /// the client has open.
-pub(super) fn announcement(path: &str) -> Bytes {
+pub(crate) fn announcement(path: &str) -> Bytes {
     let path = path.into();
     let kind = Feature::Fencing.name().into();
     Envelope::Open(OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Shared })
@@ -79,7 +117,7 @@ pub(super) fn announcement(path: &str) -> Bytes {
 }
 
 /// Encodes the reply to an announcement that was accepted.
-pub(super) fn accepted() -> Bytes {
+pub(crate) fn accepted() -> Bytes {
     codec::to_bytes(&OperationStatus::Ok)
 }
 

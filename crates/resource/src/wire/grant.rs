@@ -63,7 +63,7 @@ pub enum Refusal {
     #[error("another party has left")]
     Broken,
     /// The resource has taken back the grant of this request. See
-    /// [`Granting::REVOKES_SINGLE_GRANTS`](super::Granting).
+    /// [`Granting::REVOKES_SINGLE_GRANTS`](crate::grant::Granting).
     #[error("the grant was taken back")]
     Revoked,
 }

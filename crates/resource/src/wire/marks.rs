@@ -22,7 +22,7 @@ pub(crate) fn marked_operation(command: Bytes) -> Bytes {
     [&command[..end], &[command[end] | MORE, 0], &command[end + 1..]].concat().into()
 }
 
-pub(super) fn is_marked_operation(command: &[u8]) -> bool {
+pub(crate) fn is_marked_operation(command: &[u8]) -> bool {
     end_of_instance(command).is_some_and(|end| end > 1 && command[end] == 0)
 }
 
@@ -34,7 +34,7 @@ pub(crate) fn marked_opening(open: OpenResource) -> Bytes {
 }
 
 /// The configuration precedes the sharing and may end with any byte, so only the length tells.
-pub(super) fn is_marked_opening(command: &[u8], open: &OpenResource) -> bool {
+pub(crate) fn is_marked_opening(command: &[u8], open: &OpenResource) -> bool {
     // The tag and the mark take one byte each.
     postcard::serialize_with_flavor(open, Size::default()).is_ok_and(|plain| command.len() == plain + 2)
 }

@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use thiserror::Error;
 
-use crate::path::full_path;
+use crate::wire::path::full_path;
 
 crate::operations! {
     /// The operations of the permissions.

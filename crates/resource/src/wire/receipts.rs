@@ -3,6 +3,8 @@
 //! A [`Keyed`] travels as the configuration of an opening of the pseudo kind [`LEVEL`]. So a leader refuses
 //! it until all servers have that level, and a server without it stops at the entry (M2).
 
+use std::time::Duration;
+
 use atomix_protocol::envelope::{Envelope, OpenResource, Sharing};
 use atomix_protocol::feature::Feature;
 use atomix_protocol::{Index, codec};
@@ -10,7 +12,15 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::request::Request;
+use crate::wire::request::Request;
+
+/// Cluster time for which a receipt stays at least.
+pub const KEPT_FOR: Duration = Duration::from_secs(600);
+
+/// Bytes of receipts at which the servers refuse the new keys of a client that has them all. A client never has
+/// more than it leaves free of twice this amount, so the others still have room.
+#[doc(alias = "MAX_BYTES")]
+pub const MOST_BYTES: usize = 128 << 20;
 
 /// The pseudo kind of commands with a key.
 pub const LEVEL: &str = Feature::Receipts.name();

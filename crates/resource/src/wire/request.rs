@@ -1,12 +1,10 @@
-//! Runs on servers: the one decoder of commands and queries.
+//! The one decoder of commands and queries.
 //!
 //! Each decision about a request matches all variants of [`Request`]: its effect, its right, and its cost. So
 //! the compiler asks for these decisions when a variant is added.
 //!
 //! So that released servers and clients can take part, some commands have the form of an opening, and some
 //! have a [mark](marks). The engine's memory quota also tells those commands from real openings.
-
-pub(crate) mod marks;
 
 use atomix_protocol::envelope::{DeleteResource, Envelope, OpenResource, Operation};
 use atomix_protocol::feature::Feature;
@@ -18,10 +16,11 @@ use atomix_protocol::tags;
 use atomix_protocol::trouble::FindTroubles;
 use bytes::Bytes;
 
-use crate::delegation::wire::Command;
-use crate::revocation::Progress;
-use crate::transaction::support::wire::SupportQuery;
-use crate::transaction::wire::Reading;
+use super::marks;
+use crate::wire::delegation::Command;
+use crate::wire::revocation::Progress;
+use crate::wire::transaction::Reading;
+use crate::wire::transaction::support::SupportQuery;
 
 /// A command or a query.
 ///

@@ -18,7 +18,7 @@ const NOTICE: u64 = 1 << 62;
 
 /// The command of an operator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Order {
+pub(crate) enum Order {
     /// Revokes grants of the resource at the path.
     Revoke(Selection),
     /// Expels a session. The path is that of the permissions, which needs the right `manage` at `/`.
@@ -27,18 +27,18 @@ pub(super) enum Order {
 
 /// The holders that a revocation is meant for, and their grace period.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Selection {
-    pub(super) session: Option<SessionId>,
-    pub(super) token: Option<Index>,
+pub(crate) struct Selection {
+    pub(crate) session: Option<SessionId>,
+    pub(crate) token: Option<Index>,
     /// Whether several sessions may match.
-    pub(super) all: bool,
+    pub(crate) all: bool,
     /// `None`: half of each holder's session timeout.
-    pub(super) grace_ms: Option<u64>,
+    pub(crate) grace_ms: Option<u64>,
 }
 
 /// The reply to an [`Order`]. A later version may add a tail.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum OrderReply {
+pub(crate) enum OrderReply {
     Revoked {
         operator: Box<ClientInfo>,
         holdings: Vec<Holding>,
@@ -62,13 +62,13 @@ pub(super) enum OrderReply {
 
 /// The revoked grants of one session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct Holding {
-    pub(super) session: SessionId,
-    pub(super) client: Option<ClientInfo>,
+pub(crate) struct Holding {
+    pub(crate) session: SessionId,
+    pub(crate) client: Option<ClientInfo>,
     /// The greatest token among them.
-    pub(super) through: Index,
-    pub(super) grace_ms: u64,
-    pub(super) timeout_ms: u64,
+    pub(crate) through: Index,
+    pub(crate) grace_ms: u64,
+    pub(crate) timeout_ms: u64,
 }
 
 /// Query whether an [`Order`] is complete.
@@ -81,7 +81,7 @@ pub(crate) enum Progress {
 }
 
 impl Order {
-    pub(super) fn encode(&self, path: &str) -> Bytes {
+    pub(crate) fn encode(&self, path: &str) -> Bytes {
         let configuration = codec::to_bytes(self);
         let kind = REVOCATIONS.into();
         Envelope::Open(OpenResource { path: path.into(), kind, configuration, sharing: Sharing::Shared })
@@ -91,10 +91,10 @@ impl Order {
 
 impl OrderReply {
     /// Returns the result for the audit log.
-    pub(super) fn in_words(&self) -> &'static str {
+    pub(crate) fn in_words(&self) -> &'static str {
         match self {
-            OrderReply::Revoked { .. } | OrderReply::Ending { .. } => crate::audit_log::DONE,
-            OrderReply::NotHeld | OrderReply::NotOpen => crate::audit_log::UNCHANGED,
+            OrderReply::Revoked { .. } | OrderReply::Ending { .. } => crate::state::audit_log::DONE,
+            OrderReply::NotHeld | OrderReply::NotOpen => crate::state::audit_log::UNCHANGED,
             OrderReply::OtherHolder => "refused: the resource has another holder",
             OrderReply::SeveralHolders => "refused: the resource has several holders",
             OrderReply::NotRevocable(_) => "refused: this kind has no grants to revoke",
@@ -104,18 +104,18 @@ impl OrderReply {
         }
     }
 
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         codec::tagged(ORDER_REPLY, self, &[])
     }
 
-    pub(super) fn decode(reply: &[u8]) -> Option<Self> {
+    pub(crate) fn decode(reply: &[u8]) -> Option<Self> {
         let (reply, _tail) = postcard::take_from_bytes(reply.strip_prefix(&[ORDER_REPLY])?).ok()?;
         Some(reply)
     }
 }
 
 impl Progress {
-    pub(super) fn encode(&self) -> Bytes {
+    pub(crate) fn encode(&self) -> Bytes {
         codec::tagged(PROGRESS, self, &[])
     }
 
@@ -131,11 +131,11 @@ impl Progress {
         }
     }
 
-    pub(super) fn answer(is_complete: bool) -> Bytes {
+    pub(crate) fn answer(is_complete: bool) -> Bytes {
         codec::tagged(PROGRESS, &is_complete, &[])
     }
 
-    pub(super) fn read_answer(answer: &[u8]) -> Option<bool> {
+    pub(crate) fn read_answer(answer: &[u8]) -> Option<bool> {
         codec::from_bytes(answer.strip_prefix(&[PROGRESS])?).ok()
     }
 }

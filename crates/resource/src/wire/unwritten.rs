@@ -4,7 +4,7 @@
 //! A client that recovers must be able to create such a resource again, and clients of earlier versions
 //! can't. So:
 //!
-//! - A client [marks](crate::request::marks) its openings, which earlier servers ignore.
+//! - A client [marks](crate::wire::marks) its openings, which earlier servers ignore.
 //! - With the feature, a resource that a marked opening creates counts as *unwritten*. That ends with its
 //!   first write, or with an opening that is not marked.
 //! - A client that may only read can create nothing, so another one may open a resource for it in advance. A
@@ -16,19 +16,11 @@
 //!   the feature stops at that entry (M2). Without it, such a server would keep a resource that the others
 //!   remove.
 
-mod client;
-mod registry;
-
 use serde::{Deserialize, Serialize};
-
-pub(crate) use self::client::{read_reply, reopening, reopening_as_is};
-pub(crate) use self::registry::Unwritten;
-#[cfg(doc)]
-use crate::state::resource::Resource;
 
 /// What follows the reply to a marked opening of an unwritten resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-enum Note {
+pub(crate) enum Note {
     /// The resource may be removed.
     Unwritten,
     /// The same, and the servers still wait for an announcement.
@@ -42,7 +34,8 @@ mod tests {
     use bytes::Bytes;
 
     use super::*;
-    use crate::request::marks::marked_opening;
+    use crate::client::unwritten::reopening;
+    use crate::wire::marks::marked_opening;
 
     #[test]
     fn golden_bytes() {

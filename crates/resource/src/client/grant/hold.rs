@@ -16,9 +16,10 @@ use tokio::sync::watch;
 use super::requests::AnyRequests;
 use super::revocations::Revocable;
 use super::running::run_while_valid;
+use crate::client::fencing::Fencing;
 use crate::client::joinable::Joinable;
 use crate::error::ResourceError;
-use crate::fencing::{Fencing, FencingToken};
+use crate::wire::fencing::FencingToken;
 
 /// A grant that this process holds. Dropping it gives the grant back, also outside a runtime.
 ///

@@ -1,9 +1,9 @@
 //! Runs on clients: a request from its call until its grant, and the grant until it is given back.
 
-pub(super) mod hold;
-pub(super) mod pending;
+pub(crate) mod hold;
+pub(crate) mod pending;
 mod request;
-pub(super) mod requests;
+pub(crate) mod requests;
 mod revocations;
-pub(super) mod running;
+pub(crate) mod running;
 mod waiters;

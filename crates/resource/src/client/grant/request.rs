@@ -17,7 +17,7 @@ use super::revocations::Revocable;
 use super::waiters::Decision;
 use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
-use crate::grant::wire::Refusal;
+use crate::wire::grant::Refusal;
 
 /// A request without a verdict. Dropping it ends the request on the server too, which gives back a grant that
 /// is on the way.

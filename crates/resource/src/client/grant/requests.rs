@@ -19,11 +19,10 @@ use crate::client::per_session::PerSession;
 use crate::client::retry::Backoff;
 use crate::client::waiting::{before, sleep_until};
 use crate::error::ResourceError;
-use crate::grant::wire::{GrantEvent, Refusal, Verdict};
-use crate::registry::stopped::is_user_defined;
-use crate::revocation::notice_address;
 use crate::state::operation::{Apply, Operation};
-use crate::state::resource::{CodecOf, Resource};
+use crate::state::resource::{CodecOf, Resource, is_user_defined};
+use crate::wire::grant::{GrantEvent, Refusal, Verdict};
+use crate::wire::revocation::notice_address;
 
 /// A resource that grants something to the requests of clients.
 pub trait Granting: Resource + Apply<Self::Leave> {

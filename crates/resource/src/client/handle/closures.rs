@@ -1,8 +1,8 @@
 //! How a handle reports to the closures that the library may run again: see
-//! [`own_writes`](crate::own_writes).
+//! [`own_writes`](crate::client::own_writes).
 
 use super::{Handle, ResourceHandle};
-use crate::own_writes::{Enclosing, Moment, SeenRead};
+use crate::client::own_writes::{Enclosing, Moment, SeenRead};
 use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
 

@@ -26,12 +26,14 @@ pub(crate) use self::untyped::UntypedHandle;
 use super::call::Call;
 use super::instance::{CheckFuture, InstanceRef, OpenInstance};
 use super::opening::{LEVEL_TIMEOUT, Opening};
+use crate::client::fencing::Fencing;
+use crate::client::receipts::{Keyable, KeyedRequest};
 use crate::encoding::Encoder;
 use crate::error::ResourceError;
-use crate::fencing::{FenceRefusal, Fenceable, Fenced, Fencing};
-use crate::receipts::{Keyable, KeyedRequest};
+use crate::state::fencing::{Fenceable, Fenced};
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
+use crate::wire::fencing::FenceRefusal;
 
 /// A typed handle that users call, such as `DistributedMap`. It wraps a [`Handle`].
 pub trait ResourceHandle: Sized {

@@ -16,11 +16,11 @@ use super::untyped::{Request, Submission};
 use crate::client::call::{Call, deleted};
 use crate::client::instance::{Absence, OpenInstance};
 use crate::client::retry::Backoff;
+use crate::client::transaction::targets::Target;
 use crate::error::ResourceError;
-use crate::fencing::FencingToken;
 use crate::state::operation::Operation;
 use crate::state::resource::{CodecOf, Resource};
-use crate::transaction::Target;
+use crate::wire::fencing::FencingToken;
 
 impl<R: Resource> Handle<R> {
     /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties

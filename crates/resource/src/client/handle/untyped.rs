@@ -16,13 +16,14 @@ use bytes::Bytes;
 
 use super::sending::refusal;
 use crate::client::call::UntypedCall;
+use crate::client::fencing::Form;
 use crate::client::instance::{InstanceRef, OpenInstance};
+use crate::client::own_writes::{Enclosing, OwnWrite, ResourceInSession};
+use crate::client::receipts::KeyedRequest;
 use crate::encoding::{Encoder, EncodingError};
 use crate::error::ResourceError;
-use crate::fencing::{FencingToken, Form};
-use crate::own_writes::footprint::KeysWritten;
-use crate::own_writes::{Enclosing, OwnWrite, ResourceInSession};
-use crate::receipts::KeyedRequest;
+use crate::state::footprint::KeysWritten;
+use crate::wire::fencing::FencingToken;
 
 /// An open resource of any kind.
 pub(crate) struct UntypedHandle {

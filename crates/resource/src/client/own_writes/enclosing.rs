@@ -8,8 +8,8 @@
 use std::cell::RefCell;
 use std::sync::{Arc, Weak};
 
-use super::footprint::KeysWritten;
 use super::log::{ClosureLog, OwnWrite, ResourceInSession};
+use crate::state::footprint::KeysWritten;
 
 thread_local! {
     /// The closures that this thread is running.

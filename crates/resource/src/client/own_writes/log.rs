@@ -7,9 +7,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use atomix_protocol::{ClusterId, Effect, SessionId};
 use atomix_session::{RecoveringSession, Session};
 
-use super::footprint::{Influence, KeysRead, KeysWritten};
+use crate::client::transaction::error::Part;
 use crate::error::ResourceError;
-use crate::transaction::Part;
+use crate::state::footprint::{Influence, KeysRead, KeysWritten};
 
 /// Maximum memory for the writes in one log. Beyond it, the closure counts as the possible cause of any
 /// conflict.

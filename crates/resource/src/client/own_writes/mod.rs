@@ -8,11 +8,10 @@
 //! | module | question |
 //! |---|---|
 //! | `enclosing` | Which closures does a write belong to? |
-//! | [`footprint`] | Does this write change the result of that read? |
+//! | [`footprint`](crate::state::footprint) | Does this write change the result of that read? |
 //! | `log` | What has a closure read and written, and in which order? |
 
 mod enclosing;
-pub mod footprint;
 mod log;
 
 pub(crate) use self::enclosing::Enclosing;

@@ -8,11 +8,13 @@ use super::draft::{Draft, DraftCondition, DraftEffect};
 use super::error::{Part, Refusal, TransactionError};
 use super::failures::{decision_in, error_of_cause};
 use super::targets::Request;
-use super::wire::{Call, Cause, Commit, Condition, Effect, Expectation, Failure, Reading, entry_in};
 use crate::client::call::own_reply;
 use crate::client::handle::delivered;
+use crate::client::receipts::Attempt;
 use crate::error::ResourceError;
-use crate::receipts::Attempt;
+use crate::wire::transaction::{
+    Call, Cause, Commit, Condition, Effect, Expectation, Failure, Reading, entry_in,
+};
 
 /// Maximum number of requests of one commit that follow a value which has other bytes, but is equal for the program.
 const MAX_COMPARISONS: usize = 64;

@@ -14,11 +14,11 @@ use super::error::{Label, Part, TransactionError};
 use super::nesting::Nesting;
 use super::reads::Reads;
 use super::targets::{Target, Targets};
-use super::wire::{Call, Condition, Expectation, MOST_PARTS};
+use crate::client::own_writes::ClosureLog;
 use crate::encoding::{Encoding, EncodingError};
 use crate::error::ResourceError;
-use crate::fencing::FencingToken;
-use crate::own_writes::ClosureLog;
+use crate::wire::fencing::FencingToken;
+use crate::wire::transaction::{Call, Condition, Expectation, MOST_PARTS};
 
 /// Fewest bytes that a part needs beside its arguments.
 const PART_BYTES: usize = 8;
@@ -66,7 +66,7 @@ pub(super) struct Draft {
     /// By the path, because two handles can have one resource.
     pub(super) changes: BTreeMap<Arc<str>, Changes>,
     /// The request whose idempotency key the commit carries.
-    pub(super) keyed: Option<crate::receipts::KeyedRequest>,
+    pub(super) keyed: Option<crate::client::receipts::KeyedRequest>,
     /// Number of the last part.
     pub(super) parts: usize,
     /// About the length of the command.

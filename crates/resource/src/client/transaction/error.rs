@@ -9,8 +9,7 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use crate::encoding::{Any, Encoding, decode_key, decode_postcard, decode_value};
-use crate::error::ResourceError;
-use crate::shortage;
+use crate::error::{ResourceError, shortage};
 
 /// Why a transaction, or one of its reads, has no result.
 ///

@@ -7,9 +7,9 @@ use atomix_session::{Growth, NotDone, Outcome, SessionError};
 use super::draft::DraftEffect;
 use super::error::{Part, TransactionError};
 use super::targets::Targets;
-use super::wire::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode_decision};
 use crate::client::call::own_reply;
 use crate::error::ResourceError;
+use crate::wire::transaction::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode_decision};
 
 /// The reason why a cluster refuses all transactions.
 const EARLIER_SERVERS: &str = "not done: the cluster has no transactions yet; upgrade all servers, or finish a held upgrade: see `atomix upgrade status`";

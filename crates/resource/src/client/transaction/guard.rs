@@ -1,8 +1,8 @@
 //! The guards that a transaction can require.
 
-use super::wire::Condition;
-use crate::fencing::Fencing;
-use crate::grant::Hold;
+use crate::client::fencing::Fencing;
+use crate::client::grant::hold::Hold;
+use crate::wire::transaction::Condition;
 
 /// A guard that a transaction can [require](super::Transaction::require_held): a permit, a read guard, or
 /// anything with a fencing token.

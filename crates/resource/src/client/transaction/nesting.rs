@@ -11,10 +11,10 @@ use atomix_protocol::envelope::Operation;
 
 use super::draft::{Draft, DraftCondition, DraftEffect};
 use super::error::{Part, TransactionError};
-use super::wire::{Call, Condition, Expectation, MOST_PARTS};
+use crate::client::own_writes::{Enclosing, OwnWrite, ResourceInSession};
 use crate::error::ResourceError;
-use crate::own_writes::footprint::{Influence, KeysWritten};
-use crate::own_writes::{Enclosing, OwnWrite, ResourceInSession};
+use crate::state::footprint::{Influence, KeysWritten};
+use crate::wire::transaction::{Call, Condition, Expectation, MOST_PARTS};
 
 /// What a draft has to do with the closures around it.
 #[derive(Default)]

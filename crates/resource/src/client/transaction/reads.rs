@@ -20,13 +20,13 @@ use bytes::Bytes;
 use super::draft::Draft;
 use super::error::{Part, TransactionError};
 use super::failures::{decision_in, error_of_cause};
-use super::support::wire::{Answer, Note, SupportQuery};
 use super::targets::{Lease, Request};
-use super::wire::{Call, Expectation, Failure, READ_BYTES, Reading, decode_decision};
 use crate::client::call::own_reply;
+use crate::client::own_writes::{Moment, SeenRead};
 use crate::error::ResourceError;
-use crate::own_writes::{Moment, SeenRead};
-use crate::registry::stopped::is_user_defined;
+use crate::state::resource::is_user_defined;
+use crate::wire::transaction::support::{Answer, Note, SupportQuery};
+use crate::wire::transaction::{Call, Expectation, Failure, READ_BYTES, Reading, decode_decision};
 
 /// Requests of one attempt after which it asks for a snapshot.
 const REQUESTS_BEFORE_SNAPSHOT: u32 = 3;

@@ -13,10 +13,10 @@ use super::Transaction;
 use super::draft::{Draft, SharedDraft};
 use super::error::{Part, TransactionError};
 use super::turn::Turn;
+use crate::client::own_writes::ClosureLog;
 use crate::client::retry::pause_after_conflict;
+use crate::client::turns::{Update, Updates};
 use crate::error::ResourceError;
-use crate::own_writes::ClosureLog;
-use crate::turns::{Update, Updates};
 
 /// Time after which no further attempt begins. It counts from the first conflict, or from the end of the wait
 /// behind the client's other closures.

@@ -16,16 +16,15 @@ use super::error::{Label, Part, TransactionError};
 use super::read::Read;
 use super::reads::Key;
 use super::targets::Target;
-use super::wire::{Condition, Expectation};
+use crate::client::generated::ExplainReply;
 use crate::client::handle::Handle;
 use crate::encoding::{self, Encoding, EncodingError};
 use crate::error::ResourceError;
-use crate::fencing::{FenceRefusal, Fenceable, Fenced, FencingToken};
-use crate::generated::ExplainReply;
-use crate::registry::machine::growth;
-use crate::registry::stopped::is_user_defined;
+use crate::state::fencing::{Fenceable, Fenced};
 use crate::state::operation::{Answer, Apply, Operation, Operations};
-use crate::state::resource::{CodecOf, Resource};
+use crate::state::resource::{CodecOf, Resource, growth, is_user_defined};
+use crate::wire::fencing::{FenceRefusal, FencingToken};
+use crate::wire::transaction::{Condition, Expectation};
 
 /// The error of a read that would miss an effect.
 const READ_AFTER_EFFECT: &str =

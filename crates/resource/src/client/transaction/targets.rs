@@ -7,15 +7,15 @@ use atomix_protocol::client::Consistency;
 use atomix_session::{CallKind, Completion, NotDone, RecoveringSession, Session, SessionError};
 use bytes::Bytes;
 
-use super::support::wire::{Id, SupportQuery};
-use super::wire::{Call, Commit, Condition, Reading};
 use crate::client::handle::refusal;
 use crate::client::instance::{InstanceRef, OpenInstance};
+use crate::client::own_writes::ResourceInSession;
+use crate::client::receipts::Attempt;
 use crate::error::ResourceError;
-use crate::own_writes::ResourceInSession;
-use crate::own_writes::footprint::KeysWritten;
-use crate::receipts::Attempt;
+use crate::state::footprint::KeysWritten;
 use crate::state::hooks::KeysReadBy;
+use crate::wire::transaction::support::{Id, SupportQuery};
+use crate::wire::transaction::{Call, Commit, Condition, Reading};
 
 /// What a transaction keeps of a handle.
 #[derive(Clone)]

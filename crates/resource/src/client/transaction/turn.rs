@@ -6,11 +6,10 @@ use std::time::Duration;
 
 use super::draft::Draft;
 use super::error::Part;
-use super::support::MAX_TURN;
-use super::support::wire::{Answer, SupportQuery};
 use super::targets::{Lease, Request};
-use super::wire::Call;
 use crate::client::retry::pause_after_conflict;
+use crate::wire::transaction::Call;
+use crate::wire::transaction::support::{Answer, MAX_TURN, SupportQuery};
 
 /// A closure makes this many attempts without a turn, as many with one, and so on. So a closure that plain
 /// writes keep disturbing does not hold up the other closures all the time.

@@ -7,11 +7,11 @@ use atomix_protocol::{InstanceId, Sequence, SessionId};
 use atomix_session::{Growth, KindLevel};
 use bytes::Bytes;
 
-use super::wire::{Action, Ask, Call, Command, Name};
-use crate::registry::Registry;
-use crate::registry::machine::Kind;
+use crate::server::registry::Registry;
+use crate::server::registry::machine::Kind;
 use crate::state::context::Caller;
 use crate::state::size::Measure;
+use crate::wire::delegation::{Action, Ask, Call, Command, Name};
 
 impl Registry {
     /// Decides about a command. `may` returns whether the gateway's client has a right at a path. That client has

@@ -1,4 +1,17 @@
 //! Runs on servers: applies the commands of delegated sessions, their events, their timer, and their end.
+//!
+//! | module | job |
+//! |---|---|
+//! | `session`, `table` | the replicated state |
+//! | `agent` | acts for one session at its resources |
+//! | `admission` | what a leader asks before it logs a command |
+//! | `legacy` | frozen rules for the entries of earlier releases |
+
+mod admission;
+mod agent;
+mod legacy;
+mod session;
+pub(crate) mod table;
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -7,13 +20,13 @@ use atomix_protocol::feature::Feature;
 use atomix_protocol::{ClusterTime, InstanceId, SessionId, limits};
 use atomix_session::{Context as EntryContext, TimerId};
 
-use super::agent::Agent;
-use super::legacy;
-use super::session::{Delegate, LINGER, Stage};
-use super::wire::{Action, Answer, Command, DONE, Key, Shortage, Terms};
-use crate::registry::Registry;
-use crate::revocation::{millis, noticed_instance};
+use self::agent::Agent;
+use self::session::{Delegate, LINGER, Stage};
+use crate::server::registry::Registry;
 use crate::state::context::Caller;
+use crate::wire::delegation::{Action, Answer, Command, DONE, Key, Shortage, Terms};
+use crate::wire::millis;
+use crate::wire::revocation::noticed_instance;
 
 /// Maximum number of sessions whose deadlines one entry handles.
 const SWEEPS_PER_ENTRY: usize = 128;

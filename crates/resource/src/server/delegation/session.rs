@@ -8,9 +8,9 @@ use atomix_session::Context as EntryContext;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use super::Absence;
-use super::wire::{Call, Name, Origin, wake_address};
-use crate::receipts::wire::{Hash, hash};
+use crate::state::delegation::Absence;
+use crate::wire::delegation::{Call, Name, Origin, wake_address};
+use crate::wire::receipts::{Hash, hash};
 
 /// Maximum time for which a request keeps its place, or a grant waits, without a poll. Other clients may wait
 /// that long for a gateway that has died.

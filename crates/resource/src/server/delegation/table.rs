@@ -9,11 +9,11 @@ use atomix_session::{Context as EntryContext, TimerId};
 use imbl::{OrdMap, OrdSet};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::Absence;
 use super::session::Delegate;
-use super::wire::Origin;
 use crate::state::context::Caller;
+use crate::state::delegation::Absence;
 use crate::state::ordered::Ordered;
+use crate::wire::delegation::Origin;
 
 /// The delegated sessions.
 #[derive(Clone, Debug, Default)]
@@ -192,8 +192,8 @@ mod tests {
     use atomix_protocol::codec;
 
     use super::super::session::{Asked, Holding, Lost, PollId, Promised, Stage};
-    use super::super::wire::{Call, Name};
     use super::*;
+    use crate::wire::delegation::{Call, Name};
 
     #[test]
     fn golden_bytes_of_delegations_in_a_snapshot() {

@@ -1,5 +1,7 @@
 //! Runs on servers: applies a command with a key, or answers it from its receipt (M11).
 
+pub(crate) mod table;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -10,15 +12,15 @@ use atomix_protocol::{InstanceId, SessionId, codec};
 use atomix_session::{Context as EntryContext, Growth, StateMachine};
 use bytes::Bytes;
 
-use super::table::{Owner, RECEIPT_MEMORY, Receipt};
-use super::wire::{Hash, Keyed, LEVEL, Verdict, hash};
-use crate::fencing::wire::{innermost, refusal_in};
-use crate::registry::Registry;
-use crate::registry::machine::Kind;
-use crate::request::Request;
+use self::table::{Owner, RECEIPT_MEMORY, Receipt};
+use crate::server::registry::Registry;
+use crate::server::registry::machine::Kind;
 use crate::state::operation::Reply;
 use crate::state::size::Measure;
-use crate::transaction::wire::{Call, decode_decision};
+use crate::wire::fencing::{innermost, refusal_in};
+use crate::wire::receipts::{Hash, Keyed, LEVEL, Verdict, hash};
+use crate::wire::request::Request;
+use crate::wire::transaction::{Call, decode_decision};
 
 /// Maximum size of a note that counts as no data, for the quota and for full disks.
 const SHORT_NOTE: usize = 4 << 10;

@@ -10,14 +10,8 @@ use imbl::{OrdMap, Vector};
 use serde::de::{Error, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::wire::Hash;
+use crate::wire::receipts::{Hash, KEPT_FOR, MOST_BYTES};
 
-/// Cluster time for which a receipt stays at least.
-pub const KEPT_FOR: Duration = Duration::from_secs(600);
-/// Bytes of receipts at which the servers refuse the new keys of a client that has them all. A client never has
-/// more than it leaves free of twice this amount, so the others still have room.
-#[doc(alias = "MAX_BYTES")]
-pub const MOST_BYTES: usize = 128 << 20;
 /// Bytes that a receipt counts beside its note and its reply. That is about its share of the memory.
 const RECEIPT_BYTES: usize = 224;
 /// Memory of a receipt beyond [`Receipt::bytes`], which can't change because replicas decide by it.

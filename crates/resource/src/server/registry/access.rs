@@ -13,14 +13,14 @@ use bytes::Bytes;
 use super::machine::Kind;
 use super::state::Slot;
 use super::stopped::guarded;
-use crate::path::counted_prefixes;
-use crate::permissions::{PATH, Permissions};
-use crate::receipts::wire::Keyed;
-use crate::registry::Registry;
-use crate::request::{Query, Request};
+use crate::server::registry::Registry;
+use crate::state::permissions::{PATH, Permissions};
 use crate::state::resource::Resource;
-use crate::transaction::support::wire::SupportQuery;
-use crate::transaction::wire::{Call, Commit};
+use crate::wire::path::counted_prefixes;
+use crate::wire::receipts::Keyed;
+use crate::wire::request::{Query, Request};
+use crate::wire::transaction::support::SupportQuery;
+use crate::wire::transaction::{Call, Commit};
 
 /// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
 /// Servers of all releases apply it alike, because they read a configuration only to create a resource.

@@ -8,10 +8,11 @@ use super::digest::has_digests;
 use super::journal::{Call, Command, Journal, Record};
 use super::machine::{Machine, unshared};
 use super::state::State;
-use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, is_user_defined, reason};
+use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, reason};
 use crate::state::context::{Context, Work, with_query_revision};
 use crate::state::operation::Reply;
 use crate::state::recorder::Recorder;
+use crate::state::resource::is_user_defined;
 
 /// What a call of a program's own resource has in its context beside that of any call.
 struct OwnCall<'a> {

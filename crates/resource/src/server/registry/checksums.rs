@@ -7,7 +7,8 @@ use atomix_protocol::comparison::{Checksum, Page};
 use crc32c::Crc32cWriter;
 
 use super::state::{Slot, State};
-use super::stopped::{guarded, is_user_defined};
+use super::stopped::guarded;
+use crate::state::resource::is_user_defined;
 
 /// Maximum number of resources of a page. The server's loop clones a pointer for each.
 const PAGE_RESOURCES: usize = 4_096;

@@ -7,9 +7,9 @@ use super::Registry;
 use super::machine::Kind;
 use super::state::Slot;
 use crate::encoding::first_difference;
-use crate::fencing::wire;
-use crate::receipts::wire::Keyed;
-use crate::request::Request;
+use crate::wire::fencing as wire;
+use crate::wire::receipts::Keyed;
+use crate::wire::request::Request;
 
 impl Kind {
     fn describe(&self, number: u16) -> String {

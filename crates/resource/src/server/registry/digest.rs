@@ -10,8 +10,9 @@ use imbl::{OrdMap, OrdSet};
 
 use super::machine::Machine;
 use super::state::State;
-use super::stopped::{StopRecord, guarded, is_user_defined};
-use crate::registry::Registry;
+use super::stopped::{StopRecord, guarded};
+use crate::server::registry::Registry;
+use crate::state::resource::is_user_defined;
 
 /// Up to this size, a state is hashed after each entry that uses it. So the servers find the first entry at
 /// which copies differ. Consensus waits for that work, so larger states are left to the background comparison.

@@ -8,12 +8,12 @@ use atomix_session::Growth;
 use bytes::Bytes;
 
 use super::Registry;
-use crate::fencing::wire;
-use crate::request::Request;
 use crate::state::context::Caller;
 use crate::state::memory;
 use crate::state::size::{Measure, SizeChange};
-use crate::transaction::wire::Commit;
+use crate::wire::fencing as wire;
+use crate::wire::request::Request;
+use crate::wire::transaction::Commit;
 
 /// Maximum size of a command that counts as a release, although no resource says so.
 const RELEASE_BYTES: usize = 1 << 10;

@@ -15,10 +15,10 @@ use imbl::{OrdMap, OrdSet, Vector};
 
 use super::machine::{AnyMachine, Machine, unshared};
 use super::stopped::{Notification, guarded};
-use crate::delegation::Delegations;
-use crate::fencing::TokenCheck;
-use crate::revocation::Revocations;
+use crate::server::delegation::table::Delegations;
+use crate::server::revocation::Revocations;
 use crate::state::context::{Caller, CommandContext, Context, Work, with_query_revision};
+use crate::state::fencing::TokenCheck;
 use crate::state::garbage::Garbage;
 use crate::state::operation::Reply;
 use crate::state::recorder::{Answers, Recorder};
@@ -298,7 +298,7 @@ mod tests {
     use serde::{Deserialize, Serialize};
 
     use super::*;
-    use crate::registry::machine::Kind;
+    use crate::server::registry::machine::Kind;
 
     const RESOURCE: ResourceId = ResourceId(1);
 

@@ -9,10 +9,10 @@ use bytes::Bytes;
 
 use super::Registry;
 use super::machine::Kind;
-use crate::fencing::wire::innermost;
-use crate::receipts::wire::Keyed;
-use crate::request::{Query, Request};
-use crate::transaction::wire::{Call, Commit};
+use crate::wire::fencing::innermost;
+use crate::wire::receipts::Keyed;
+use crate::wire::request::{Query, Request};
+use crate::wire::transaction::{Call, Commit};
 
 impl Registry {
     /// Makes the registry behave like that of an older binary, which knows a kind's operations only up to

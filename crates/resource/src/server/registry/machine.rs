@@ -7,24 +7,24 @@ use std::sync::Arc;
 
 use atomix_protocol::access::Right;
 use atomix_protocol::feature::Feature;
-use atomix_protocol::{ClusterTime, Sequence, SessionId};
+use atomix_protocol::{ClusterTime, Index, Sequence, SessionId};
 use atomix_session::{Growth, Participants, QueueGauges, RestoreError, Slice};
 use bytes::Bytes;
 
 use super::releases::Release;
-use super::stopped::{Notification, guarded, is_user_defined};
-use crate::delegation::{Commands, Standing};
+use super::stopped::{Notification, guarded};
 use crate::encoding::compact::Bounds;
 use crate::encoding::stack::on_large_stack;
 use crate::encoding::{Encoding, exceeds_limits, without_unknown_fields};
-use crate::fencing::FenceRefusal;
-use crate::own_writes::footprint::KeysWritten;
 use crate::state::context::{Caller, CommandContext, Context, QueryContext};
+use crate::state::delegation::{Commands, Standing};
+use crate::state::footprint::KeysWritten;
 use crate::state::hooks::KeysReadBy;
 use crate::state::operation::{Operations, Reply};
-use crate::state::resource::{BadConfiguration, CodecOf, Deletion, Resource};
+use crate::state::resource::{BadConfiguration, CodecOf, Deletion, Resource, growth, is_user_defined};
 use crate::state::size::{self, Measure, SizeChange, StateSize};
 use crate::state::snapshot;
+use crate::wire::fencing::FenceRefusal;
 
 /// A resource of any kind. Snapshots that are still being written share it.
 #[derive(Clone)]
@@ -72,15 +72,15 @@ pub(crate) trait Machine: Any + Send + Sync {
     fn query(&self, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
     fn notify(&mut self, cx: &mut Context<'_>, notification: Notification) -> Slice;
     fn delete(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion;
-    fn cluster_restored(&mut self, first: atomix_protocol::Index, skipped: u64);
+    fn cluster_restored(&mut self, first: Index, skipped: u64);
     fn is_idle(&self) -> bool;
     fn participants(&self, list: &mut Participants);
     fn has_written(&self, command: u16) -> bool;
-    fn held_tokens(&self) -> Option<Vec<crate::Index>>;
-    fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>>;
-    fn request_of_token(&self, token: crate::Index) -> Option<Caller>;
-    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>>;
-    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index);
+    fn held_tokens(&self) -> Option<Vec<Index>>;
+    fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>>;
+    fn request_of_token(&self, token: Index) -> Option<Caller>;
+    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>>;
+    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index);
     /// Ignores a configuration that does not decode.
     fn opened_unused(&mut self, configuration: &Bytes, is_on: &dyn Fn(Feature) -> bool);
     fn session_closes(&mut self, session: SessionId);
@@ -124,7 +124,7 @@ impl<R: Resource> Machine for R {
         run::<R, _>(|| self.deletion_asked(cx, force))
     }
 
-    fn cluster_restored(&mut self, first: atomix_protocol::Index, skipped: u64) {
+    fn cluster_restored(&mut self, first: Index, skipped: u64) {
         run::<R, _>(|| match R::HOOKS.restored_at {
             Some(restored_at) => restored_at(self, first, skipped),
             None => Resource::cluster_restored(self, skipped),
@@ -143,23 +143,23 @@ impl<R: Resource> Machine for R {
         R::HOOKS.has_written.is_none_or(|has_written| has_written(self, command))
     }
 
-    fn held_tokens(&self) -> Option<Vec<crate::Index>> {
+    fn held_tokens(&self) -> Option<Vec<Index>> {
         Resource::held_tokens(self)
     }
 
-    fn judge_token(&self, token: crate::Index) -> Option<Result<(), FenceRefusal>> {
+    fn judge_token(&self, token: Index) -> Option<Result<(), FenceRefusal>> {
         (R::HOOKS.judge_token)(self, token)
     }
 
-    fn request_of_token(&self, token: crate::Index) -> Option<Caller> {
+    fn request_of_token(&self, token: Index) -> Option<Caller> {
         (R::HOOKS.request_of_token)(self, token)
     }
 
-    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, crate::Index)>> {
+    fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
         run::<R, _>(|| Resource::revocable_grants(self, session))
     }
 
-    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: crate::Index) {
+    fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
         run::<R, _>(|| Resource::revoke_grants(self, cx, session, through));
     }
 
@@ -367,19 +367,6 @@ fn admits<R: Resource>(number: Option<u16>, body: &Bytes) -> bool {
     };
     // Code that panics does so again when the entry is applied. All servers handle that alike.
     guarded(|| on_large_stack(exceeds)) != Ok(true)
-}
-
-pub(crate) fn growth<R: Resource>(number: u16, body: &Bytes) -> Growth {
-    let closes = R::Operations::CLOSE == Some(number);
-    if closes || R::COMMANDS_THAT_FREE.contains(&number) || (R::HOOKS.is_removal)(number, body) {
-        Growth::Frees
-    } else if R::COMMANDS_OF_READERS.contains(&number) {
-        Growth::Reads
-    } else if R::Operations::FLAGGED.without_data.contains(&number) {
-        Growth::Passing
-    } else {
-        Growth::Stores
-    }
 }
 
 fn create<R: Resource>(configuration: &Bytes) -> Result<AnyMachine, BadConfiguration> {

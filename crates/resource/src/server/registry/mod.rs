@@ -43,14 +43,14 @@ use self::journal::Command;
 use self::machine::{Kind, unshared};
 use self::stand_in::EntryPoint;
 use self::state::{Instance, Slot, State};
-use self::stopped::{CallOutcome, guarded, is_user_defined};
-use crate::fencing::TokenCheck;
-use crate::path::is_valid_path;
+use self::stopped::{CallOutcome, guarded};
+use crate::server::transaction::support::Support;
 use crate::state::context::{Caller, QueryContext, with_query_revision};
+use crate::state::fencing::TokenCheck;
 use crate::state::operation::Reply;
-use crate::state::resource::{Deletion, Resource};
+use crate::state::resource::{Deletion, Resource, is_user_defined};
 use crate::state::size::StateSize;
-use crate::transaction::support::Support;
+use crate::wire::path::is_valid_path;
 
 /// Beginning of the error of a query that has panicked.
 pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goes on: its code panicked: ";

@@ -9,7 +9,7 @@ use atomix_session::{Participants, ResourceParticipants};
 
 use super::state::State;
 use super::stopped::guarded;
-use crate::revocation::Revocations;
+use crate::server::revocation::Revocations;
 use crate::state::resource::kind_name;
 
 impl State {

@@ -3,13 +3,13 @@
 //!
 //! Released servers removed such a resource when it was unused, so that the next opening chose its
 //! configuration. Programs rely on that. A client that recovers must not undo a later change of the
-//! configuration, so it [marks](crate::request::marks) its opening.
+//! configuration, so it [marks](crate::wire::marks) its opening.
 
 use atomix_protocol::envelope::OpenResource;
 use atomix_session::Context as EntryContext;
 
 use super::machine::unshared;
-use crate::registry::Registry;
+use crate::server::registry::Registry;
 #[cfg(doc)]
 use crate::state::resource::Resource;
 

@@ -16,10 +16,10 @@ use super::Registry;
 use super::machine::Machine;
 use super::state::{Slot, State};
 use super::stopped::guarded;
-use crate::path::counted_prefixes;
 use crate::state::memory;
 use crate::state::resource::kind_name;
 use crate::state::size::{Measure, StateSize};
+use crate::wire::path::counted_prefixes;
 
 /// Bytes of a resource in a snapshot, beside its path, its kind and its state.
 const HEADER_BYTES: usize = 32;

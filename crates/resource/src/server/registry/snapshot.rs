@@ -16,15 +16,16 @@ use super::machine::{AnyMachine, Kind, unshared};
 use super::parts::Parts;
 use super::releases::Origins;
 use super::state::{Instance, Slot, State};
-use super::stopped::{guarded, is_user_defined};
-use crate::fencing::Tokens;
-use crate::path::{is_below, is_valid_path};
-use crate::revocation::Revocations;
+use super::stopped::guarded;
+use crate::server::fencing::Tokens;
+use crate::server::revocation::Revocations;
+use crate::server::unwritten::Unwritten;
 use crate::state::ordered::Ordered;
+use crate::state::resource::is_user_defined;
 use crate::state::size::StateSize;
 use crate::state::snapshot::{read_exact, write_part, write_value};
 use crate::state::stored::Stored;
-use crate::unwritten::Unwritten;
+use crate::wire::path::{is_below, is_valid_path};
 
 // Names of the parts of a snapshot, in this order. `resources` has the number of resources, and one part
 // `resource` follows for each.

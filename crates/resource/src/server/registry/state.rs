@@ -17,17 +17,17 @@ use super::releases::Releases;
 use super::sizes::Totals;
 use super::stand_in::LastCall;
 use super::stopped::StopRecord;
-use crate::delegation::Delegations;
-use crate::fencing::Tokens;
-use crate::path::counted_prefixes;
-use crate::permissions;
-use crate::receipts::Receipts;
-use crate::revocation::Revocations;
+use crate::server::delegation::table::Delegations;
+use crate::server::fencing::Tokens;
+use crate::server::receipts::table::Receipts;
+use crate::server::revocation::Revocations;
+use crate::server::unwritten::Unwritten;
 use crate::state::context::Caller;
 use crate::state::garbage::Garbage;
+use crate::state::permissions;
 use crate::state::resource::kind_name;
 use crate::state::size::StateSize;
-use crate::unwritten::Unwritten;
+use crate::wire::path::counted_prefixes;
 
 /// Maximum number of resources that one answer lists.
 const MAX_LISTED: usize = 400;

@@ -20,15 +20,15 @@ use bytes::Bytes;
 use super::Registry;
 use super::stand_in::RegistryStandIn;
 use super::state::State;
-use super::stopped::{Notification, is_user_defined};
-use crate::audit_log;
-use crate::fencing::wire;
-use crate::path::is_valid_path;
-use crate::request::{Query, Request};
+use super::stopped::Notification;
+use crate::server::transaction::support::Support;
+use crate::state::audit_log;
 use crate::state::operation::Reply;
-use crate::state::resource::kind_name;
-use crate::transaction::support::Support;
-use crate::transaction::wire::Commit;
+use crate::state::resource::{is_user_defined, kind_name};
+use crate::wire::fencing as wire;
+use crate::wire::path::is_valid_path;
+use crate::wire::request::{Query, Request};
+use crate::wire::transaction::Commit;
 
 /// Maximum number of steps in one slice of the clean-up after a session. A step calls one resource, or removes one
 /// instance.

@@ -15,9 +15,7 @@ use serde::{Deserialize, Serialize};
 
 use super::journal::Call;
 use super::state::State;
-
-/// Maximum length of a reason, in characters.
-pub(crate) const MAX_REASON_CHARS: usize = 1_000;
+use crate::wire::MAX_REASON_CHARS;
 
 /// The end of a reason, if the state could not return to what it was before.
 pub(crate) const NOT_REPEATABLE: &str = "The state may contain changes of this entry, because earlier calls \
@@ -120,14 +118,6 @@ impl State {
         }
         if self.stopped.contains_key(&resource) { ResumeReply::StoppedAgain } else { ResumeReply::Resumed }
     }
-}
-
-/// Returns whether a panic in the code of this kind stops only the resource. Atomix's own kinds lack this
-/// protection, because it costs a second copy of the state, and a journal of calls.
-#[inline]
-pub(crate) fn is_user_defined(kind: &str) -> bool {
-    // Each command asks several times. Patterns need no call of `memcmp`.
-    !matches!(kind.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock")
 }
 
 /// Calls the code of a program's own resource. Returns a panic as an error.

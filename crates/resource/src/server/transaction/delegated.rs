@@ -6,9 +6,9 @@ use atomix_protocol::SessionId;
 use atomix_protocol::feature::Feature;
 use atomix_session::Context as EntryContext;
 
-use super::wire::Commit;
-use crate::registry::Registry;
+use crate::server::registry::Registry;
 use crate::state::context::Caller;
+use crate::wire::transaction::Commit;
 
 /// The session for which each effect of a transaction acts.
 pub(crate) struct Actors {

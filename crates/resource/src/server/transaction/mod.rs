@@ -1,5 +1,8 @@
 //! Runs on servers: checks the conditions of a transaction, and applies all its effects or none (M7).
 
+mod delegated;
+pub(crate) mod support;
+
 use std::collections::BTreeMap;
 
 use atomix_protocol::envelope::OperationStatus;
@@ -9,20 +12,20 @@ use atomix_protocol::{Sequence, SessionId};
 use atomix_session::{Context as EntryContext, QueryContext as EntryQueryContext};
 use bytes::Bytes;
 
-use super::delegated::Actors;
-use super::wire::{
+use self::delegated::Actors;
+use crate::encoding::Encoding;
+use crate::server::registry::digest::has_digests;
+use crate::server::registry::state::Slot;
+use crate::server::registry::stopped::{guarded, reason};
+use crate::server::registry::{QUERY_PANICKED, Registry};
+use crate::state::context::Caller;
+use crate::state::fencing::TokenCheck;
+use crate::state::operation::Reply;
+use crate::wire::fencing::{FencingToken, token_in};
+use crate::wire::transaction::{
     CHANGED_BYTES, Call, Cause, Commit, Condition, Decision, Effect, Expectation, Failure, LEVEL, READ_BYTES,
     RESULT_BYTES, Reading, encode_decision,
 };
-use crate::Encoding;
-use crate::fencing::wire::token_in;
-use crate::fencing::{FencingToken, TokenCheck};
-use crate::registry::digest::has_digests;
-use crate::registry::state::Slot;
-use crate::registry::stopped::{guarded, reason};
-use crate::registry::{QUERY_PANICKED, Registry};
-use crate::state::context::Caller;
-use crate::state::operation::Reply;
 
 /// Bytes that a transaction may still use.
 pub(super) struct Budget {

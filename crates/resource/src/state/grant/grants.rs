@@ -9,11 +9,11 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 use super::capacity::Capacity;
-use crate::delegation::{Held, Standing};
-use crate::grant::wire::{GrantEvent, Refusal, Verdict, Wait};
 use crate::state::context::{Caller, Context};
+use crate::state::delegation::{Held, Standing};
 use crate::state::parts::WaitQueue;
 use crate::state::resource::Deletion;
+use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};
 
 /// How many requests are granted, and grants of an ended session removed, with one entry of the log.
 const PER_ENTRY: usize = 1_024;
@@ -77,7 +77,7 @@ macro_rules! serve_grants {
 pub struct Grants<C: Capacity, E = GrantEvent<()>> {
     capacity: C,
     /// All grants by request, each with its index.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     held: OrdMap<Caller, (Index, C::Wants)>,
     /// Grants up to this index are revoked, and not given back yet.
     revoked: Index,
@@ -236,8 +236,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     /// Returns the size of the holders and the waiters.
     #[doc(hidden)]
     #[must_use]
-    pub fn size(&self) -> crate::StateSize {
-        crate::StateSize::of_requests(self.held.len() + self.queue.len())
+    pub fn size(&self) -> crate::state::size::StateSize {
+        crate::state::size::StateSize::of_requests(self.held.len() + self.queue.len())
     }
 
     /// Returns what has become of a request. `is_exclusive` tells whether its grant has a fencing token.

@@ -1,4 +1,4 @@
 //! Runs on servers: the grants of a resource, and the requests that wait.
 
-pub(super) mod capacity;
-pub(super) mod grants;
+pub(crate) mod capacity;
+pub(crate) mod grants;

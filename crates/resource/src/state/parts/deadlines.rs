@@ -60,7 +60,7 @@ pub struct Deadlines<K: Ord + Clone> {
 #[serde(bound(serialize = "K: Ord + Clone + Serialize", deserialize = "K: Ord + Clone + Deserialize<'de>"))]
 #[serde(rename = "Written")]
 struct SnapshotForm<K: Ord + Clone> {
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     deadlines: OrdMap<K, ClusterTime>,
     timer: Option<(TimerId, ClusterTime)>,
     fired: Option<TimerId>,

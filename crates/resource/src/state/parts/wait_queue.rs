@@ -7,8 +7,8 @@ use atomix_session::{Participants, Slice, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use crate::delegation::{Absence, Standing};
 use crate::state::context::{Caller, Context};
+use crate::state::delegation::{Absence, Standing};
 
 /// How many waiting commands of an ended session are removed with one entry of the log.
 const PER_SLICE: usize = 128;
@@ -32,14 +32,14 @@ const PER_SLICE: usize = 128;
 #[serde(bound(serialize = "T: Clone + Serialize", deserialize = "T: Clone + Deserialize<'de>"))]
 pub struct WaitQueue<T: Clone> {
     /// Waiting commands in the order in which they are served.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     queue: OrdMap<Index, (Caller, T)>,
     /// Place in the queue of each command, and the timer of its timeout. Invariant: one to one with
     /// `queue`.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     places: OrdMap<Caller, (Index, Option<TimerId>)>,
     /// Commands with a timeout. Invariant: one to one with the timers in `places`.
-    #[serde(with = "crate::ordered")]
+    #[serde(with = "crate::state::ordered")]
     limited: OrdMap<TimerId, Caller>,
     #[serde(skip)]
     arrivals: Arrivals,

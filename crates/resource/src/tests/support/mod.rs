@@ -275,7 +275,7 @@ pub(super) fn desk(bare: &Bare, session: SessionId, instance: InstanceId) -> Des
 impl Registry {
     /// Returns whether the state holds no instance, no timer and no ended session.
     pub(super) fn has_no_session_state(&self) -> bool {
-        let registry::state::State {
+        let server::registry::state::State {
             resources: _,
             paths: _,
             alive: _,

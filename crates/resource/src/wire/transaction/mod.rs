@@ -6,6 +6,8 @@
 //!
 //! All replicas must decide alike, so no limit in this file changes.
 
+pub(crate) mod support;
+
 use atomix_protocol::envelope::{Envelope, OpenResource, Operation, OperationStatus, Sharing};
 use atomix_protocol::tags::READING;
 use atomix_protocol::{Index, Sequence, SessionId, codec};
@@ -13,7 +15,7 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
-use crate::fencing::FencingToken;
+use crate::wire::fencing::FencingToken;
 
 /// The pseudo kind of transactions.
 pub(crate) const LEVEL: &str = atomix_session::TRANSACTIONS;
@@ -157,7 +159,7 @@ impl Commit {
 }
 
 /// The query that reads at one point in time. Its results are the replies that the client does not know.
-/// A changed reply is empty if it exceeds [`CHANGED_BYTES`]. A [`Note`](super::support::wire::Note) follows the
+/// A changed reply is empty if it exceeds [`CHANGED_BYTES`]. A [`Note`](self::support::Note) follows the
 /// results, and earlier clients ignore it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Reading {

@@ -1,12 +1,17 @@
 //! The queries for snapshots and turns. A client sends them only after a server's [`Note`]. A server of an
 //! earlier version answers them as malformed, and the client then goes on without.
 
+use std::time::Duration;
+
 use atomix_protocol::tags::TRANSACTION_SUPPORT;
 use atomix_protocol::{Index, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::transaction::wire::{Call, MOST_PARTS, Reading};
+use crate::wire::transaction::{Call, MOST_PARTS, Reading};
+
+/// Maximum duration of a turn, and maximum wait of another closure.
+pub(crate) const MAX_TURN: Duration = Duration::from_secs(4);
 
 /// Names a snapshot or a turn of one session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -21,7 +26,7 @@ pub(crate) struct Id {
 pub(crate) enum SupportQuery {
     /// Reads, and keeps the state of the answer. The answer is that of the [`Reading`].
     TakeSnapshot(Reading),
-    /// Reads from a snapshot. The answer is a [`Decision`](crate::transaction::wire::Decision), or an
+    /// Reads from a snapshot. The answer is a [`Decision`](crate::wire::transaction::Decision), or an
     /// [`Answer::No`] if the snapshot is lost.
     ReadSnapshot {
         snapshot: Id,

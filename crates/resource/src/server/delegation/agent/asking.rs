@@ -9,10 +9,10 @@ use atomix_protocol::{InstanceId, SessionId, limits};
 use bytes::Bytes;
 
 use super::{Agent, CHANGE, REQUESTING};
-use crate::delegation::session::{Asked, Holding, PollId, Promised, Stage};
-use crate::delegation::wire::{Answer, Ask, Call, Name, Poll, Shortage};
-use crate::delegation::{Held, Standing};
-use crate::receipts::wire::Hash;
+use crate::server::delegation::session::{Asked, Holding, PollId, Promised, Stage};
+use crate::state::delegation::{Held, Standing};
+use crate::wire::delegation::{Answer, Ask, Call, Name, Poll, Shortage};
+use crate::wire::receipts::Hash;
 
 /// Maximum bytes of the grants in a renewal.
 const RENEWAL_BYTES: u64 = limits::REPLY_BYTES as u64 * 3 / 4;
@@ -20,7 +20,7 @@ const RENEWAL_BYTES: u64 = limits::REPLY_BYTES as u64 * 3 / 4;
 const GRANT_BYTES: usize = 64;
 
 impl Ask {
-    pub(in crate::delegation) fn opening(&self) -> OpenResource {
+    pub(in crate::server::delegation) fn opening(&self) -> OpenResource {
         let (path, kind) = (self.name.path.clone(), self.resource_kind.clone());
         OpenResource { path, kind, configuration: Bytes::new(), sharing: Sharing::Own }
     }

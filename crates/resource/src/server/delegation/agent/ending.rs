@@ -3,9 +3,9 @@
 use atomix_protocol::InstanceId;
 
 use super::{Agent, CHANGE};
-use crate::delegation::Standing;
-use crate::delegation::session::{EndedTake, ShortHash};
-use crate::delegation::wire::{Answer, Call, Name};
+use crate::server::delegation::session::{EndedTake, ShortHash};
+use crate::state::delegation::Standing;
+use crate::wire::delegation::{Answer, Call, Name};
 
 fn is_at(name: &Name, place: &Name) -> bool {
     name.kind == place.kind && name.path == place.path

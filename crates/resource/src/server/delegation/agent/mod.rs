@@ -12,12 +12,12 @@ use atomix_session::Context as EntryContext;
 use bytes::Bytes;
 
 use super::session::{Delegate, Lost, Promised, Stage};
-use super::wire::{Action, Answer, Call, Loss, Promise, REQUEST, Renewal};
-use super::{Commands, Standing};
-use crate::registry::Registry;
-use crate::registry::state::Slot;
+use crate::server::registry::Registry;
+use crate::server::registry::state::Slot;
 use crate::state::context::Caller;
+use crate::state::delegation::{Commands, Standing};
 use crate::state::operation::Reply;
+use crate::wire::delegation::{Action, Answer, Call, Loss, Promise, REQUEST, Renewal};
 
 /// Bytes of an entry's events from which it gives back no further grant by itself. Each one may hand a task to
 /// the same worker, whose events must fit into one frame.

@@ -5,7 +5,6 @@
 
 mod snapshots;
 mod turns;
-pub(crate) mod wire;
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -14,11 +13,10 @@ use atomix_session::{QueryContext, Sizes};
 use bytes::Bytes;
 
 use self::snapshots::Snapshots;
-pub(super) use self::turns::MAX_TURN;
 use self::turns::Turns;
-use self::wire::{Answer, Id, Note, SupportQuery};
-use super::wire::{Reading, encode_decision};
-use crate::registry::Registry;
+use crate::server::registry::Registry;
+use crate::wire::transaction::support::{Answer, Id, Note, SupportQuery};
+use crate::wire::transaction::{Reading, encode_decision};
 
 /// The snapshots and turns of one server. Queries change them, so they are behind a lock.
 #[derive(Default)]

@@ -8,13 +8,13 @@ use std::time::Duration;
 use atomix_protocol::{ClusterTime, InstanceId, ResourceId, SessionId};
 use atomix_session::QueryContext as EntryQueryContext;
 
-use super::wire::Id;
-use crate::registry::Registry;
-use crate::registry::state::Slot;
+use crate::server::registry::Registry;
+use crate::server::registry::state::Slot;
+use crate::server::transaction::Budget;
 use crate::state::context::QueryContext;
 use crate::state::garbage::Garbage;
-use crate::transaction::registry::Budget;
-use crate::transaction::wire::{Call, Decision, Failure, Reading};
+use crate::wire::transaction::support::Id;
+use crate::wire::transaction::{Call, Decision, Failure, Reading};
 
 const MAX_AGE: Duration = Duration::from_secs(30);
 const MAX_SNAPSHOTS: usize = 64;

@@ -6,14 +6,12 @@ use std::time::Duration;
 use atomix_protocol::{ClusterTime, ResourceId, SessionId};
 use atomix_session::QueryContext;
 
-use super::wire::Id;
-use crate::own_writes::footprint::{Keys, KeysWritten};
-use crate::registry::Registry;
-use crate::registry::machine::Kind;
-use crate::transaction::wire::Call;
+use crate::server::registry::Registry;
+use crate::server::registry::machine::Kind;
+use crate::state::footprint::{Keys, KeysWritten};
+use crate::wire::transaction::Call;
+use crate::wire::transaction::support::{Id, MAX_TURN};
 
-/// Maximum duration of a turn, and maximum wait of another closure.
-pub(in crate::transaction) const MAX_TURN: Duration = Duration::from_secs(4);
 const MAX_TURNS: usize = 64;
 /// Maximum number of pairs of keys that are compared at one resource. More count as an overlap.
 const MAX_COMPARISONS: usize = 10_000;
