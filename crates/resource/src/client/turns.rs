@@ -17,6 +17,7 @@ use crate::client::handle::Handle;
 use crate::client::own_writes::ClosureLog;
 use crate::client::retry::pause_after_conflict;
 use crate::error::ResourceError;
+use crate::legacy::turns::TurnSupport;
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::Resource;
 use crate::state::turns::MAX_HOLD_MS;
@@ -27,8 +28,6 @@ const HOLD_MS: u32 = 500;
 /// Time without a connection after which an update no longer waits for earlier ones. Otherwise their time
 /// limits would add up.
 const OUTAGE: Duration = Duration::from_secs(2);
-/// How long the client assumes that servers without turns still lack them.
-const RECHECK_AFTER: Duration = Duration::from_secs(10);
 /// Maximum number of doublings of a turn.
 const MAX_DOUBLINGS: u32 = 7;
 
@@ -48,8 +47,7 @@ pub struct Updates(Mutex<Queues>);
 struct Queues {
     keys: BTreeMap<KeyHash, Queue>,
     last_ticket: u64,
-    /// Until this time, the servers count as having no turns.
-    lacks_turns_until: LocalTime,
+    turn_support: TurnSupport,
 }
 
 /// The updates of one key. The first one runs, and the others wait.
@@ -271,12 +269,12 @@ impl Update<'_> {
 
     fn may_have_turns(&self) -> bool {
         let now = self.session.now();
-        self.updates.queues().lacks_turns_until <= now
+        self.updates.queues().turn_support.is_possible(now)
     }
 
     fn note_lack_of_turns(&self) {
-        let until = self.session.now() + RECHECK_AFTER;
-        self.updates.queues().lacks_turns_until = until;
+        let now = self.session.now();
+        self.updates.queues().turn_support.note_refusal(now);
     }
 
     /// Waits for a turn. Returns `false` if there will be none. If an error is the reason, the following read

@@ -1,4 +1,7 @@
 //! Opens a resource whose path may hold the current kind, or the legacy kind that it replaces.
+//!
+//! 0.1.0 is the last release that knows only Atomix's legacy kinds. Its resources keep their kind after an
+//! upgrade.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -6,3 +6,4 @@
 
 pub(crate) mod kinds;
 pub(crate) mod names;
+pub(crate) mod turns;

@@ -1,4 +1,6 @@
 //! Names of earlier releases. They stay so that programs keep compiling. Current code uses none of them.
+//!
+//! 0.1.1 is the last release in which any of them was current.
 
 #![expect(deprecated, reason = "this module defines the deprecated names")]
 

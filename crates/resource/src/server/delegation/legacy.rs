@@ -1,4 +1,6 @@
 //! Rules for entries before the level `(0.1.4 absent callers)`. They are frozen, so that logs replay as before.
+//!
+//! 0.1.3 is the last release without that level.
 
 use atomix_protocol::ClusterTime;
 
