@@ -11,10 +11,10 @@ use atomix_raft::ChunkOutcome;
 use atomix_session::Measured;
 use bytes::Bytes;
 
-use crate::origin::Origin;
+use crate::admission::origin::Origin;
+use crate::disk::repair::Reading;
 use crate::reads::waiting::Read;
-use crate::repair::Reading;
-use crate::restore::LoadedState;
+use crate::snapshots::restore::LoadedState;
 
 /// One input.
 #[derive(Debug)]

@@ -7,9 +7,9 @@ use atomix_protocol::access::Limit;
 use atomix_protocol::upgrade::Hold;
 use atomix_protocol::{Address, BootNonce, ClusterId, Incarnation, MemberKind, limits};
 
+use crate::admission::origin::Origin;
 use crate::autopilot::AutopilotOptions;
-use crate::origin::Origin;
-use crate::scrub::ScrubPace;
+use crate::disk::scrub::ScrubPace;
 
 /// Settings of one server.
 #[derive(Clone, Debug)]

@@ -16,11 +16,11 @@ use atomix_session::{Measurement, SnapshotSource};
 use bytes::Bytes;
 use thiserror::Error;
 
-use crate::interventions::InterventionReport;
+use crate::disk::scrub::ScrubStep;
 use crate::node::differences::Split;
 use crate::reads::waiting::Read;
-use crate::restore::{RetiredState, StateLoader};
-use crate::scrub::ScrubStep;
+use crate::reports::interventions::InterventionReport;
+use crate::snapshots::restore::{RetiredState, StateLoader};
 
 /// One output. The driver carries outputs out in order.
 pub enum Output {

@@ -8,12 +8,12 @@ use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{ClientId, Incarnation, LinkId, Member, ServerId};
 use atomix_session::{Access, Action};
 
-use crate::audit;
+use crate::admission::origin::{Origin, Proof, SERVER};
 use crate::members::retired;
 use crate::node::Node;
 use crate::node::links::LinkStage;
-use crate::origin::{Origin, Proof, SERVER};
 use crate::output::{Notice, Output};
+use crate::reports::audit;
 
 /// Warning of a server that other machines can reach without TLS and without rules.
 const OPEN: &str = "warning: no TLS and no rules, so every process that reaches this server can read, change and remove everything: set up TLS, or listen on loopback";

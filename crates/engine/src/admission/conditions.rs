@@ -2,8 +2,9 @@
 
 use atomix_protocol::{Index, LinkId, Sequence};
 
+use crate::admission::limits;
+use crate::disk;
 use crate::node::Node;
-use crate::{disk, limits};
 
 /// The checks that the requests of one link need. Valid until the next entry is applied, or the next input is
 /// taken.

@@ -7,10 +7,10 @@ use atomix_protocol::handshake::RefusalReason;
 use atomix_protocol::{ClientId, LinkId, SessionId};
 use bytes::Bytes;
 
-use crate::access;
+use crate::admission::access;
+use crate::admission::origin::{Origin, Proof};
 use crate::node::Node;
 use crate::node::accounts::{Amounts, Rate};
-use crate::origin::{Origin, Proof};
 
 /// Links kept free for servers. Many clients must not separate the servers from each other.
 const LINKS_OF_SERVERS: u64 = 64;

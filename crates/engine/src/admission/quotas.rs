@@ -11,8 +11,8 @@ use atomix_protocol::{Index, LinkId, SessionId};
 use atomix_session::Growth;
 use bytes::Bytes;
 
+use crate::admission::{access, sizes};
 use crate::node::Node;
-use crate::{access, sizes};
 
 /// Maximum memory that a byte of a command becomes. A task of a batch has a few bytes, and takes hundreds.
 const MEMORY_PER_BYTE: u64 = 128;

@@ -10,7 +10,7 @@ use atomix_protocol::{LinkId, Sequence, SessionId, limits};
 use atomix_session::Action;
 use atomix_session::table::{Lookup, SessionInfo};
 
-use crate::access;
+use crate::admission::access;
 use crate::node::Node;
 
 /// Returns the session that a client asks for, if it may use it. Otherwise the client learns the reason.

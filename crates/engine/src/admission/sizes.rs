@@ -6,10 +6,10 @@ use atomix_protocol::LocalTime;
 use atomix_raft::Raft;
 use atomix_session::{Measured, Sizes};
 
+use crate::admission::quotas::{self, Quota};
 use crate::disk;
 use crate::node::Node;
 use crate::output::Output;
-use crate::quotas::{self, Quota};
 
 /// Minimum pause between two measurements.
 const PAUSE: Duration = Duration::from_secs(1);

@@ -11,7 +11,7 @@ use atomix_protocol::{LocalTime, Member, ServerId};
 use super::{policy, wanted_voters};
 use crate::node::Node;
 use crate::node::membership::Membership;
-use crate::readiness;
+use crate::reports::readiness;
 
 /// Maximum wait under one leader: a multiple of `replace_after` and an election timeout. If the vote has not moved
 /// by then, the leader still reaches the voter.

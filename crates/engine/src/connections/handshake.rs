@@ -12,12 +12,12 @@ use bytes::Bytes;
 
 use super::identity::{self, Remote};
 use super::{Connections, naming, probing, relayed, token_check};
+use crate::admission::{access, limits};
 use crate::autopilot::{removal, standing};
 use crate::forming::{Forming, bootstrap, twins};
 use crate::node::Node;
 use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
 use crate::output::{Notice, StopReason};
-use crate::{access, limits};
 
 /// Maximum length of a text taken over from another process.
 const DETAIL_CHARS: usize = 256;

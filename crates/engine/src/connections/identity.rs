@@ -4,7 +4,7 @@ use atomix_protocol::handshake::{Hello, MAGIC, RefusalReason, Role, VERSIONS};
 use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind, ServerId};
 
 use super::{relay, relayed};
-use crate::access;
+use crate::admission::access;
 use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::LinkStage;

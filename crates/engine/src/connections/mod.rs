@@ -16,7 +16,7 @@ use atomix_protocol::{Index, LinkId};
 use atomix_session::Action;
 
 use self::relay::Relays;
-use crate::access;
+use crate::admission::access;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 

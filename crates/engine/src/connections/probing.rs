@@ -7,7 +7,7 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Refusal, RefusalReason, Role};
 
 use super::{identity, relay, survey};
-use crate::limits;
+use crate::admission::limits;
 use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage};
 use crate::node::membership::Membership;

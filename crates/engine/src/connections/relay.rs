@@ -17,11 +17,11 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::{identity, relayed, token_check};
+use crate::admission::origin::Proof;
+use crate::admission::{access, limits};
 use crate::node::Node;
 use crate::node::links::{Callee, LinkStage, RelayStage};
-use crate::origin::Proof;
 use crate::output::Output;
-use crate::{access, limits};
 
 /// Maximum number of calls to one member at once. Until its handshake, a call counts for this server's connections there.
 /// With TLS it also shares threads with this server's own dials.

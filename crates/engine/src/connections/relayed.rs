@@ -7,10 +7,10 @@ use atomix_protocol::{LinkId, Member, ServerId};
 use bytes::Bytes;
 
 use super::{identity, relay};
+use crate::admission::origin::{Origin, Proof};
+use crate::admission::{access, limits};
 use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage, Relayed};
-use crate::origin::{Origin, Proof};
-use crate::{access, limits};
 
 /// Maximum length of name and address of an introduced client, together. A server's certificate may have
 /// many names.

@@ -7,8 +7,8 @@ use atomix_protocol::codec::Frame;
 use bytes::Bytes;
 
 use super::{handshake, relay};
+use crate::admission::origin::Proof;
 use crate::node::Node;
-use crate::origin::Proof;
 use crate::output::Output;
 
 /// Returns whether only a voter can decide about the client at a link.

@@ -1,4 +1,10 @@
-//! What a corrupt, a full and a failed disk mean for this server.
+//! This server's disk: what it means if the disk is corrupt, full or has failed. The modules watch, scrub and
+//! repair the disk.
+
+pub(crate) mod repair;
+pub(crate) mod scrub;
+pub(crate) mod storage;
+pub(crate) mod watch;
 
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::session::CommandHeader;
@@ -6,10 +12,10 @@ use atomix_protocol::status::Status;
 use atomix_protocol::{Index, WriteBatch};
 use atomix_raft::Raft;
 
+use crate::disk::storage::Taken;
 use crate::node::Node;
 use crate::node::membership::{DiskFailure, Membership};
 use crate::output::{Notice, StopReason};
-use crate::storage::Taken;
 
 /// Maximum number of descriptions of corruption in one notice. The status has them all.
 const MAX_NAMED: usize = 3;

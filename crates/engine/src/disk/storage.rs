@@ -7,8 +7,8 @@ use atomix_protocol::sizes::Space;
 use atomix_protocol::{Configuration, Entry, HardState, Identity, Index, LocalTime, WriteBatch};
 use atomix_raft::OlderEntries;
 
-use crate::repair::Repair;
-use crate::scrub::Scrub;
+use crate::disk::repair::Repair;
+use crate::disk::scrub::Scrub;
 
 /// Entries that no follower lacks may fill this share of the log's memory. By default that is as much as can
 /// be in flight to a follower. So a new leader sends them without a read from its disk.

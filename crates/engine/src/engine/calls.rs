@@ -13,11 +13,11 @@ use super::Engine;
 use crate::calls::turns::{Source, Turns};
 use crate::calls::watch::{self, Caller};
 use crate::calls::{Call, Outcome, Returned, Work};
+use crate::disk::storage::KEPT_SHARE;
 use crate::leader::Leader;
 use crate::output::{Notice, Output};
 use crate::reads::answering::Query;
-use crate::restore::RetiredState;
-use crate::storage::KEPT_SHARE;
+use crate::snapshots::restore::RetiredState;
 
 /// After calls of this time, the server takes inputs and sends replies again.
 const SLICE: Duration = Duration::from_millis(2);
@@ -188,7 +188,7 @@ impl Engine {
             self.node.push(Output::Retire(RetiredState(garbage)));
         }
         if !self.node.table.interventions().is_empty() {
-            crate::interventions::report(&mut self.node, index);
+            crate::reports::interventions::report(&mut self.node, index);
         }
         let writer = match effects.last() {
             Some(Effect::Reply { session, kept: false, .. }) => Some(*session),

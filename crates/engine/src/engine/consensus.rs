@@ -6,9 +6,9 @@ use atomix_raft::Role;
 use super::Engine;
 use crate::calls::turns::Source;
 use crate::connections::{self, identity};
-use crate::elections;
 use crate::leader::Leader;
 use crate::output::{Notice, Output, StopReason};
+use crate::reports::elections;
 
 impl Engine {
     /// Lets consensus and the other parts react to each other until consensus has no more outputs.

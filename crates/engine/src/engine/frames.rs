@@ -20,15 +20,18 @@ use bytes::Bytes;
 use super::Engine;
 use super::postponing::waits_for_state;
 use super::runs::NO_SESSION;
+use crate::admission::{access, sessions};
+use crate::autopilot;
 use crate::connections::{handshake, identity, probing, relay, survey};
-use crate::digests::DIGEST_INTERVAL;
+use crate::copies::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
 use crate::input::Input;
 use crate::members::fitness;
 use crate::node::Node;
 use crate::node::links::{LinkStage, PROBE_EVERY};
 use crate::reads::readers;
-use crate::{access, autopilot, last_backup, overview, sessions, setup};
+use crate::reports::{overview, setup};
+use crate::snapshots::last_backup;
 
 impl Engine {
     /// Handles a frame according to the stage of its link. A frame that does not belong there ends the link,
@@ -170,7 +173,7 @@ impl Engine {
         } else if let Some(message) = Message::decode(bytes) {
             return self.on_autopilot(id, message);
         } else {
-            return crate::elections::on_frame(node, id, bytes);
+            return crate::reports::elections::on_frame(node, id, bytes);
         }
         true
     }

@@ -10,8 +10,8 @@ use atomix_session::table::Table;
 
 use super::Engine;
 use crate::leader::Leader;
-use crate::stats::Stats;
-use crate::status;
+use crate::reports::stats::Stats;
+use crate::reports::status;
 
 impl Engine {
     /// Returns the status that clients can request.
@@ -23,8 +23,12 @@ impl Engine {
     /// Returns the counters and gauges that the status lacks. The name of a counter ends with `_total`.
     #[must_use]
     pub fn named_counters(&self) -> Vec<(String, u64)> {
-        [status::named_counters(&self.node), crate::sizes::gauges(&self.node), self.driver_counters.clone()]
-            .concat()
+        [
+            status::named_counters(&self.node),
+            crate::admission::sizes::gauges(&self.node),
+            self.driver_counters.clone(),
+        ]
+        .concat()
     }
 
     /// Returns the sizes of the state, and the time of the last applied entry. `None` while the state is lent.

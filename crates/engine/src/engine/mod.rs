@@ -16,10 +16,15 @@ use atomix_session::table::Table;
 
 use self::calls::Calls;
 use self::postponing::Postponed;
+use crate::admission::limits;
+use crate::admission::sizes::Measuring;
 use crate::autopilot::{Autopilot, standing};
-use crate::checksums::Checksums;
 use crate::connections::{Connections, probing, survey};
-use crate::digests::OwnDigests;
+use crate::copies::checksums::Checksums;
+use crate::copies::digests::OwnDigests;
+use crate::disk::repair::{self, Reading};
+use crate::disk::storage::Recovered;
+use crate::disk::{self, scrub, watch as disk_watch};
 use crate::forming::Forming;
 use crate::input::Input;
 use crate::leader::Leader;
@@ -29,12 +34,9 @@ use crate::node::lending::Outline;
 use crate::options::Options;
 use crate::output::Output;
 use crate::reads::Reads;
-use crate::repair::Reading;
-use crate::restore::{LoadedState, RetiredState};
-use crate::sizes::Measuring;
+use crate::reports::elections;
+use crate::snapshots::restore::{LoadedState, RetiredState};
 use crate::snapshots::{self, Snapshots, backups};
-use crate::storage::Recovered;
-use crate::{disk, disk_watch, elections, limits, repair, scrub};
 
 /// One server.
 pub struct Engine {

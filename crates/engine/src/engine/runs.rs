@@ -8,9 +8,10 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::Engine;
-use crate::conditions::Conditions;
+use crate::admission::access;
+use crate::admission::conditions::Conditions;
 use crate::reads::waiting::Read;
-use crate::{access, overview};
+use crate::reports::overview;
 
 pub(super) const NO_SESSION: &str = "no session is attached to this link";
 

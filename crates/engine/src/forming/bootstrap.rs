@@ -14,11 +14,11 @@ use bytes::Bytes;
 
 use super::{Forming, REPEAT, joining, restored, twins};
 use crate::disk;
+use crate::disk::storage::Recovered;
 use crate::node::Node;
 use crate::node::links::{Link, LinkStage};
 use crate::node::membership::{Adoption, Membership, NonMember};
 use crate::output::Notice;
-use crate::storage::Recovered;
 
 impl Forming {
     /// Decides from the data directory what this server is: a member, removed, or empty.

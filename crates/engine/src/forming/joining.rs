@@ -10,10 +10,10 @@ use atomix_protocol::{
 };
 
 use super::{Forming, REPEAT};
+use crate::disk::storage::Recovered;
 use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::output::Notice;
-use crate::storage::Recovered;
 
 /// Time after which a server that has not joined dials a listed address anew.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(2);

@@ -10,9 +10,9 @@ use core::time::Duration;
 use atomix_protocol::{Address, Index};
 
 use super::Forming;
+use crate::disk::storage::Recovered;
 use crate::node::Node;
 use crate::output::{Notice, StopReason};
-use crate::storage::Recovered;
 
 /// An election timeout that never ends.
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);

@@ -8,10 +8,11 @@ use atomix_raft::Refused;
 use atomix_session::table::SessionInfo;
 
 use super::{Leader, expulsions, readers};
+use crate::admission::sessions::{self, millis};
+use crate::admission::{access, limits};
+use crate::disk;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
-use crate::sessions::{self, millis};
-use crate::{access, disk, limits};
 
 impl Leader {
     /// Logs the opening of a session, unless this attempt of the client is logged or applied already.

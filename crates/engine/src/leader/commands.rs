@@ -12,11 +12,12 @@ use bytes::Bytes;
 
 use super::Leader;
 use super::queueing::Command;
-use crate::conditions::Conditions;
+use crate::admission::conditions::Conditions;
+use crate::admission::quotas::{self, Quota};
+use crate::admission::{access, limits};
+use crate::disk;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
-use crate::quotas::{self, Quota};
-use crate::{access, disk, limits};
 
 impl Leader {
     /// Takes a command of a client.

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use atomix_protocol::digest::{DigestKey, DigestReport, Part};
 use atomix_protocol::{Index, LinkId, LocalTime, ResourceId, ServerId};
 
-use crate::digests::{DigestMap, bound};
+use crate::copies::digests::{DigestMap, bound};
 use crate::node::differences::Split;
 
 /// How long a leader waits for the hashes of the other voters before it reports without them.

@@ -38,9 +38,9 @@ use self::held::HeldReplies;
 use self::payloads::PayloadArena;
 use self::queueing::{CommandQueue, Queueing};
 use self::readers::AwaitedEvents;
+use crate::admission::quotas::PendingMemory;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
-use crate::quotas::PendingMemory;
 
 /// What a leader keeps for one term.
 #[derive(Debug)]

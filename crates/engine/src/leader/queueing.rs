@@ -14,8 +14,8 @@ use atomix_protocol::{Index, LocalTime, SessionId};
 use bytes::Bytes;
 
 use super::Leader;
-use crate::conditions::Conditions;
-use crate::limits;
+use crate::admission::conditions::Conditions;
+use crate::admission::limits;
 use crate::node::Node;
 
 /// Work that a session may have in the log, beside what keeps an idle state machine busy during two commits.

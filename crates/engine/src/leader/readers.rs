@@ -24,7 +24,7 @@ use atomix_session::table::{SessionInfo, Table};
 use bytes::Bytes;
 
 use super::Leader;
-use crate::access;
+use crate::admission::access;
 use crate::node::Node;
 
 /// Indexes with events that writers may wait for, each with the start of its wait on the clock without

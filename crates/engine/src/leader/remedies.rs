@@ -7,7 +7,7 @@ use atomix_raft::{Raft, Refused};
 
 use super::Leader;
 use super::divergence::{Divergence, LeaderView};
-use crate::digests::{DIGEST_INTERVAL, OwnDigests};
+use crate::copies::digests::{DIGEST_INTERVAL, OwnDigests};
 use crate::node::Node;
 use crate::output::Notice;
 

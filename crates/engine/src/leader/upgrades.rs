@@ -14,10 +14,10 @@ use atomix_raft::Refused;
 
 use super::Leader;
 use super::levels::{Comparison, compare};
-use crate::audit;
 use crate::node::Node;
 use crate::node::holds::{self, BEGUN, ENDED, LoggedHold};
 use crate::output::{Notice, Output};
+use crate::reports::audit;
 
 /// Length of a hold that stands for the decision to finish.
 const FINISHING: Option<u64> = Some(0);

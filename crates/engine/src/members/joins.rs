@@ -10,10 +10,11 @@ use atomix_protocol::{Address, Configuration, EntryId, LinkId, Member, MemberKin
 
 use super::requests::Purpose;
 use super::{Members, fitness, moved};
+use crate::admission::access;
+use crate::autopilot;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::output::Notice;
-use crate::{access, autopilot};
 
 impl Members {
     /// Handles a join request: from a server without a cluster, or from a member that wants a higher role or

@@ -8,8 +8,8 @@ use atomix_raft::Role;
 
 use super::requests::Purpose;
 use super::{Members, OperatorRequest};
-use crate::audit;
 use crate::node::Node;
+use crate::reports::audit;
 
 /// Maximum number of waiting requests of operators on one link.
 const MAX_WAITING: usize = 16;

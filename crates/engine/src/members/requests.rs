@@ -9,11 +9,11 @@ use atomix_protocol::{Address, EntryId, LinkId, LocalTime, Round, Term};
 use atomix_raft::Role;
 
 use super::{Members, OperatorRequest, joins, retired};
-use crate::audit::{self, begun_or_refused, change_in_words};
 use crate::autopilot::policy::Step;
 use crate::autopilot::removal;
 use crate::node::Node;
 use crate::output::Notice;
+use crate::reports::audit::{self, begun_or_refused, change_in_words};
 
 /// A change that is neither logged nor refused yet.
 #[derive(Debug)]

@@ -68,7 +68,7 @@ pub(crate) struct Accounts {
     pub(crate) refusals: BTreeMap<Limit, u64>,
     /// The entry of the last command that has passed the quota for data that it removes.
     pub(crate) last_exchange: atomix_protocol::Index,
-    pub(crate) pending_memory: crate::quotas::PendingMemory,
+    pub(crate) pending_memory: crate::admission::quotas::PendingMemory,
 }
 
 impl Accounts {

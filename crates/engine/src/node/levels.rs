@@ -130,7 +130,7 @@ impl Levels {
         }
         self.agreed = agreed.clone();
         self.hold = LoggedHold::find(agreed);
-        self.last_backup = crate::last_backup::find(agreed);
+        self.last_backup = crate::snapshots::last_backup::find(agreed);
         self.changed();
         let is_lacking = |(name, level): &(&str, u16)| !feature::is_record(name) && *level > self.known(name);
         let lacking: Vec<_> = agreed.iter().filter(is_lacking).collect();

@@ -12,9 +12,9 @@ use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, Server
 
 use super::pacing::Pacing;
 use super::traffic::Traffic;
+use crate::admission::origin::Origin;
 use crate::calls::turns::Share;
 use crate::connections::naming::Naming;
-use crate::origin::Origin;
 
 /// Time between two probes of a dialled link.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(1);

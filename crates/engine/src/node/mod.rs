@@ -40,13 +40,13 @@ use self::peers::Peers;
 use self::sending::Outgoing;
 use crate::calls::watch::CallWatch;
 use crate::connections::survey::Survey;
-use crate::disk_watch::DiskWatch;
-use crate::elections::Elections;
+use crate::disk::storage::{Disk, Recovered};
+use crate::disk::watch::DiskWatch;
 use crate::options::Options;
 use crate::output::{Notice, Output, StopReason};
-use crate::readiness::Lag;
-use crate::stats::Stats;
-use crate::storage::{Disk, Recovered};
+use crate::reports::elections::Elections;
+use crate::reports::readiness::Lag;
+use crate::reports::stats::Stats;
 
 /// Heartbeats after which a reserve member forgets a silent leader. A leader writes to it with every 20th.
 const RESERVE_SILENCE: u32 = 60;

@@ -10,10 +10,11 @@ use bytes::Bytes;
 
 use super::waiting::{Read, WaitingRead};
 use super::{Reads, refuse};
+use crate::admission::access;
 use crate::leader::{Leader, logged_time};
 use crate::node::Node;
 use crate::output::Output;
-use crate::{access, overview};
+use crate::reports::overview;
 
 /// A read that is being answered. It waits no longer, so it has no timeout, and outlasts the leadership.
 pub(crate) struct Query {

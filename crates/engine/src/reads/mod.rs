@@ -14,9 +14,9 @@ use atomix_protocol::read_index::ReadIndexRequest;
 use atomix_protocol::{Index, LinkId, LocalTime};
 
 use self::waiting::{Read, WaitingRead, WaitingReads};
-use crate::conditions::Conditions;
+use crate::admission::conditions::Conditions;
+use crate::admission::limits;
 use crate::leader::{Leader, logged_time};
-use crate::limits;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
 

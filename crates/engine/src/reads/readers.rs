@@ -7,8 +7,8 @@ use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, EndReason};
 use atomix_protocol::{Index, LinkId};
 
 use super::Reads;
+use crate::admission::sessions;
 use crate::node::Node;
-use crate::sessions;
 
 /// How long a client that only reads waits for this server to apply the opening of its session.
 const ATTACH_WAIT: Duration = Duration::from_millis(500);

@@ -4,9 +4,9 @@ use atomix_protocol::Index;
 use atomix_protocol::overview::ClientInfo;
 use atomix_session::Intervention;
 
-use crate::audit::AuditRecord;
 use crate::node::Node;
 use crate::output::Notice;
+use crate::reports::audit::AuditRecord;
 
 /// Maximum age in milliseconds of an entry that a follower reports as new. A log line has the time of its report.
 const MAX_AGE_MS: u64 = 2_000;

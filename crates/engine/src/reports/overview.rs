@@ -14,7 +14,7 @@ use atomix_protocol::{ClusterTime, Index, LinkId, SessionId};
 use atomix_session::{Action, Participation, ResourceParticipants, Since};
 use bytes::Bytes;
 
-use crate::access;
+use crate::admission::access;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::Output;

@@ -7,11 +7,12 @@ use atomix_protocol::setup::Setup;
 use atomix_protocol::{LinkId, MemberKind};
 use atomix_session::Action;
 
+use crate::admission::access;
+use crate::autopilot;
 use crate::members::presence::Presences;
 use crate::node::Node;
 use crate::options::Options;
 use crate::output::Output;
-use crate::{access, autopilot};
 
 /// Answers a client's request. It needs the right `manage`, because the settings name the superusers.
 pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {

@@ -5,14 +5,16 @@ use atomix_protocol::feature::needed_release;
 use atomix_protocol::status::{Counters, Status};
 use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKind, ServerId, limits};
 
+use crate::admission::access;
 use crate::autopilot::arrival::{self, Arrival};
 use crate::autopilot::interim;
 use crate::connections::naming;
+use crate::disk::{self, repair};
 use crate::forming::{Forming, bootstrap, discovery, joining};
 use crate::members::presence;
 use crate::node::Node;
 use crate::node::membership::Membership;
-use crate::{access, disk, readiness, repair};
+use crate::reports::readiness;
 
 const NO_VOTE_YET: &str = Status::NO_VOTE_YET;
 
@@ -86,7 +88,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("upgrade_held_seconds", node.hold().map_or(0, |hold| hold.age.as_secs())),
         ("follower_reads_total", node.stats.follower_reads),
         ("slow_calls_total", node.stats.slow_calls),
-        ("call_running_ms", crate::sessions::millis(node.call_watch.running())),
+        ("call_running_ms", crate::admission::sessions::millis(node.call_watch.running())),
         ("comparisons_total", node.stats.comparisons),
         ("differing_copies", node.differences.current()),
         ("version_number", version_number(env!("CARGO_PKG_VERSION"))),
@@ -96,7 +98,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         let refusals = node.accounts.refusals.get(limit).copied().unwrap_or(0);
         (format!("{}_refusals_total", limit.name().replace('-', "_")), refusals)
     });
-    let backup = crate::last_backup::age(node).map(|age| ("backup_age_seconds", age.as_secs()));
+    let backup = crate::snapshots::last_backup::age(node).map(|age| ("backup_age_seconds", age.as_secs()));
     let own =
         own.into_iter().chain(backup).chain(repair::counters(node)).map(|(name, value)| (name.into(), value));
     own.chain(limits).chain(node.disk_watch.gauges(node.now)).chain(node.elections.gauges(node.now)).collect()

@@ -9,10 +9,10 @@ use atomix_protocol::{EntryId, Index, LinkId, LocalTime};
 use bytes::Bytes;
 
 use super::Snapshots;
-use crate::audit;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::Output;
+use crate::reports::audit;
 
 /// How long a request for a snapshot counts. A client that still waits repeats it well within this time.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);

@@ -9,9 +9,11 @@ use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::{ClusterTime, LinkId, backup_report};
 use atomix_session::{Action, Levels};
 
+use crate::admission::access;
+use crate::disk;
 use crate::node::Node;
 use crate::output::Output;
-use crate::{access, audit, disk};
+use crate::reports::audit;
 
 const MINUTE_MS: u64 = 60_000;
 const PERIOD_MINUTES: u64 = 60_000;

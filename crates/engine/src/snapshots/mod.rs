@@ -1,7 +1,10 @@
 //! Snapshots: those of this server's own state, and those received from a leader.
 
 pub(crate) mod backups;
+pub(crate) mod last_backup;
 mod reclaiming;
+pub(crate) mod replay;
+pub(crate) mod restore;
 
 use core::time::Duration;
 
@@ -13,11 +16,11 @@ use bytes::Bytes;
 
 use self::backups::Backups;
 use self::reclaiming::Reclaiming;
+use crate::disk::repair;
 use crate::leader::Leader;
 use crate::node::Node;
 use crate::output::{Notice, Output, StopReason};
-use crate::repair;
-use crate::restore::{LoadedState, RetiredState, StateLoader};
+use crate::snapshots::restore::{LoadedState, RetiredState, StateLoader};
 
 /// On a full disk a snapshot is due when the log has grown by this share of the usual limit.
 const FULL_SHARE: u64 = 8;

@@ -8,10 +8,10 @@ use core::time::Duration;
 use atomix_protocol::{Index, LocalTime};
 
 use super::compact;
+use crate::admission::sizes;
+use crate::disk::storage::Taken;
 use crate::node::Node;
 use crate::output::{Output, SpaceTask};
-use crate::sizes;
-use crate::storage::Taken;
 
 /// How long the state must stay smaller. A queue that fills and drains needs no snapshot each time.
 const SHRUNK_FOR: Duration = Duration::from_secs(3);

@@ -16,7 +16,7 @@ use atomix_protocol::{Index, LinkId, LocalTime, MemberKind, ResourceId, ServerId
 
 use self::verdict::Verdict;
 use super::Leader;
-use crate::checksums::Checksums;
+use crate::copies::checksums::Checksums;
 use crate::node::Node;
 use crate::output::{Notice, Output};
 

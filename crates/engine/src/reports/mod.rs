@@ -1,0 +1,10 @@
+//! What a server tells operators about itself and its cluster.
+
+pub(crate) mod audit;
+pub(crate) mod elections;
+pub(crate) mod interventions;
+pub(crate) mod overview;
+pub(crate) mod readiness;
+pub(crate) mod setup;
+pub(crate) mod stats;
+pub(crate) mod status;
