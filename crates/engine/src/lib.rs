@@ -26,7 +26,7 @@
 //!
 //! The parts work on `node`, which holds what they share: consensus, the replicated state, the links, and the
 //! outputs. `node` calls no part, and no part calls the engine. A part that needs another one gets it as an
-//! argument.
+//! argument. `legacy` chooses the refusals for clients of earlier releases.
 //!
 //! The rules behind the decisions are in docs/internals/protocol.md.
 
@@ -43,6 +43,7 @@ mod engine;
 mod forming;
 mod input;
 mod leader;
+mod legacy;
 mod members;
 mod node;
 mod options;

@@ -3,12 +3,13 @@
 use atomix_protocol::access::{ANONYMOUS, AccessToken, Denial};
 use atomix_protocol::change::NewMember;
 use atomix_protocol::client::{ClientRequest, ClientResponse};
-use atomix_protocol::handshake::{ACCESS, NON_MEMBERS, OPERATORS, RefusalReason, Role};
+use atomix_protocol::handshake::{OPERATORS, RefusalReason, Role};
 use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{ClientId, Incarnation, LinkId, Member, ServerId};
 use atomix_session::{Access, Action};
 
 use crate::admission::origin::{Origin, Proof, SERVER};
+use crate::legacy;
 use crate::members::retired;
 use crate::node::Node;
 use crate::node::links::LinkStage;
@@ -263,12 +264,9 @@ pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
     let is_greeting = matches!(link.stage, LinkStage::Greeting);
     let is_sure = matches!(denial, Denial::Limit(_)) || node.is_current();
-    // A client of an earlier version can't decode a denial, or not each of them.
-    let is_typed = is_sure && link.feature_level >= ACCESS;
-    let is_known = denial != Denial::NotAMember || link.feature_level >= NON_MEMBERS;
     let detail = format!("{denial}{}", if is_sure { "" } else { "; this server may have old rules" });
-    if is_typed {
-        node.respond(id, ClientResponse::Denied(if is_known { denial } else { Denial::Forbidden }));
+    if is_sure && let Some(denial) = legacy::denial(node, id, denial) {
+        node.respond(id, ClientResponse::Denied(denial));
         node.close(id);
     } else if is_greeting {
         node.refuse(id, RefusalReason::Busy, &detail);

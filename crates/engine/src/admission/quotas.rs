@@ -6,12 +6,12 @@ use atomix_protocol::access::{Denial, Limit};
 use atomix_protocol::client::NotLogged;
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::feature::Feature;
-use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::{Index, LinkId, SessionId};
 use atomix_session::Growth;
 use bytes::Bytes;
 
 use crate::admission::{access, sizes};
+use crate::legacy;
 use crate::node::Node;
 
 /// Maximum memory that a byte of a command becomes. A task of a batch has a few bytes, and takes hundreds.
@@ -90,9 +90,7 @@ impl Quota {
             return NotLogged::Busy;
         }
         access::report_denial(node, id, Denial::Limit(self.limit()));
-        // A client of an earlier version can't decode this limit, and no client needs to know which quota it is.
-        let knows_quota = node.links.link(id).is_some_and(|link| link.feature_level >= OPERATORS);
-        if knows_quota { NotLogged::Limit(Limit::StateBytes) } else { NotLogged::Full }
+        legacy::reached_quota(node, id)
     }
 }
 

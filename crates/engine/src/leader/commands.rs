@@ -15,9 +15,9 @@ use super::queueing::Command;
 use crate::admission::conditions::Conditions;
 use crate::admission::quotas::{self, Quota};
 use crate::admission::{access, limits};
-use crate::disk;
 use crate::node::Node;
 use crate::node::accounts::Amounts;
+use crate::{disk, legacy};
 
 impl Leader {
     /// Takes a command of a client.
@@ -247,9 +247,7 @@ fn admit_command(
     match limited {
         Ok(amounts) if conditions.is_disk_full => check_reserve(node, header, body).map(|()| amounts),
         Ok(amounts) => Ok(amounts),
-        Err(limit) if node.links.knows_access(id) => Err(NotLogged::Limit(limit)),
-        // A client of an earlier version can't decode a named limit.
-        Err(_) => Err(NotLogged::Busy),
+        Err(limit) => Err(legacy::exceeded_limit(node, id, limit)),
     }
 }
 

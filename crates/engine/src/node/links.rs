@@ -6,7 +6,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use atomix_protocol::client::{ClientRequest, Seen};
-use atomix_protocol::handshake::{ACCESS, Hello};
+use atomix_protocol::handshake::Hello;
 use atomix_protocol::introduction::Introduction;
 use atomix_protocol::{Address, BootNonce, Incarnation, LinkId, LocalTime, ServerId, SessionId};
 
@@ -297,11 +297,6 @@ impl Links {
 
     pub(crate) fn len(&self) -> u64 {
         self.map.len() as u64
-    }
-
-    /// Returns whether the other end understands denials and named limits.
-    pub(crate) fn knows_access(&self, id: LinkId) -> bool {
-        self.link(id).is_some_and(|link| link.feature_level >= ACCESS)
     }
 
     /// Sets or clears the time at which a link is looked at again. What happens then depends on its stage.

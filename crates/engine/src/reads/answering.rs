@@ -1,6 +1,6 @@
 //! A read whose turn has come: the last checks, the queries that the engine answers itself, and the answer.
 
-use atomix_protocol::client::{AnswerHeader, ClientResponse, Consistency, EndReason, NotAnswered};
+use atomix_protocol::client::{AnswerHeader, ClientResponse, Consistency, EndReason};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::question::{Delivered, FindKind};
 use atomix_protocol::{LocalTime, Term, tags};
@@ -12,6 +12,7 @@ use super::waiting::{Read, WaitingRead};
 use super::{Reads, refuse};
 use crate::admission::access;
 use crate::leader::{Leader, logged_time};
+use crate::legacy;
 use crate::node::Node;
 use crate::output::Output;
 use crate::reports::overview;
@@ -55,8 +56,7 @@ impl Reads {
         let action = Action::Query(session, &waiting.read.query);
         if node.rules().is_some() && access::authorize(node, link, action).is_err() {
             self.end(node, waiting);
-            let reason =
-                if node.links.knows_access(link) { NotAnswered::Forbidden } else { NotAnswered::Busy };
+            let reason = legacy::forbidden_query(node, link);
             refuse(node, link, asked.ticket, reason);
             return None;
         }
