@@ -2,14 +2,15 @@
 //!
 //! [`TABLE`] is the crate table of docs/internals/architecture.md. The task checks normal and build
 //! dependencies between the crates, outside crates and tokio's features where a crate must stay pure or
-//! small, `no_std`, the ban list of crates that decide, the one binary, and the length of files. Clippy
-//! checks the length of functions, and `unwrap`.
+//! small, `no_std`, the ban list of crates that decide, the one binary, the length of files, and the imports
+//! between the folders of `resource`. Clippy checks the length of functions, and `unwrap`.
 //!
 //! A rule or a permission that matches nothing is a violation too. After a rename, it would otherwise check
 //! nothing without notice.
 
 mod edges;
 mod plants;
+mod sides;
 pub(crate) mod source;
 
 use std::collections::BTreeMap;
@@ -126,6 +127,8 @@ enum Rule {
     /// Each crate has a row in the table.
     Row,
     Edge,
+    /// In `resource`, the code of clients and that of servers don't import each other.
+    Side,
     OutsideCrate,
     /// A small crate asks for no feature of tokio but `sync`.
     TokioFeature,
@@ -170,8 +173,14 @@ impl Workspace {
 
     fn violations(&self) -> Vec<Violation> {
         let metadata = &self.metadata;
-        [edges::check(metadata), edges::unmatched(metadata), edges::tokio(&self.trees), source::check(self)]
-            .concat()
+        [
+            edges::check(metadata),
+            edges::unmatched(metadata),
+            edges::tokio(&self.trees),
+            source::check(self),
+            sides::check(self),
+        ]
+        .concat()
     }
 }
 

@@ -3,6 +3,7 @@
 
 use clap::ValueEnum as _;
 
+use super::sides::SOURCES;
 use super::source::{BAN_LIST, NO_STD};
 use super::{Rule, Workspace};
 use crate::metadata::{Dependency, Package, Target};
@@ -18,6 +19,10 @@ const PLANTS: &[Plant] = &[
         depend(it, "atomix-collections", "atomix-raft", &[])
     }),
     (Rule::Edge, "atomix-testkit -> atomix:", |it| depend(it, "atomix-testkit", "atomix", &[])),
+    (Rule::Side, "`crate::server::registry`", |it| import(it, "client", "crate::server::registry")),
+    (Rule::Side, "`crate::client::call`", |it| import(it, "server", "super::super::client::call")),
+    (Rule::Side, "`crate::Registry`", |it| import(it, "client", "crate::Registry")),
+    (Rule::Side, "`crate::client`", |it| import(it, "state", "crate::{wire, client}")),
     (Rule::OutsideCrate, "atomix-engine -> tracing", |it| depend(it, "atomix-engine", "tracing", &[])),
     (Rule::TokioFeature, "feature `rt`", |it| depend(it, "atomix-session", "tokio", &["sync", "rt"])),
     (Rule::IndirectTokioFeature, "feature `net`", |it| {
@@ -38,7 +43,9 @@ const PLANTS: &[Plant] = &[
     (Rule::BanList, "crates/raft", |it| erase(it, "crates/raft/src/lib.rs", BAN_LIST)),
     (Rule::BanList, "crates/session", |it| erase(it, "crates/session/src/lib.rs", BAN_LIST)),
     (Rule::BanList, "crates/engine", |it| erase(it, "crates/engine/src/lib.rs", BAN_LIST)),
-    (Rule::BanList, "resource/src/registry/state.rs", |it| erase(it, "crates/resource/src/lib.rs", BAN_LIST)),
+    (Rule::BanList, "resource/src/server/registry/state.rs", |it| {
+        erase(it, "crates/resource/src/lib.rs", BAN_LIST)
+    }),
     (Rule::BanList, "latch/state.rs", |it| erase(it, "crates/coordination/src/latch/state.rs", BAN_LIST)),
     (Rule::BanList, "recovery/scan.rs", |it| erase(it, "crates/storage-file/src/recovery/mod.rs", BAN_LIST)),
     (Rule::Length, "351 lines", |it| add(it, "crates/raft/src/long.rs", "", 351)),
@@ -49,6 +56,7 @@ const PLANTS: &[Plant] = &[
     (Rule::Length, "tests/src/long.rs", |it| add(it, "tests/src/long.rs", "", 501)),
     (Rule::Unmatched, "recovery/*` matches no file", |it| remove(it, "/recovery/")),
     (Rule::Unmatched, "tests.rs` matches no file", |it| remove(it, "/tests.rs")),
+    (Rule::Unmatched, "`client` may use `wire`", |it| remove(it, "resource/src/client/")),
     (Rule::Unmatched, "the row `raft`", |it| rename(it, "atomix-raft", "atomix-misc")),
     (Rule::Unmatched, "engine may use raft", |it| drop_dependency(it, "atomix-engine", "atomix-raft")),
     (Rule::Unmatched, "may use redb", |it| drop_dependency(it, "atomix-storage-redb", "redb")),
@@ -104,6 +112,11 @@ fn erase(workspace: &mut Workspace, path: &str, text: &str) -> Option<()> {
 fn add(workspace: &mut Workspace, path: &str, beginning: &str, lines: usize) -> Option<()> {
     let text = format!("{beginning}{}", "use a;\n".repeat(lines));
     workspace.files.insert(path.into(), text).is_none().then_some(())
+}
+
+/// Adds a file with an import to a folder of `resource`.
+fn import(workspace: &mut Workspace, folder: &str, path: &str) -> Option<()> {
+    add(workspace, &format!("{SOURCES}{folder}/planted.rs"), &format!("use {path};\n"), 0)
 }
 
 /// Removes all files whose paths contain a text.

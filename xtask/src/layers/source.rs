@@ -20,8 +20,8 @@ const DECIDERS: [&str; 10] = [
     "crates/engine/src/*",
     "crates/*/state.rs",
     "crates/*/state/*",
-    "crates/resource/src/registry/*",
-    "crates/resource/src/*/registry.rs",
+    "crates/resource/src/server/*",
+    "crates/resource/src/wire/*",
     "crates/storage-file/src/recovery/*",
 ];
 /// Roots of the crates that decide without an operating system.
@@ -94,7 +94,7 @@ fn unmatched(workspace: &Workspace) -> Vec<Violation> {
     patterns.into_iter().filter(is_unmatched).map(|pattern| (Rule::Unmatched, message(pattern))).collect()
 }
 
-fn sources(workspace: &Workspace) -> impl Iterator<Item = (&str, &str)> {
+pub(super) fn sources(workspace: &Workspace) -> impl Iterator<Item = (&str, &str)> {
     let sources = workspace.files.iter().filter(|(path, _)| path.ends_with(".rs"));
     sources.map(|(path, text)| (path.as_str(), text.as_str()))
 }
