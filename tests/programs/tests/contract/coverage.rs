@@ -20,10 +20,10 @@ const SOURCES: &[&str] = &[
     "atomix/src/atomix/session.rs",
     "atomix/src/overview.rs",
     "resource/src/client/value_watch.rs",
-    "resource/src/permissions/handle.rs",
+    "resource/src/client/permissions.rs",
     "resource/src/client/stream",
-    "resource/src/transaction/deferred.rs",
-    "resource/src/transaction/mod.rs",
+    "resource/src/client/transaction/deferred.rs",
+    "resource/src/client/transaction/mod.rs",
 ];
 
 /// The source file of the handle that `#[resource]` generates.
