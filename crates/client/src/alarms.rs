@@ -1,4 +1,4 @@
-//! Wakes tasks at their deadlines from a thread of the host, which runs also while a runtime stands still.
+//! Wakes tasks at their deadlines from a thread of the host, which runs also while a runtime stands still (L2).
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};

@@ -52,7 +52,8 @@ impl ClientOptions {
     }
 
     /// Returns the addresses of the own server, and then those of its members that have a copy. Empty without an own
-    /// server. A server without a leader may be out of date, so the `last_known` addresses follow in that case.
+    /// server. A server without a leader may be out of date, so the `last_known` addresses follow in that
+    /// case (U5).
     pub(crate) fn own_members(&self, last_known: &[Address]) -> Vec<Address> {
         let Some(OwnServer { read_status, .. }) = &self.own_server else { return Vec::new() };
         let status = read_status();

@@ -1,4 +1,4 @@
-//! Connections to members that a program reaches only through another server.
+//! Connections to members that a program reaches only through another server (S17).
 
 use std::collections::BTreeSet;
 use std::pin::pin;

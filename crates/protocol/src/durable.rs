@@ -27,6 +27,7 @@ pub struct HardState {
 /// Everything that one write makes durable. After a crash, all of it or a prefix is there, in the order of
 /// the fields.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
+// Implements D1, D4 of protocol.md.
 pub struct WriteBatch {
     /// The Raft group.
     pub group: GroupId,

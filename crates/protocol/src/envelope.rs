@@ -1,5 +1,5 @@
 //! How a command or query names its resource. Only the `resource` crate and the layers above it interpret the
-//! bodies.
+//! bodies (M1).
 
 use alloc::string::String;
 

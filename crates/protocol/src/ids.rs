@@ -95,6 +95,7 @@ number! {
 }
 number! {
     /// A Raft group. Always [`GroupId::DEFAULT`] today, but part of the wire and disk formats.
+    // Implements I6 of protocol.md.
     GroupId(u32)
 }
 number! {

@@ -22,6 +22,7 @@ pub enum MemberKind {
 
 /// The record of one server in a cluster's configuration: its id, its addresses, and whether it votes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+// Implements I4 of protocol.md.
 pub struct Member {
     /// The server's id, never reused (I3).
     pub id: ServerId,

@@ -1,4 +1,4 @@
-//! The two clocks of the system. No decision depends on wall-clock time.
+//! The two clocks of the system. No decision depends on wall-clock time (T3).
 
 use core::fmt;
 use core::ops::{Add, Sub};

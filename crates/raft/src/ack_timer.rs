@@ -1,4 +1,4 @@
-//! How long a follower needs to make entries durable, as its leader sees it.
+//! How long a follower needs to make entries durable, as its leader sees it (D6).
 //!
 //! The leader times one acknowledgement after the other. That needs no message of its own, so it works with
 //! followers of every version.

@@ -1,4 +1,4 @@
-//! Cluster time: the leader stamps it on entries, and the others learn it.
+//! Cluster time: the leader stamps it on entries, and the others learn it (T1).
 //!
 //! Along a log it never decreases, and never advances faster than a leader's clock. Otherwise deadlines would
 //! fire early. So a new leader continues only the clock that stamped the last entry of its log. The clock of

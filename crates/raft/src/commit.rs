@@ -12,7 +12,7 @@ use crate::{Output, Raft};
 impl Server {
     /// Follower: commits through the leader's commit index, but not behind `through`, the last entry that is
     /// known to agree with the leader's log (Figure 3.1, AppendEntries rule 5). Commits nothing while a
-    /// snapshot is received.
+    /// snapshot is received (R6).
     pub(crate) fn follow_commit(&mut self, leader_commit: Index, through: Index) {
         if !self.snapshots.is_receiving() {
             self.commit_index = self.commit_index.max(leader_commit.min(through));
@@ -48,7 +48,7 @@ impl Server {
     }
 
     /// Drops entries from memory that are durable, committed and applied, oldest first, until the bytes are
-    /// within the bound. Then compacts the log through `compactable`.
+    /// within the bound. Then compacts the log through `compactable` (R5).
     pub(crate) fn release_memory(&mut self, compactable: Index) {
         let through = self.snapshots.applied.index.min(self.durability.index());
         self.log.release(through, self.config.log_memory_bytes);
@@ -91,6 +91,7 @@ impl Raft {
     ///
     /// The entries stay in the log. If a follower needs one later, the leader requests it with
     /// [`Output::Fetch`].
+    // Implements R5 of protocol.md.
     pub fn release_replicated(&mut self, kept_bytes: u64) {
         let followers = self.as_leader().into_iter().flat_map(|leader| leader.progress.values());
         let through = followers.map(Progress::match_index).fold(self.applied_index(), Index::min);

@@ -1,4 +1,4 @@
-//! Elections on slow disks.
+//! Elections on slow disks (D7).
 //!
 //! The candidate syncs its vote, and then each voter syncs its own. If that takes longer than an election
 //! timeout, each election would be replaced by the next one before it ends. So a server whose own vote was

@@ -171,7 +171,7 @@ fn contradicts_itself(change: &Change) -> bool {
     twice || sets_leaving || adds_leaving
 }
 
-/// Returns a remaining member with the same address as a server that is promoted to voter.
+/// Returns a remaining member with the same address as a server that is promoted to voter (I3).
 ///
 /// A server that lost its disk returns at its old address with a new id. It may join there as a learner.
 /// Before it votes, its old id must be removed.

@@ -167,7 +167,7 @@ impl Progress {
     }
 
     /// Processes a reply to `round` that the follower has no entry `prev`. `hint` is its last entry that
-    /// could match.
+    /// could match (D4).
     ///
     /// Returns false for a late reply, which answers nothing outstanding and is ignored.
     ///

@@ -31,7 +31,7 @@ impl Server {
         *known = (*known).max(Some(last));
     }
 
-    /// Whether the corrupt log is whole again.
+    /// Whether the corrupt log is whole again (D4).
     pub(crate) fn is_repaired(&self) -> bool {
         let (Some(until), Some(last)) = (self.repair_until, self.leader_view.leaders_last) else {
             return false;

@@ -198,7 +198,7 @@ impl Server {
         }
     }
 
-    /// Sends a message once term and vote are durable, since every message depends on them.
+    /// Sends a message once term and vote are durable, since every message depends on them (R2).
     pub(crate) fn send(&mut self, to: ServerId, message: PeerMessage) {
         if self.durability.hard_state() == self.hard_state {
             self.outputs.push(Output::Send { to, message });
@@ -238,7 +238,7 @@ impl Server {
     }
 
     /// Whether this server may become leader: it votes, its log is whole, no snapshot is replacing its state,
-    /// and its disk and its state machine respond.
+    /// and its disk and its state machine respond (D4).
     pub(crate) fn is_eligible(&self, now: LocalTime) -> bool {
         self.counts_as_voter()
             && !self.is_repairing()
@@ -258,7 +258,7 @@ impl Server {
     }
 
     /// Whether this server, which does not lead, may campaign: it is eligible, no promise to a leader binds
-    /// it, and it waits for no slow election.
+    /// it, and it waits for no slow election (R3).
     pub(crate) fn may_campaign(&self, now: LocalTime) -> bool {
         self.is_eligible(now) && !self.promise.binds(now, None) && !self.awaits_election(now)
     }
@@ -291,7 +291,7 @@ impl Server {
         self.resignation = Some(Resignation::new(self.hard_state.term, cause));
     }
 
-    /// Appends an entry of this term, stamped with cluster time. Only a leader does.
+    /// Appends an entry of this term, stamped with cluster time. Only a leader does (T1).
     pub(crate) fn append_own(&mut self, now: LocalTime, kind: EntryKind, payload: Bytes) -> EntryId {
         let id = EntryId::new(self.hard_state.term, self.log.last().index.next());
         self.log.append(Entry { id, time: self.cluster_time(now), kind, payload });

@@ -148,7 +148,7 @@ impl Server {
         }
     }
 
-    /// Asks the leader to send a snapshot again that was corrupted after its verification.
+    /// Asks the leader to send a snapshot again that was corrupted after its verification (D11).
     pub(crate) fn on_not_installed(&mut self, last: EntryId) {
         let ours = |r: &mut SnapshotReceiver| r.stage == ReceiveStage::Replacing && r.meta.last == last;
         if let Some(receiver) = self.snapshots.receiver.take_if(ours) {
@@ -157,7 +157,7 @@ impl Server {
     }
 
     /// Continues behind a received snapshot, from which the state machine was restored (Figure 5.3, rules 6
-    /// to 8).
+    /// to 8) (R6).
     pub(crate) fn on_installed(&mut self, now: LocalTime, last: EntryId) {
         let ours = |r: &mut SnapshotReceiver| r.stage == ReceiveStage::Replacing && r.meta.last == last;
         let Some(SnapshotReceiver { from, term, meta, .. }) = self.snapshots.receiver.take_if(ours) else {

@@ -94,7 +94,7 @@ impl Raft {
     }
 
     /// Whether this server believes that a leader other than `candidate` is alive, and so refuses its vote
-    /// (§4.2.3).
+    /// (§4.2.3) (R4).
     ///
     /// A closed link to the leader ends that belief. So does a vote request of the leader itself, which has
     /// stepped down.
@@ -125,7 +125,7 @@ impl Raft {
         }
     }
 
-    /// Schedules an early pre-vote if the closed link led to the leader, which may be dead.
+    /// Schedules an early pre-vote if the closed link led to the leader, which may be dead (R4).
     ///
     /// The promise to that leader still binds this server, so the pre-vote waits for its end.
     pub(crate) fn on_link_closed(&mut self, now: LocalTime, from: ServerId) {

@@ -62,7 +62,7 @@ impl Timers {
         self.election = now + between((config.heartbeat, config.heartbeat * 2), rng);
     }
 
-    /// Schedules early pre-votes, because the link to the leader closed.
+    /// Schedules early pre-votes, because the link to the leader closed (R4).
     pub(crate) fn start_fast(&mut self, now: LocalTime, is_first: bool, rng: &mut Xoshiro256PlusPlus) {
         let delay = if is_first { FIRST_DELAY } else { fast_delay(rng) };
         self.fast = Some(EarlyPreVotes { at: now + delay, until: now + FAST_SPAN, tries: MAX_FAST_TRIES });

@@ -28,7 +28,7 @@ pub(crate) struct Rejoining {
 }
 
 impl Driver {
-    /// Starts again. No call may have the state.
+    /// Starts again. No call may have the state (U4).
     pub(crate) async fn rejoin(&mut self) -> Result<(), ServerError> {
         let Some(rejoining) = &mut self.rejoining else { return Ok(()) };
         rejoining.is_due = false;

@@ -14,7 +14,7 @@ pub(crate) const PACE: ScrubPace =
 #[derive(Default)]
 pub(crate) struct Scrub(Option<Pass>);
 
-/// The newest snapshot and the log after it, as they were when the pass began.
+/// The newest snapshot and the log after it, as they were when the pass began (D11).
 struct Pass {
     /// Last entry and size of the snapshot.
     snapshot: Option<(EntryId, u64)>,

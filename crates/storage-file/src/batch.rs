@@ -28,7 +28,7 @@ pub(crate) fn entry_bytes(entry: &Entry) -> u64 {
 }
 
 /// The bytes of a batch. Headers and short payloads are in `own`; long payloads are borrowed from the
-/// entries.
+/// entries (D2).
 #[derive(Debug)]
 pub(crate) struct EncodedBatch<'a> {
     own: Vec<u8>,

@@ -210,7 +210,7 @@ impl Kind {
     }
 }
 
-/// The first 64 bytes of a record.
+/// The first 64 bytes of a record (D2).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
     /// Length of the payload, without the zeros that align the next record.
@@ -284,6 +284,7 @@ pub(crate) const fn record_bytes(payload: u64) -> u64 {
 /// Position up to which the log is known to have been synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
+// Implements D3 of protocol.md.
 pub struct Mark {
     /// Number of the segment.
     pub segment: u64,

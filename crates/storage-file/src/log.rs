@@ -416,7 +416,7 @@ impl Log {
         Some(Mark { segment: tail.segment, offset: tail.offset, batch: tail.next_batch - 1, last })
     }
 
-    /// See [`MarkFile::rewrite`].
+    /// See [`MarkFile::rewrite`] (D8).
     pub(crate) fn rewrite_mark(&mut self, disk: &mut dyn Disk) -> Result<bool, StorageError> {
         self.mark.rewrite(disk, self.synced())
     }

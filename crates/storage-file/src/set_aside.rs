@@ -43,7 +43,7 @@ pub(crate) fn begin(disk: &mut dyn Disk) -> Result<(), StorageError> {
     create_empty(disk, SETTING_ASIDE)
 }
 
-/// Renames the files with data and removes the others, if the directory has the marker.
+/// Renames the files with data and removes the others, if the directory has the marker (U4).
 pub(crate) fn finish(disk: &mut dyn Disk) -> Result<(), StorageError> {
     let files = list(disk)?;
     if !files.iter().any(|(name, _)| name == SETTING_ASIDE) {

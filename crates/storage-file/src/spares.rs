@@ -154,7 +154,7 @@ impl Spares {
     }
 
     /// Returns the length of a new segment, if the volume allows one for `needed` bytes. The state may first
-    /// grow by the `unused` rest of the present segment.
+    /// grow by the `unused` rest of the present segment (D9).
     fn allowed_length(&self, disk: &mut dyn Disk, segment: u64, needed: u64, unused: u64) -> Option<u64> {
         let (first, length) = self.doubles_from;
         let doubled = length.saturating_mul(1 << segment.saturating_sub(first).min(32));

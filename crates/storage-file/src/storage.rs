@@ -22,6 +22,7 @@ use crate::version_mark::VersionMark;
 use crate::{Disk, FileOptions};
 
 /// Stores all data of one server in the files of one directory.
+// Implements D5 of protocol.md.
 pub struct FileStorage {
     disk: Box<dyn Disk>,
     options: FileOptions,
@@ -219,7 +220,7 @@ impl OpenFiles {
     }
 
     /// Begins a new segment, so that all present entries can be removed. Its first batch is a truncation that
-    /// removes nothing.
+    /// removes nothing (D9).
     fn end_segment(&mut self, disk: &mut dyn Disk) -> Result<(), StorageError> {
         if self.manifests.current().repair_until.is_some() || !self.log.may_end_early(disk) {
             return Ok(());
@@ -414,6 +415,7 @@ impl Storage for FileStorage {
         })
     }
 
+    // Implements D11 of protocol.md.
     fn begin_repair(&mut self) -> Result<(), StorageError> {
         self.run(|disk, open| {
             open.repair_small_files(disk)?;

@@ -28,6 +28,7 @@ const MAX_ATTEMPTS: usize = 3;
 /// provide a value, the answer is yes. `file` must be open for reading and writing, and must contain nothing
 /// else.
 #[must_use]
+// Implements S13 of protocol.md.
 pub fn may_be_a_copy(file: &File) -> bool {
     compare(file).unwrap_or(true)
 }

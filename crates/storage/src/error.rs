@@ -10,6 +10,7 @@ use thiserror::Error;
 /// the operating system.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
+// Implements D5 of protocol.md.
 pub enum StorageError {
     /// The device or file system refused a write, a sync or a read.
     #[error("{0}")]

@@ -59,6 +59,7 @@ pub struct Recovered {
 /// covers. A violation is a bug in consensus. An implementation may panic on it, which stops the server.
 ///
 /// The suite `testkit::conformance::storage` checks all this.
+// Implements D1 of protocol.md.
 pub trait Storage: Send {
     /// Reads the stored state. The server calls it before any other method, and again after
     /// [`set_aside`](Storage::set_aside). An implementation may open, lock and verify its data here.

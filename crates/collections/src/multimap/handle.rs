@@ -358,7 +358,7 @@ where
     }
 }
 
-/// The pairs of a key. A multimap is a map whose keys are pairs of key and value.
+/// The pairs of a key. A multimap is a map whose keys are pairs of key and value (L12).
 pub(super) fn pairs_of<Q: Serialize + ?Sized>(key: &Q) -> Result<Span, ResourceError> {
     let list = selecting_key(&(key,))?;
     // Without its end mark, a list is what all longer lists begin with. 0xff would go on with text at the end

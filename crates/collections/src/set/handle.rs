@@ -1,4 +1,4 @@
-//! The handle of a set. On servers, a set has the state of a map: `map::table`.
+//! The handle of a set. On servers, a set has the state of a map: `map::table` (L12).
 
 use std::borrow::Borrow;
 use std::fmt;

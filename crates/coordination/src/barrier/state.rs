@@ -40,7 +40,7 @@ pub struct Barrier {
 }
 
 impl Barrier {
-    /// Changes which parties wait. If one of them leaves, all others are refused.
+    /// Changes which parties wait. If one of them leaves, all others are refused (L7).
     fn change<T>(
         &mut self,
         cx: &mut Context<'_>,

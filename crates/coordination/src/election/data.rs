@@ -1,4 +1,4 @@
-//! The data of candidates, in the replicated state of an election.
+//! The data of candidates, in the replicated state of an election (L24).
 
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]
 

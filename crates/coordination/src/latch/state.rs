@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{Await, CountDown, Inspect, Inspection, LatchOperations, Leave};
 
-/// The remaining count. Requests pass when it is zero, and all later ones too.
+/// The remaining count. Requests pass when it is zero, and all later ones too (L7).
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 struct RemainingCount(u64);
 

@@ -39,7 +39,7 @@ pub(crate) fn action_of(request: &ClientRequest) -> Action<'static> {
     }
 }
 
-/// Decides whether the other end of a link may do something, and counts a refusal.
+/// Decides whether the other end of a link may do something, and counts a refusal (A1).
 pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Result<(), Denial> {
     let origin = &node.links.link(id).ok_or(Denial::Anonymous)?.origin;
     let allows = |name: &str| allows(node, name, action);
@@ -96,7 +96,7 @@ pub(crate) fn name_at(node: &Node, id: LinkId) -> &str {
 }
 
 /// Returns whether a server's certificate names a member, or this very server. A server without a cluster has
-/// nothing to protect.
+/// nothing to protect (A6).
 fn is_member(node: &Node, origin: &Origin) -> bool {
     let Some(used) = node.configuration() else { return true };
     // A removal counts once it is committed, because it may be undone until then.
@@ -154,7 +154,7 @@ pub(crate) fn authorize_owner(
     Ok(())
 }
 
-/// Returns why the certificate of a link does not fit what its handshake claims.
+/// Returns why the certificate of a link does not fit what its handshake claims (A3).
 pub(crate) fn certificate_mismatch(
     node: &Node,
     id: LinkId,
@@ -256,7 +256,7 @@ pub(crate) fn on_token(node: &mut Node, id: LinkId, token: AccessToken) {
     }
 }
 
-/// Sends a client the reason why it is not served, and closes its link.
+/// Sends a client the reason why it is not served, and closes its link (A2).
 ///
 /// A client gives up after a denial. So a server whose rules may be old sends a plain refusal, and the client
 /// retries.

@@ -1,4 +1,4 @@
-//! Limits of clients: which requests exceed them.
+//! Limits of clients: which requests exceed them (A4).
 
 use std::sync::Arc;
 
@@ -61,7 +61,7 @@ fn within(node: &mut Node, id: LinkId, limit: Limit, amount: u64) -> Result<(), 
 }
 
 /// Returns whether a client may add to a budget that all clients share. `own` is what it has already, and
-/// `total` what all would have with its request. A client never has more than it leaves to the others.
+/// `total` what all would have with its request. A client never has more than it leaves to the others (W3).
 pub(crate) fn has_share(own: usize, total: usize, budget: usize) -> bool {
     total + own <= budget
 }

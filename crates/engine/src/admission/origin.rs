@@ -93,7 +93,7 @@ impl Origin {
     }
 
     /// Returns whether the other end may be the server with this id and this address. What is not known yet
-    /// fits.
+    /// fits (A3).
     pub(crate) fn fits(&self, server: Option<ServerId>, address: Option<&Address>) -> bool {
         if !self.has_role() {
             // The transport has verified nothing that could contradict the claim.

@@ -31,7 +31,7 @@ pub(crate) fn find(
     None
 }
 
-/// Returns whether the client at a link may use a session and get its events. Otherwise the link is closed.
+/// Returns whether the client at a link may use a session and get its events. Otherwise the link is closed (A2).
 pub(crate) fn may_attach(node: &mut Node, id: LinkId, session: SessionId, info: &SessionInfo) -> bool {
     let allowed = access::authorize_owner(node, id, info.client, true)
         .and_then(|()| access::authorize(node, id, Action::Events(session)));
@@ -66,7 +66,7 @@ pub(crate) fn tell_history(node: &mut Node, id: LinkId) {
 }
 
 /// Returns how long clients of a lost history may still count on their sessions. Only a leader knows that;
-/// others return zero.
+/// others return zero (S13).
 ///
 /// The time runs from the start of this process. It is the maximum session timeout that servers grant, if an
 /// operator has limited that. Otherwise it is the longest one in the copy, and at least the default.

@@ -47,6 +47,7 @@ impl Autopilot {
         self.departing.as_ref().map(|departing| departing.next_request)
     }
 
+    // Implements U3 of protocol.md.
     pub(super) fn continue_departure(&mut self, node: &mut Node, members: &mut Members) {
         let Some(departing) = &mut self.departing else { return };
         let now = node.now;

@@ -59,7 +59,7 @@ pub(crate) fn record(node: &mut Node, change: &Change) -> Result<(), ChangeRefus
     Ok(())
 }
 
-/// Returns the refusal for the handshake of a removed server, if this leader is sure of the removal.
+/// Returns the refusal for the handshake of a removed server, if this leader is sure of the removal (U4).
 pub(crate) fn verdict(node: &Node, hello: &Hello) -> Option<String> {
     let raft = node.raft.as_ref().filter(|_| node.options.autopilot.is_some() && node.is_established())?;
     let configuration = raft.configuration();

@@ -25,6 +25,7 @@ const DETAIL_CHARS: usize = 256;
 const UNCONFIRMED: &str = "this server goes on until its own members confirm that, because the address may lead to a copy of its cluster";
 
 impl Connections {
+    // Implements I5 of protocol.md.
     pub(crate) fn on_first_frame(
         &mut self,
         node: &mut Node,
@@ -158,7 +159,7 @@ impl Connections {
     }
 
     /// Accepts a member, unless another process with the same server id may still live. Then that process is
-    /// probed first.
+    /// probed first (I5).
     fn admit(&mut self, node: &mut Node, id: LinkId, hello: Hello, server: ServerId) {
         let older = other_processes(node, server, &hello);
         if older.is_empty() {

@@ -166,7 +166,7 @@ pub(crate) fn refuse_id(node: &mut Node, id: LinkId) {
 }
 
 /// Checks a link again after a change of the configuration. A server accepted without a record may now turn
-/// out to use the id of another directory, or to answer at a wrong address.
+/// out to use the id of another directory, or to answer at a wrong address (I5).
 pub(crate) fn check_link(node: &mut Node, id: LinkId) {
     relay::check_link(node, id);
     relayed::check_link(node, id);

@@ -60,7 +60,7 @@ impl Connections {
 }
 
 /// Closes the links of clients that have lost their token, the membership of their server, or the right to
-/// read what their session has open.
+/// read what their session has open (A2).
 ///
 /// Such a session gets no more events, can't attach again, and expires. An earlier end would free its locks
 /// while its client may still rely on them.

@@ -37,7 +37,7 @@ const FIRST_COMMANDS: u64 = 16;
 const IN_FLIGHT_SHARE: u64 = 32;
 
 /// Reports corruption found at the start. If this server is the only voter, the lost entries are gone for good,
-/// and it stops.
+/// and it stops (D4).
 pub(crate) fn report_corruption(node: &mut Node) {
     let Some(raft) = &node.raft else { return };
     let own = raft.server();
@@ -134,7 +134,7 @@ pub(crate) fn on_not_written(node: &mut Node, token: u64, batch: WriteBatch) {
 }
 
 /// Returns whether new commands are refused because this disk is full, or those of the followers that a
-/// commit needs. While the leadership moves to a server with space, commands wait for that leader instead.
+/// commit needs. While the leadership moves to a server with space, commands wait for that leader instead (D5).
 pub(crate) fn refuses_for_full_disk(node: &Node) -> bool {
     let Some(raft) = &node.raft else { return node.disk.full };
     (node.disk.full || raft.lacks_room(node.now)) && !raft.is_handing_over()
@@ -188,7 +188,7 @@ pub(crate) fn has_too_much_in_flight(node: &Node, length: usize) -> bool {
     in_flight > 0 && in_flight + length as u64 > max
 }
 
-/// Ends consensus after a failure of the disk. `status` is the last one from before the failure.
+/// Ends consensus after a failure of the disk. `status` is the last one from before the failure (D5).
 pub(crate) fn on_failed(node: &mut Node, mut status: Status, why: &str) {
     let configuration = node.configuration().cloned();
     // Clients must not be sent back to this server.

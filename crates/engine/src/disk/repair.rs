@@ -83,7 +83,7 @@ impl Output {
     }
 }
 
-/// The corruption that was found since the start, and how far its repair has come.
+/// The corruption that was found since the start, and how far its repair has come (D11).
 #[derive(Debug, Default)]
 pub(crate) struct Repair {
     stage: Stage,

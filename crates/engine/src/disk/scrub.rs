@@ -96,7 +96,7 @@ pub(crate) fn on_time(node: &mut Node, newest: Option<&SnapshotMeta>) {
     }
 }
 
-/// A step has read this many bytes without corruption. Zero ends the pass.
+/// A step has read this many bytes without corruption. Zero ends the pass (D11).
 pub(crate) fn on_scrubbed(node: &mut Node, bytes: u64) {
     let Some(pace) = node.options.scrub else { return };
     let scrub = &mut node.disk.scrub;

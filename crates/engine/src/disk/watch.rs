@@ -1,4 +1,4 @@
-//! Whether this server's disk is slow or hangs, for operators. Consensus times the disks by itself.
+//! Whether this server's disk is slow or hangs, for operators. Consensus times the disks by itself (D8).
 //!
 //! The server times its writes. If there are none, it asks the storage for a probe, so that a disk that hangs
 //! on an idle cluster is noticed too.

@@ -21,7 +21,7 @@ use crate::node::membership::{Adoption, Membership, NonMember};
 use crate::output::Notice;
 
 impl Forming {
-    /// Decides from the data directory what this server is: a member, removed, or empty.
+    /// Decides from the data directory what this server is: a member, removed, or empty (I1).
     pub(crate) fn start(&mut self, node: &mut Node, mut recovered: Recovered) {
         self.restored_at = restored::index_of(&recovered);
         let of_snapshot = recovered.snapshot.as_mut().map(|meta| &mut meta.configuration);
@@ -145,7 +145,7 @@ impl Forming {
     }
 
     /// An empty server learns of a cluster. It adopts the configuration if that names this very data
-    /// directory.
+    /// directory (I2).
     fn meet_cluster(&mut self, node: &mut Node, id: LinkId, configuration: Configuration) {
         let Membership::Empty { outside_of } = &node.membership else { return };
         // During a change of the configuration, this server waits for the next one.
@@ -294,7 +294,7 @@ fn adopt(node: &mut Node, adoption: Adoption) {
 }
 
 /// Forms a cluster, if this server has the lowest listed address and all listed servers have reported that
-/// they are empty.
+/// they are empty (I2).
 fn consider_forming(node: &mut Node) {
     if !matches!(node.membership, Membership::Empty { .. }) {
         return;
@@ -334,6 +334,7 @@ pub(crate) fn known_empty(node: &Node, address: &Address) -> Option<Incarnation>
     node.peers.targets.get(address)?.empty
 }
 
+// Implements I3 of protocol.md.
 fn first_configuration(node: &Node, voters: Vec<(Address, Incarnation)>) -> Configuration {
     let members: Vec<Member> = (1..)
         .zip(voters)

@@ -16,7 +16,7 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 impl Forming {
     /// Starts the check, if the list names servers that the configuration does not. A server that is a
     /// majority by itself would lead at once, and serve the state of a wrong cluster. So it first waits for
-    /// the answers.
+    /// the answers (I2).
     pub(crate) fn check_cluster(&mut self, node: &mut Node) {
         let Some(configuration) = node.configuration() else { return };
         let known = |address: &Address| {

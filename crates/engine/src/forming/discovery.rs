@@ -116,7 +116,7 @@ fn expects_cluster(node: &Node) -> bool {
     has_met_one || node.options.autopilot.as_ref().is_some_and(|settings| settings.expects_cluster)
 }
 
-/// Returns the first voters, if this server is the one to form the cluster now.
+/// Returns the first voters, if this server is the one to form the cluster now (U1).
 fn founders<'a>(node: &'a Node, forming: &Forming) -> Result<Vec<(Address, Incarnation)>, Obstacle<'a>> {
     let own = &node.options.address;
     let Some(settings) = node.options.autopilot.as_ref().filter(|_| !node.options.join.is_empty()) else {

@@ -111,7 +111,7 @@ impl Forming {
 }
 
 /// Returns whether this empty server may join through an address. A cluster and its copy have one id, but no member
-/// at the same address. If the seeds name both, the one with fewer seeds is left out.
+/// at the same address. If the seeds name both, the one with fewer seeds is left out (U5).
 pub(super) fn may_join_at(node: &Node, address: &Address) -> bool {
     if node.options.autopilot.is_none() {
         return true;

@@ -101,7 +101,8 @@ impl Forming {
     }
 }
 
-/// Returns how many more servers must start, because a cluster that starts from seeds begins with all its voters.
+/// Returns how many more servers must start, because a cluster that starts from seeds begins with all its
+/// voters (U1).
 fn lacking_servers(node: &Node) -> usize {
     let voters = node.options.autopilot.as_ref().map_or(1, |settings| usize::from(settings.voters));
     voters.saturating_sub(1 + node.peers.connected(&node.options))

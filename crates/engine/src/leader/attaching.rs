@@ -1,4 +1,4 @@
-//! Opening a session, attaching a link to it, and closing it.
+//! Opening a session, attaching a link to it, and closing it (S1).
 
 use atomix_protocol::access::Denial;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, EndReason, OpenSession, Opened};

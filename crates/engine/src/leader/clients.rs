@@ -41,7 +41,7 @@ impl Leader {
     }
 
     /// Logs the descriptions that attached sessions lack. They were opened before an upgrade, or a change of
-    /// the leader has lost the entry.
+    /// the leader has lost the entry (S16).
     pub(super) fn describe_clients(&mut self, node: &mut Node) -> Result<(), Refused> {
         if self.housekeeping.undescribed.is_empty() || !may_log(node) {
             return Ok(());

@@ -260,7 +260,7 @@ fn check_reserve(node: &mut Node, header: CommandHeader, body: Option<&Bytes>) -
     Ok(())
 }
 
-/// Refuses a command for which the disk or the quota has no space. One that frees something passes.
+/// Refuses a command for which the disk or the quota has no space. One that frees something passes (D9).
 fn check_space(
     node: &mut Node,
     conditions: &Conditions,

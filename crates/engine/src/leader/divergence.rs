@@ -97,7 +97,7 @@ impl DivergenceDetector {
     }
 
     /// Compares the new hashes with the leader's, as far as they still matter. Returns the divergences that are
-    /// new, or need a stop. Only equal programs are compared, since others may differ for good reason.
+    /// new, or need a stop. Only equal programs are compared, since others may differ for good reason (M6).
     pub(crate) fn judge(
         &mut self,
         now: LocalTime,
@@ -161,7 +161,7 @@ impl DivergenceDetector {
     }
 
     /// Compares the replies, events and timers of followers that run another program. Their states may have
-    /// other fields, and are not compared. Returns the first difference of each resource, once.
+    /// other fields, and are not compared. Returns the first difference of each resource, once (M10).
     pub(crate) fn compare_releases(
         &mut self,
         hashes: &DigestMap,

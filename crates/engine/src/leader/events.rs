@@ -16,7 +16,7 @@ use crate::node::Node;
 impl Leader {
     /// Sends the reply to a command. After an atomic write the reply waits until all live sessions have
     /// acknowledged the events of its index; a retry waits in the same way. Replies to other commands do not
-    /// wait behind it.
+    /// wait behind it (E6).
     pub(super) fn answer(
         &mut self,
         node: &mut Node,
@@ -36,12 +36,12 @@ impl Leader {
         }
     }
 
-    /// Returns what waits for the events of an index, or `None` if all live sessions have acknowledged them.
+    /// Returns what waits for the events of an index, or `None` if all live sessions have acknowledged them (E6).
     pub(crate) fn hold(&mut self, table: &Table, index: Index) -> Option<&mut Waiters> {
         self.held.hold(index, self.deliveries.holding(table, index))
     }
 
-    /// Sends a reply, after the events that it refers to.
+    /// Sends a reply, after the events that it refers to (E5).
     fn reply(&mut self, node: &mut Node, session: SessionId, header: ReplyHeader, body: Bytes) {
         self.push_events(node, session, header.event_index);
         let Some(attachment) = self.attachments.get_mut(&session) else { return };
@@ -117,7 +117,7 @@ impl Leader {
     }
 
     /// Sends the events after `last_event` on a session's new link. `last_event` is the last one that the
-    /// client has.
+    /// client has (E4).
     pub(super) fn resume_events(&mut self, node: &mut Node, session: SessionId, last_event: Index) {
         self.deliveries.attached(&node.table, session, last_event);
         let acknowledged = self.deliveries.last_acknowledged(session);
@@ -245,7 +245,7 @@ impl Leader {
         self.release(node, session, Index(u64::MAX));
     }
 
-    /// Logs that sessions with full outboxes are given up. The entry counts only in the term of the decision.
+    /// Logs that sessions with full outboxes are given up. The entry counts only in the term of the decision (E3).
     pub(super) fn give_up_overflowing(&mut self, node: &mut Node) -> Result<(), Refused> {
         while let Some(&session) = self.housekeeping.overflowing.first() {
             // The session may have acknowledged events since then.
@@ -261,7 +261,7 @@ impl Leader {
         Ok(())
     }
 
-    /// Logs acknowledgements when a session has many that are not in the log.
+    /// Logs acknowledgements when a session has many that are not in the log (E2).
     pub(super) fn fold_if_wanted(&mut self, node: &mut Node) -> Result<(), Refused> {
         if self.housekeeping.fold.is_none() && self.deliveries.wants_fold(&node.table) {
             self.fold(node)?;
@@ -283,7 +283,7 @@ impl Leader {
 
     /// Logs acknowledgements before a snapshot, so that the snapshot does not contain acknowledged events.
     /// Returns whether the snapshot has to wait for that entry. If the log takes no entry now, the snapshot
-    /// does not wait.
+    /// does not wait (E2).
     pub(crate) fn fold_before_snapshot(&mut self, node: &mut Node, first: bool) -> bool {
         if first && self.fold(node).is_err() {
             return false;

@@ -12,7 +12,7 @@ use super::Leader;
 use crate::node::Node;
 
 /// Maximum time between two entries while a timer of a resource is pending. Each entry carries the cluster
-/// time.
+/// time (T2).
 pub(super) const TIME_ENTRY_EVERY: Duration = Duration::from_secs(60);
 
 impl Leader {
@@ -23,7 +23,7 @@ impl Leader {
     }
 
     /// Notes that a frame came from a session. `contact` is the client's number for it, if it wants a
-    /// confirmation.
+    /// confirmation (S6).
     pub(crate) fn record_contact(&mut self, node: &Node, session: SessionId, contact: Option<u64>) {
         if node.is_established()
             && let Some(raft) = &node.raft
@@ -82,7 +82,7 @@ impl Leader {
     }
 
     /// Logs the expiry of silent sessions. Only the committed entry ends a session, and only if it was logged
-    /// in the term of the decision.
+    /// in the term of the decision (S7).
     fn expire_silent(&mut self, node: &mut Node) -> Result<(), Refused> {
         while let Some(&session) = self.housekeeping.silent.front() {
             // A delegated session has no client that could be heard. The state machine ends it.

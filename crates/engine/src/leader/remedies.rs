@@ -1,4 +1,4 @@
-//! What a leader does about a divergence, and about a panic in the code of a program's own resource.
+//! What a leader does about a divergence, and about a panic in the code of a program's own resource (M6).
 
 use atomix_protocol::digest::{DIGESTS, DigestKey, DigestReport, Part, Stop};
 use atomix_protocol::session::SessionEntry;

@@ -1,4 +1,4 @@
-//! Changes of the configuration and of the leader, as operators request them.
+//! Changes of the configuration and of the leader, as operators request them (R7).
 
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::change::{ChangeRefused, TransferRefused};

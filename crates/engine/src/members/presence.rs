@@ -48,7 +48,7 @@ pub(crate) struct Presences {
 }
 
 impl Presences {
-    /// Looks at the members about once in a heartbeat, while this server leads. Returns whether it did.
+    /// Looks at the members about once in a heartbeat, while this server leads. Returns whether it did (U2).
     pub(crate) fn observe(&mut self, node: &mut Node) -> bool {
         let Some(raft) = node.raft.as_ref().filter(|_| node.leads()) else {
             *self = Presences::default();

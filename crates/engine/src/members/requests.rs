@@ -53,7 +53,7 @@ impl Purpose {
 
 impl ChangeRequest {
     /// Returns the plan of the change, once no further answer to the round can alter the decision. An error
-    /// refuses the request, whatever consensus would presume of the servers.
+    /// refuses the request, whatever consensus would presume of the servers (R7).
     fn verdict(&self, node: &Node) -> Option<Result<Plan, ChangeRefused>> {
         let (term, round) = self.round;
         let Some(raft) = node.raft.as_ref().filter(|raft| raft.role() == Role::Leader && raft.term() == term)

@@ -1,5 +1,5 @@
 //! Addresses that have left the cluster. A certificate that names one must not join again by itself, and so
-//! regain all rights.
+//! regain all rights (A6).
 //!
 //! The replicated levels hold one pseudo kind for each such address. An odd level means that the address has
 //! left, and an even one that it was admitted again. Servers of all releases apply these entries alike, and

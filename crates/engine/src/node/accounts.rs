@@ -1,5 +1,5 @@
 //! What each client uses of this server. The state is not replicated: only the server that accepts a request
-//! decides about limits.
+//! decides about limits (A4).
 
 use core::time::Duration;
 use std::collections::BTreeMap;

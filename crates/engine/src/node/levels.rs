@@ -252,7 +252,7 @@ impl Announced {
     }
 }
 
-/// Checks that a program has the revision of a kind that the cluster uses.
+/// Checks that a program has the revision of a kind that the cluster uses (M10).
 pub(crate) fn check_revision(kind: &str, used: u16, known: u16) -> Result<(), String> {
     if used <= known {
         return Ok(());

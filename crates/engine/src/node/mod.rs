@@ -210,7 +210,7 @@ impl Node {
         }
     }
 
-    /// Returns the record of this very data directory.
+    /// Returns the record of this very data directory (I1).
     pub(crate) fn own_record<'a>(&self, configuration: &'a Configuration) -> Option<&'a Member> {
         configuration.member_by_incarnation(self.identity.incarnation)
     }

@@ -1,4 +1,4 @@
-//! Serving reads: which server may answer a query, and when.
+//! Serving reads: which server may answer a query, and when (Q1).
 
 pub(crate) mod answering;
 pub(crate) mod readers;
@@ -27,7 +27,7 @@ const READS: usize = 4_096;
 const READ_BYTES: usize = 64 << 20;
 
 /// A follower answers from its own state while the last heartbeat is at most this many heartbeat intervals
-/// old.
+/// old (Q4).
 const FRESH_HEARTBEATS: u32 = 2;
 
 /// The reads of this server.
@@ -230,7 +230,7 @@ impl Reads {
 }
 
 /// Returns whether this server may answer a read without a quorum round. A follower can't log the time, so it
-/// leaves a read to the leader if the logged time is too old.
+/// leaves a read to the leader if the logged time is too old (Q5).
 fn is_fresh(node: &Node) -> bool {
     let Some(raft) = &node.raft else { return false };
     let Some(left) = logged_time::MAX_AGE.checked_sub(logged_time::age(node)) else {

@@ -35,7 +35,7 @@ impl Reads {
         }
     }
 
-    /// Decides on the clients that were ahead. Returns the request of the next one that may attach now.
+    /// Decides on the clients that were ahead. Returns the request of the next one that may attach now (S12).
     pub(crate) fn next_attachment(&mut self, node: &mut Node) -> Option<(LinkId, Attach)> {
         // The table shows a client's history only once the confirmed index is applied.
         let (applied, _) = node.table.applied();

@@ -78,7 +78,7 @@ impl Reads {
         self.waiting.rounds.insert(request.number, round);
     }
 
-    /// Takes rounds that consensus has confirmed. With `lease`, only the lease allows their reads for now.
+    /// Takes rounds that consensus has confirmed. With `lease`, only the lease allows their reads for now (Q3).
     pub(crate) fn on_confirmed(&mut self, node: &mut Node, rounds: &[u64], index: Index, lease: bool) {
         for number in rounds {
             let Some(Round { reads, followers, .. }) = self.waiting.rounds.remove(number) else { continue };

@@ -1,4 +1,4 @@
-//! The terms that began recently, each with its cause, for operators.
+//! The terms that began recently, each with its cause, for operators (D8).
 //!
 //! Only a leader knows why it gives up, so it tells the other members. If it has not, it has fallen silent.
 

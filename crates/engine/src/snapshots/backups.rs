@@ -19,7 +19,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a snapshot stays after its last use by a backup.
 const RETENTION: Duration = Duration::from_secs(30);
 
-/// The backups that clients read.
+/// The backups that clients read (D9).
 #[derive(Debug, Default)]
 pub(super) struct Backups {
     /// When a client has last begun one, or asked for a part.

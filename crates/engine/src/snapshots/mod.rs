@@ -104,7 +104,7 @@ impl Snapshots {
     }
 
     /// Starts a snapshot if the log since the last one has outgrown that one. On a full disk it is due
-    /// sooner, and the size of the state does not count, since only a shorter log frees space.
+    /// sooner, and the size of the state does not count, since only a shorter log frees space (R6).
     pub(crate) fn begin(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         if node.is_lent() {
             return;

@@ -28,7 +28,7 @@ const TIGHT_SHARE: u64 = 64;
 /// Storage keeps this share more than the estimate free. So it needs no news of each command.
 const MARGIN_SHARE: u64 = 32;
 
-/// What decides on reclaiming snapshots.
+/// What decides on reclaiming snapshots (D9).
 #[derive(Debug, Default)]
 pub(super) struct Reclaiming {
     /// Largest size of the state since the last reclaiming snapshot began.

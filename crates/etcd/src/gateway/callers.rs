@@ -186,7 +186,7 @@ impl Caller {
     }
 }
 
-/// Answers all reads that wait with one query. A read that arrives later needs the next one.
+/// Answers all reads that wait with one query. A read that arrives later needs the next one (K1).
 async fn serve_reads(
     link: Link,
     local: Local,

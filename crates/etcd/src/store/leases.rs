@@ -75,7 +75,7 @@ impl Store {
         }
     }
 
-    /// Handles the deadline of a lease. Returns the weight of the deleted keys.
+    /// Handles the deadline of a lease. Returns the weight of the deleted keys (K4).
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, id: i64) -> usize {
         let Some(lease) = self.leases.get(&id) else { return 0 };
         let left = self.least_left(cx, id, lease);

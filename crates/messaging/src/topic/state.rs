@@ -1,4 +1,4 @@
-//! The replicated state of a topic.
+//! The replicated state of a topic (L9).
 
 use atomix_resource::parts::Watchers;
 use atomix_resource::{

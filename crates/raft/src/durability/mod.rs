@@ -130,7 +130,7 @@ impl Durability {
         self.index = self.index.max(id.index);
     }
 
-    /// Returns the next write, if none is outstanding and there is something to write.
+    /// Returns the next write, if none is outstanding and there is something to write (D2).
     ///
     /// - Term and vote are written with the entries of their term or before them.
     /// - `committed` is the latest committed configuration. Later ones are in the log.
@@ -202,7 +202,7 @@ impl Durability {
     }
 
     /// Records that a write is durable. Returns its number of entries, or `None` for a token that is not
-    /// outstanding.
+    /// outstanding (R2).
     pub(crate) fn complete(&mut self, token: u64) -> Option<u64> {
         let in_flight = self.in_flight.take_if(|in_flight| in_flight.token == token)?;
         self.hard_state = in_flight.hard_state;
@@ -213,7 +213,7 @@ impl Durability {
     }
 
     /// Records that a full disk refused a write, so that nothing in it counts. Returns false for a token that
-    /// is not outstanding.
+    /// is not outstanding (D5).
     ///
     /// Term and vote are written again at once without the entries, since they need little space. Entries
     /// wait for [`Durability::allow_retry`].

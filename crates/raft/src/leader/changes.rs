@@ -79,7 +79,7 @@ impl LeaderContext<'_> {
         id
     }
 
-    /// Completes a change once its joint configuration is committed. Returns whether the leader steps down.
+    /// Completes a change once its joint configuration is committed. Returns whether the leader steps down (R7).
     ///
     /// A leader also completes the change of a predecessor, as soon as an entry of its own term is committed.
     pub(super) fn advance_change(&mut self) -> bool {

@@ -78,7 +78,7 @@ struct Heartbeat {
 }
 
 impl Leader {
-    /// Begins to lead, with a no-op of the new term (§3.4, §6.4).
+    /// Begins to lead, with a no-op of the new term (§3.4, §6.4) (R1, T1).
     pub(crate) fn new(server: &mut Server, now: LocalTime, predecessor: Option<ServerId>) -> Self {
         let last = server.log.last().index;
         server.clock.lead(&server.log, now);
@@ -158,7 +158,7 @@ impl Leader {
         id == server.id || self.progress.get(&id).map_or(Round::ZERO, |progress| progress.round) >= round
     }
 
-    /// Whether a server [answers](Leader::answers), and its disk is not known to hang.
+    /// Whether a server [answers](Leader::answers), and its disk is not known to hang (D6).
     ///
     /// A server whose disk hangs still answers heartbeats, but helps to commit nothing.
     pub(crate) fn is_working(&self, server: &Server, now: LocalTime, id: ServerId) -> bool {

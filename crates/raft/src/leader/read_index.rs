@@ -112,7 +112,7 @@ impl Leader {
 }
 
 impl LeaderContext<'_> {
-    /// Begins one round for all reads since the last drain, except those that the lease confirms.
+    /// Begins one round for all reads since the last drain, except those that the lease confirms (R1, Q3).
     ///
     /// The reads wait until an entry of this term is committed. Before that, the commit index may lie behind
     /// what an earlier leader answered (§6.4).
@@ -148,7 +148,7 @@ impl LeaderContext<'_> {
     }
 
     /// Confirms the latest round that a quorum has answered, and its reads. The leader has answered every
-    /// round that it began.
+    /// round that it began (S6).
     pub(super) fn confirm_rounds(&mut self) {
         self.extend_lease();
         let current = self.leader.reads.round;
@@ -161,7 +161,7 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Extends the lease by the promises of a quorum. The leader itself needs no promise while it leads.
+    /// Extends the lease by the promises of a quorum. The leader itself needs no promise while it leads (R3).
     fn extend_lease(&mut self) {
         if self.leader.lease.is_enabled()
             && let Some(round) = self.leader.reached(self.server, self.leader.reads.round, |p| p.promised)

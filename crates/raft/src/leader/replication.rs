@@ -133,7 +133,7 @@ impl LeaderContext<'_> {
     }
 
     /// Sends entries that were read from storage because memory no longer held them. Without entries the
-    /// follower gets a snapshot.
+    /// follower gets a snapshot (R5).
     pub(crate) fn on_fetched(&mut self, to: ServerId, from: Index, entries: Option<Vec<Entry>>) {
         let progress = self.leader.progress.get_mut(&to).filter(|p| p.fetching == Some(from));
         let Some(progress) = progress else { return };

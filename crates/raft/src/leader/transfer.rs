@@ -110,7 +110,7 @@ impl LeaderContext<'_> {
     }
 
     /// Returns how long a successor may take to be elected: the maximum election timeout, and more if its
-    /// disk is slow.
+    /// disk is slow (D6).
     fn transfer_time(&self, to: ServerId) -> Duration {
         let longest = self.server.config.election_timeout.1;
         let write = self.leader.progress.get(&to).map_or(Duration::ZERO, |progress| progress.acks.usual());
@@ -158,7 +158,7 @@ impl LeaderContext<'_> {
     }
 
     /// Hands over if the state machine hangs, or if the own disk is slow or hangs and those of others are
-    /// better. Returns whether the leader steps down, which it does if no successor takes over in time.
+    /// better. Returns whether the leader steps down, which it does if no successor takes over in time (D6, W2).
     ///
     /// Neither needs the disk, since term and vote stay the same. Until then entries are committed by the
     /// copies of others (§10.2.1).
@@ -187,7 +187,7 @@ impl LeaderContext<'_> {
         false
     }
 
-    /// Returns the voter that should lead instead, because the own write takes too long.
+    /// Returns the voter that should lead instead, because the own write takes too long (D6).
     ///
     /// The voters with better disks must be a quorum. Otherwise the election and every commit would wait for
     /// a slow disk anyway. A leader that stays can at least answer reads and keep sessions alive.
@@ -212,7 +212,7 @@ impl LeaderContext<'_> {
     }
 
     /// Hands over to a caught-up voter with free disk space, since a leader with a full disk accepts no
-    /// commands.
+    /// commands (D5).
     ///
     /// The pause before the next such hand-over holds across terms. Otherwise disks that fill up in turn
     /// would keep moving the leadership.
@@ -256,7 +256,7 @@ impl LeaderContext<'_> {
         self.begin_transfer(best.id, ElectionCause::Planned, false);
     }
 
-    /// Returns a last TimeoutNow for the most suitable voter, after the own disk has failed.
+    /// Returns a last TimeoutNow for the most suitable voter, after the own disk has failed (D5).
     pub(crate) fn abdicate(&mut self) -> Option<(ServerId, PeerMessage)> {
         let caught_up = self.successors().filter(|other| other.durable >= self.server.commit_index);
         let best = caught_up.max_by_key(Successor::at_once)?;

@@ -48,7 +48,7 @@ impl Server {
         self.acknowledge(prompt);
     }
 
-    /// Makes the promise that the leader requests; the acknowledgement of the round confirms it.
+    /// Makes the promise that the leader requests; the acknowledgement of the round confirms it (R3).
     ///
     /// A promise longer than the minimum election timeout is declined, since the next process on this disk
     /// would not keep it. The follower then still confirms the round, which is enough for the leader to know
@@ -77,7 +77,7 @@ impl Server {
         is_compacted || prev == EntryId::ZERO
     }
 
-    /// Appends new entries. Only an entry that conflicts is removed, with all behind it (§3.5).
+    /// Appends new entries. Only an entry that conflicts is removed, with all behind it (§3.5) (R5).
     ///
     /// Returns the last index that now agrees with the leader's log. When memory is at its bound, the
     /// remaining entries are dropped.
@@ -124,7 +124,7 @@ impl Server {
         self.leader_view.matched = self.leader_view.matched.min(after);
     }
 
-    /// Acknowledges the entries that agree with the leader's log and are durable.
+    /// Acknowledges the entries that agree with the leader's log and are durable (R2).
     ///
     /// The reply waits for the disk if more entries are about to be durable. A `prompt` reply does not wait:
     /// the leader needs it to confirm a round.

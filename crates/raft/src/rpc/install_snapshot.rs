@@ -54,7 +54,7 @@ impl Server {
         }
     }
 
-    /// Hands a chunk to storage if it is the next one.
+    /// Hands a chunk to storage if it is the next one (R6).
     ///
     /// Chunks of the same snapshot count whichever leader sent them. So a repeated first chunk does not
     /// restart the transfer. Otherwise a delayed copy of it would make leader and follower disagree for good.

@@ -23,7 +23,7 @@ impl Server {
 }
 
 impl Raft {
-    /// Requests pre-votes from all voters.
+    /// Requests pre-votes from all voters (D7).
     pub(crate) fn start_pre_vote(&mut self, now: LocalTime) {
         self.server.leader_view.lost = true;
         self.server.abandon_snapshot();

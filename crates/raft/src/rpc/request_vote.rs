@@ -90,14 +90,14 @@ impl Raft {
         }
     }
 
-    /// Counts a candidate's own vote once term and vote are durable.
+    /// Counts a candidate's own vote once term and vote are durable (R2).
     pub(crate) fn count_own_vote(&mut self, now: LocalTime) {
         if self.server.is_vote_durable() {
             self.count_vote(now, self.server.id);
         }
     }
 
-    /// Counts a vote, and makes the candidate leader if a quorum has voted for it (§3.4).
+    /// Counts a vote, and makes the candidate leader if a quorum has voted for it (§3.4) (D7).
     ///
     /// A vote counts for as long as its term lasts, even if the candidate asks for pre-votes again.
     fn count_vote(&mut self, now: LocalTime, from: ServerId) {

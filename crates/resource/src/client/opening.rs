@@ -156,7 +156,7 @@ fn encode_opening(path: &str, kind: Kind, configuration: Bytes, sharing: Sharing
     if kind.is_removed_unwritten { marked_opening(open) } else { Envelope::Open(open).encode() }
 }
 
-/// Returns an instance whose calls wait for the end of an upgrade, if that will switch the kind on.
+/// Returns an instance whose calls wait for the end of an upgrade, if that will switch the kind on (M15).
 ///
 /// The handles of Atomix's own kinds are left out. They ask their resource when they are opened, or fall back to
 /// an earlier kind.

@@ -153,7 +153,7 @@ impl Attempt {
         session.submit(Keyed { key, fingerprint, note, command: Some(command) }.encode(path), &mut |_| ())
     }
 
-    /// Records the finding. Returns the outcome of the inner command, or why it has none.
+    /// Records the finding. Returns the outcome of the inner command, or why it has none (M11).
     pub(crate) fn settle(
         &self,
         outcome: Result<Outcome, SessionError>,

@@ -77,7 +77,7 @@ impl State {
     }
 
     /// Asks a lock about a token. `None` if it is a program's own resource that does not tell what it has
-    /// granted.
+    /// granted (L16).
     fn ask_lock(&self, FencingToken { lock, token }: FencingToken) -> Option<Result<(), FenceRefusal>> {
         let Some(slot) = self.resources.get(&lock) else { return Some(Err(FenceRefusal::NoSuchLock)) };
         if let Some(answer) = slot.machine.judge_token(token) {

@@ -178,7 +178,7 @@ impl State {
         OrderReply::Revoked { operator: Box::new(cx.client_of(operator).unwrap_or_default()), holdings }
     }
 
-    /// Begins the grace period of grants that their resource has revoked by itself.
+    /// Begins the grace period of grants that their resource has revoked by itself (L29).
     pub(crate) fn enforce_revocation(
         &mut self,
         cx: &mut EntryContext<'_>,
@@ -194,7 +194,7 @@ impl State {
         cx.intervene(Intervention::Overdue { session, path: slot.path.to_string(), token: through });
     }
 
-    /// Expels a holder that still has its revoked grants, if this timer ends its grace period.
+    /// Expels a holder that still has its revoked grants, if this timer ends its grace period (L19).
     pub(crate) fn end_grace(&mut self, cx: &mut EntryContext<'_>, timer: TimerId) {
         let Some(grace) = self.revocations.graces.remove(&timer) else { return };
         let Grace { resource, session, through } = grace;

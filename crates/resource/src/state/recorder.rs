@@ -1,5 +1,5 @@
 //! The answers that a [`Context`](crate::Context) gave during one call. A replay of the call gets them again,
-//! although the cluster has gone on since.
+//! although the cluster has gone on since (M9).
 
 use std::cell::{Cell, RefCell};
 

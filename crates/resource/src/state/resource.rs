@@ -133,7 +133,7 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
 
     /// Decides about a request to delete the resource. By default the resource is deleted when this method
     /// returns. Sessions that have it open then get [`ResourceError::Deleted`](crate::ResourceError::Deleted)
-    /// from their next operation.
+    /// from their next operation (L3).
     ///
     /// If a resource grants something, such as a lock, it must not be deleted while a grant counts. Otherwise
     /// a later resource at the same path could grant the same thing to another session. Such a resource

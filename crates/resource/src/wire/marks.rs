@@ -16,7 +16,7 @@ fn end_of_instance(command: &[u8]) -> Option<usize> {
     (1..command.len()).find(|at| command[*at] & MORE == 0)
 }
 
-/// Marks an encoded operation in its instance.
+/// Marks an encoded operation in its instance (L16).
 pub(crate) fn marked_operation(command: Bytes) -> Bytes {
     let Some(end) = end_of_instance(&command) else { return command };
     [&command[..end], &[command[end] | MORE, 0], &command[end + 1..]].concat().into()

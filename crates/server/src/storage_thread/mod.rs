@@ -136,6 +136,7 @@ impl StorageLoop {
         }
     }
 
+    // Implements D5 of protocol.md.
     fn carry_out(&mut self, job: Job) -> Result<(), StorageError> {
         match job {
             Job::Write(token, batch) => {

@@ -28,14 +28,14 @@ pub trait Session: Send + Sync + 'static {
     fn id(&self) -> SessionId;
 
     /// Submits a command. It takes its sequence during the call, so commands take effect in the order of the
-    /// calls. Dropping the completion does not cancel the command.
+    /// calls. Dropping the completion does not cancel the command (S2).
     ///
     /// `numbered` gets the sequence before the command is sent, and so before any event that it causes. The
     /// caller can prepare for these events. `numbered` is not called if the command is refused. It must not
     /// call the session.
     fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion;
 
-    /// Submits a command from `Drop`. It uses capacity reserved for such commands, and has no completion.
+    /// Submits a command from `Drop`. It uses capacity reserved for such commands, and has no completion (S2).
     fn submit_detached(&self, command: Bytes);
 
     /// Submits a command that the library sends by itself, and whose reply it needs. The command waits for
@@ -197,6 +197,7 @@ impl fmt::Debug for Subscription {
 
 /// Whether a session is in contact with the leader, in doubt, or has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+// Implements S10 of protocol.md.
 pub enum SessionState {
     /// The client is in contact with the leader.
     Connected,

@@ -169,6 +169,7 @@ impl Deliveries {
     /// Takes the events to send on a session's link now, in order. It returns all events through `at_least`,
     /// because a reply that requires them follows. Further events are limited by the bytes and events in
     /// flight. The next acknowledgement makes room for more.
+    // Implements E5 of protocol.md.
     pub fn send(&mut self, table: &Table, session: SessionId, at_least: Index) -> Vec<EventFrame> {
         let Some(delivery) = self.sessions.get_mut(&session) else {
             return Vec::new();
@@ -205,6 +206,7 @@ impl Deliveries {
 
     /// Returns whether a session has too many unacknowledged events and has not been given up yet.
     #[must_use]
+    // Implements E3 of protocol.md.
     pub fn overflowing(&self, table: &Table, session: SessionId) -> bool {
         let (backlog, max) = match self.sessions.get(&session) {
             Some(delivery) => (table.backlog(session, delivery.acknowledged), self.max),
@@ -266,6 +268,7 @@ impl Deliveries {
     /// Returns whether the reply of an index must wait, because a client has not acknowledged the events of
     /// that index.
     #[must_use]
+    // Implements E6 of protocol.md.
     pub fn is_held(&self, table: &Table, index: Index) -> bool {
         self.holding(table, index).next().is_some()
     }

@@ -1,4 +1,4 @@
-//! Committed levels: the operations of each resource kind that all members with state are known to support.
+//! Committed levels: the operations of each resource kind that all members with state are known to support (M3).
 
 use std::sync::Arc;
 

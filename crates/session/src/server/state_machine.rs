@@ -57,7 +57,7 @@ pub trait StateMachine: Send {
     /// Answers a query from the current state. Called between commands.
     fn query(&self, cx: &QueryContext<'_>, query: &Bytes) -> Bytes;
 
-    /// Cleans up after a session that has ended. No further command of it is applied.
+    /// Cleans up after a session that has ended. No further command of it is applied (S9).
     ///
     /// Each call does a bounded amount of work. The table repeats the call at later indexes until it returns
     /// [`Slice::Done`]. After the first call, the session must not be granted anything new.
@@ -528,6 +528,7 @@ impl<'a> Context<'a> {
     /// full for it.
     ///
     /// All replicas decide alike, because they count acknowledgements in the log only.
+    // Implements E7 of protocol.md.
     pub fn publish_optional(
         &mut self,
         to: Vec<(SessionId, InstanceId)>,

@@ -14,6 +14,7 @@ pub struct TimerId(pub u64);
 /// The timers of a state machine. They are part of the snapshot and cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Image", into = "Image")]
+// Implements T2 of protocol.md.
 pub struct Timers {
     /// Id of the next timer, greater than all earlier ones.
     next: u64,

@@ -33,7 +33,7 @@ pub(crate) struct Ending {
     pub(crate) words: String,
 }
 
-/// Searches behind the valid batches for evidence that a sync followed.
+/// Searches behind the valid batches for evidence that a sync followed (D3).
 ///
 /// # Errors
 /// If the files can't be read.

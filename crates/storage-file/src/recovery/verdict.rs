@@ -60,7 +60,7 @@ pub(crate) enum Fit {
     Gap,
 }
 
-/// All facts on which the decision depends.
+/// All facts on which the decision depends (D3).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Facts {
     pub(crate) format: Format,

@@ -38,6 +38,7 @@ impl DistributedIdGenerator {
     /// # Errors
     /// The call fails if the client can't reserve more ids, for example because its session has ended. It is
     /// safe to retry the call, or to drop its future: at worst, some ids stay unused.
+    // Implements L14 of protocol.md.
     pub async fn next_id(&self) -> Result<u64, ResourceError> {
         // While one call reserves more ids, the others wait for it.
         let mut reserved = self.reserved.ids.lock().await;

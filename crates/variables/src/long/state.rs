@@ -1,4 +1,4 @@
-//! The replicated state of a number. Each addition is one command, so it counts once.
+//! The replicated state of a number. Each addition is one command, so it counts once (L14).
 
 use atomix_resource::footprint::{Keys, KeysRead, KeysWritten, Precondition};
 use atomix_resource::parts::Watchers;

@@ -1,5 +1,5 @@
 //! The replicated state of a value. A write with a condition names the version that it read, so no update of
-//! another client is lost.
+//! another client is lost (L11, L14).
 
 use std::time::Duration;
 

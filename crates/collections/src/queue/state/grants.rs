@@ -169,7 +169,7 @@ impl Queue {
         }
     }
 
-    /// Gives the next task to a request. A late owner of the task loses it.
+    /// Gives the next task to a request. A late owner of the task loses it (L15).
     fn hand_out(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
         let now = cx.time();
         let reader = claim.unwrap_or(Reader::ANY);
@@ -260,7 +260,7 @@ impl Queue {
         Some((id, self.in_hand.remove(&id).or_else(|| self.waiting.remove(id))?))
     }
 
-    /// Ends the lease of a late owner, if the task has one. Its worker cancels the handler.
+    /// Ends the lease of a late owner, if the task has one. Its worker cancels the handler (L17).
     pub(super) fn revoke(&mut self, cx: &mut Context<'_>, id: Index) {
         if let Some(owner) = self.owners.get(&id).copied() {
             self.release(cx, owner);
@@ -268,7 +268,7 @@ impl Queue {
         }
     }
 
-    /// Takes a task back from a request that has no result. Returns whether the request had one.
+    /// Takes a task back from a request that has no result. Returns whether the request had one (L15).
     pub(super) fn take_back(&mut self, cx: &mut Context<'_>, owner: Caller, because: Returned) -> bool {
         let Some(grant) = self.release(cx, owner) else { return false };
         // The task of a late owner has returned already.
@@ -292,7 +292,7 @@ impl Queue {
         true
     }
 
-    /// Handles the end of a grant's patience, or its time limit.
+    /// Handles the end of a grant's patience, or its time limit (L17).
     pub(super) fn time_is_up(&mut self, cx: &mut Context<'_>, owner: Caller) {
         let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             self.take_back(cx, owner, Returned::TooSlow);

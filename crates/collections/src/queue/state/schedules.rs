@@ -1,4 +1,4 @@
-//! The ticks that have their tasks. Clients decide when a tick is due. The state only makes its task unique.
+//! The ticks that have their tasks. Clients decide when a tick is due. The state only makes its task unique (L18).
 //!
 //! A schedule keeps spans of time, and not only its last tick. So a client whose clock is a year ahead can
 //! cover one tick in the future, and leave the ticks before it to the other clients.

@@ -41,7 +41,7 @@ impl Group {
         }
     }
 
-    /// Ends the unfinished tasks of a member. They may have run, so no other member gets them.
+    /// Ends the unfinished tasks of a member. They may have run, so no other member gets them (L8).
     pub(super) fn lose_in_progress(&mut self, cx: &mut Context<'_>, id: &str) {
         let in_progress: Vec<_> = self.tasks.by_member.at(id, TaskStage::InHand).collect();
         for (task, _) in in_progress {
@@ -90,7 +90,7 @@ impl Group {
     }
 
     /// Sends a member its waiting tasks, each once, up to the limit of unfinished tasks. While the member
-    /// serves no task at all, they go on waiting.
+    /// serves no task at all, they go on waiting (L8).
     pub(super) fn hand_out(&mut self, cx: &mut Context<'_>, id: &str) {
         let alive = self.members.get(id).filter(|member| member.status == Status::Alive);
         let Some(client) = alive.map(|member| member.client) else { return };

@@ -140,7 +140,7 @@ impl Tenure {
         backoff
     }
 
-    /// Runs the call of the handler. `None` if it was dropped, or has ended after the loss.
+    /// Runs the call of the handler. `None` if it was dropped, or has ended after the loss (L20).
     async fn supervise<F: Future>(&self, held: &Held<'_>, guard: &Shard, call: F) -> Option<F::Output> {
         let Some(limit) = self.stop_timeout else {
             let end_guards = async {

@@ -21,7 +21,7 @@ impl Grant {
 }
 
 impl Shards {
-    /// Returns the member and the process that should hold a shard now.
+    /// Returns the member and the process that should hold a shard now (L23).
     pub(super) fn rightful_holder(&self, shard: &ShardId) -> Option<(MemberId, Caller)> {
         let member = self.assignee(shard)?;
         let process = self.members.get(&member)?.process?;

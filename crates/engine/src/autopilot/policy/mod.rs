@@ -90,7 +90,7 @@ pub(crate) struct View<'a> {
 }
 
 impl<'a> View<'a> {
-    /// Returns the steps that are due, the most urgent first. Each is valid only as the next one.
+    /// Returns the steps that are due, the most urgent first. Each is valid only as the next one (U2).
     pub(crate) fn steps(&self) -> Vec<Step> {
         let mut steps: Vec<Step> =
             self.vacating().filter_map(|(voter, why)| self.replace(voter, why)).collect();
@@ -140,7 +140,7 @@ impl<'a> View<'a> {
     }
 
     /// Returns whether a member that wants to stop or to leave should do so now. It waits as long as its vote
-    /// can go to another member.
+    /// can go to another member (U3).
     pub(crate) fn may_go(&self, id: ServerId) -> bool {
         let Some(member) = self.members.iter().find(|member| member.id == id) else { return true };
         let voters = self.of_kind(Voter).count();

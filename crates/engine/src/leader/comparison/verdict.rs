@@ -22,7 +22,7 @@ pub(super) struct Verdict {
 }
 
 impl Verdict {
-    /// Compares the pages of a round. Returns the resource at which the next round begins, if any is left.
+    /// Compares the pages of a round. Returns the resource at which the next round begins, if any is left (M14).
     pub(super) fn add_round(
         &mut self,
         reports: &BTreeMap<ServerId, ChecksumReport>,

@@ -80,7 +80,7 @@ fn expired() -> Status {
     Status::unknown("mutex: session is expired")
 }
 
-/// Joins the queue of a name, and waits for its head. Returns a revision at which the key held.
+/// Joins the queue of a name, and waits for its head. Returns a revision at which the key held (K5).
 pub(super) async fn contend(
     call: &Call,
     name: Bytes,

@@ -71,7 +71,7 @@ impl Hub {
         }
     }
 
-    /// Takes a copy, unless the hub has a later one.
+    /// Takes a copy, unless the hub has a later one (K2).
     pub(in crate::gateway) fn advance(&self, view: View) {
         let mut table = self.table.lock();
         if table.watches > 0 {

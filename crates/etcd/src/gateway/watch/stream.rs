@@ -237,6 +237,7 @@ impl Stream {
         Ok(())
     }
 
+    // Implements K2 of protocol.md.
     fn search_for(&mut self, id: i64, from: i64, view: &View, spent: &mut SearchCost) {
         if from < view.kept_from {
             return self.cancel_as_compacted(id, view);
@@ -274,7 +275,7 @@ impl Stream {
         }
     }
 
-    /// Progress promises that all events up to its revision were sent. It never lies below a watch's start.
+    /// Progress promises that all events up to its revision were sent. It never lies below a watch's start (K3).
     fn report_progress(&mut self, revision: i64) {
         if self.owes_progress && self.watches.values().all(|watch| watch.start <= revision) {
             self.owes_progress = false;

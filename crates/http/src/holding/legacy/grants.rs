@@ -226,7 +226,7 @@ impl SessionRequest {
         milliseconds(despite_drift(until.since(self.arrived)))
     }
 
-    /// Promises a grant, unless it is lost.
+    /// Promises a grant, unless it is lost (L25).
     fn promise_entry(&self, number: u64, entry: &mut Entry) -> Option<Grant> {
         // A client revokes its validity before it asks to close. So in this order, either it does not ask, or
         // the promise is empty.

@@ -18,6 +18,7 @@ use super::hold::Lost;
 /// # Errors
 /// [`Lost`], after the work was dropped.
 #[doc(hidden)]
+// Implements L2 of protocol.md.
 pub async fn run_while_valid<F: Future>(
     is_valid: impl Fn() -> bool,
     lost: impl Future<Output = ()>,

@@ -239,7 +239,7 @@ impl ClosureLog {
     }
 
     /// Decides after a conflict whether the closure may run again. `changed` is the part that the servers
-    /// have named. They name only the first one, so a certain change of another read counts too.
+    /// have named. They name only the first one, so a certain change of another read counts too (M8).
     ///
     /// # Errors
     /// If a write of the closure has caused a conflict, or may have.

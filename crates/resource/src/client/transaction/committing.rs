@@ -23,7 +23,7 @@ const MAX_COMPARISONS: usize = 64;
 type Submitted = (Completion, Option<Attempt>);
 
 impl Draft {
-    /// Submits the draft immediately. `None` if there is nothing to ask: the reads were of one state.
+    /// Submits the draft immediately. `None` if there is nothing to ask: the reads were of one state (M8).
     pub(super) fn submit(&mut self) -> Result<Option<Submitted>, TransactionError> {
         if self.error.is_none() {
             self.protect_enclosing()?;

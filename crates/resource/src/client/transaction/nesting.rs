@@ -38,7 +38,7 @@ struct Threat {
 
 impl Draft {
     /// Refuses a commit that would cause a conflict for an enclosing closure. Otherwise notes its effects as
-    /// writes of those closures.
+    /// writes of those closures (M8).
     pub(super) fn protect_enclosing(&mut self) -> Result<(), TransactionError> {
         let enclosing = self.nesting.enclosing.and_running().without(&self.closure);
         if enclosing.is_empty() {

@@ -266,7 +266,7 @@ impl<R: Content> Sink<R> {
         }
     }
 
-    /// Applies the events of an entry under one lock, so that no reader sees a part of a transaction.
+    /// Applies the events of an entry under one lock, so that no reader sees a part of a transaction (M7).
     fn receive_mark(&self, mark: &Bytes) {
         let mut entry = self.entry.lock().unwrap_or_else(PoisonError::into_inner);
         if mark == marks::BEGIN {

@@ -1,4 +1,4 @@
-//! A local copy of a resource's content, which events keep up to date.
+//! A local copy of a resource's content, which events keep up to date (L13).
 
 mod changes;
 mod copy;

@@ -84,7 +84,7 @@ impl Registry {
         Ok(())
     }
 
-    /// Refuses a request that is not from the session's caller, or that comes too late.
+    /// Refuses a request that is not from the session's caller, or that comes too late (L31).
     fn check_key(
         &self,
         cx: &EntryContext<'_>,

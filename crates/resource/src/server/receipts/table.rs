@@ -117,7 +117,7 @@ impl Receipts {
         self.by_age.push_back((receipt, owner, added_before));
     }
 
-    /// Removes some receipts whose time has passed. The others stay valid until a later command removes them.
+    /// Removes some receipts whose time has passed. The others stay valid until a later command removes them (M11).
     pub(crate) fn expire(&mut self, now: ClusterTime) {
         for _ in 0..EXPIRED_PER_COMMAND {
             if self.is_empty() || !self.by_age.front().is_some_and(|(oldest, ..)| oldest.has_passed(now)) {

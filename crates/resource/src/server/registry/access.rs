@@ -208,6 +208,7 @@ impl Access for Registry {
         self.permissions()?.client_of(token)
     }
 
+    // Implements A1 of protocol.md.
     fn allows(&self, client: &str, action: Action<'_>) -> bool {
         let Some(permissions) = self.permissions() else { return false };
         let may = |right, path: &str| self.may(client, right, path);
@@ -284,6 +285,7 @@ impl Access for Registry {
         codec::from_bytes(reply) == Ok(OpenReply::BadConfiguration)
     }
 
+    // Implements A5 of protocol.md.
     fn only_reads(&self, client: &str, scope: Scope<'_>) -> bool {
         match scope {
             Scope::Cluster => self.permissions().is_some_and(|permissions| {

@@ -75,7 +75,7 @@ impl Registry {
         Some(if goes_unused || exists { Growth::Reads } else { Growth::Stores })
     }
 
-    /// Returns `None` if the operation finds no resource.
+    /// Returns `None` if the operation finds no resource (D10).
     pub(crate) fn growth_by_operation(
         &self,
         measure: Measure,

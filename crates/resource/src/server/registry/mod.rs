@@ -320,7 +320,7 @@ impl Registry {
         }
     }
 
-    /// Resumes a stopped resource, if all servers have later code. `None` if none has stopped at the path.
+    /// Resumes a stopped resource, if all servers have later code. `None` if none has stopped at the path (M5).
     fn resume(&mut self, cx: &mut EntryContext<'_>, resume: &Resume) -> Option<ResumeReply> {
         let resource = *self.state.paths.get(resume.path.as_str())?;
         let stopped = self.state.stopped.get(&resource)?;

@@ -1,5 +1,5 @@
 //! Resources whose configuration an opening replaces while they are unused: see
-//! [`Hooks::opened_unused`](crate::Hooks::opened_unused).
+//! [`Hooks::opened_unused`](crate::Hooks::opened_unused) (L17).
 //!
 //! Released servers removed such a resource when it was unused, so that the next opening chose its
 //! configuration. Programs rely on that. A client that recovers must not undo a later change of the

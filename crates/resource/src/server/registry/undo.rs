@@ -1,4 +1,4 @@
-//! Returns a resource to the state that it had earlier in the same log entry.
+//! Returns a resource to the state that it had earlier in the same log entry (M7).
 
 use std::sync::Arc;
 
@@ -33,7 +33,7 @@ impl State {
     }
 
     /// Undoes the changes of a resource since a mark. A resource that has stopped meanwhile stays stopped.
-    /// One whose calls can't be repeated stops.
+    /// One whose calls can't be repeated stops (M9).
     pub(crate) fn return_to(&mut self, entry: &EntryContext<'_>, mark: Mark) {
         let Mark { resource, path, kind, size, journal, was_unwritten } = mark;
         let is_restored = match self.resources.get(&resource) {

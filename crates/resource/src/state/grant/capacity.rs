@@ -4,6 +4,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 /// What can be granted at the same time.
+// Implements L6 of protocol.md.
 pub trait Capacity: Clone + Serialize + DeserializeOwned {
     /// What a request wants.
     type Wants: Clone + Serialize + DeserializeOwned;

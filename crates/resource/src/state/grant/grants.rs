@@ -102,6 +102,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     }
 
     /// Grants a request, lets it wait, or refuses it. The request is the command that is being applied.
+    // Implements L4 of protocol.md.
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
@@ -132,6 +133,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
 
     /// Ends a grant, or the wait for one. Returns whether there was one. The next requests get theirs in the
     /// same entry. A second call changes nothing.
+    // Implements L5 of protocol.md.
     pub fn leave(&mut self, cx: &mut Context<'_>, request: Caller) -> bool {
         let left = self.take_back(request) || self.queue.leave(cx, request).is_some();
         if left {
@@ -255,6 +257,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
 
     /// Ends all present grants. Others get what they hold only after their clients have given them back, or
     /// have lost their sessions.
+    // Implements L3 of protocol.md.
     pub fn revoke(&mut self, cx: &mut Context<'_>) {
         self.revoked = cx.index();
         cx.publish(self.held.keys().copied(), &E::from(GrantEvent::Revoked { through: self.revoked }));
@@ -338,6 +341,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
 
     /// Grants to the waiting requests, in their order, as long as the next one fits.
     #[doc(hidden)]
+    // Implements L1 of protocol.md.
     pub fn serve(&mut self, cx: &mut Context<'_>) {
         if self.deleting && self.held.is_empty() {
             cx.finish_deletion();

@@ -115,6 +115,7 @@ impl<K: Ord + Clone> Deadlines<K> {
     ///
     /// One entry of the log handles 8 keys, or 256 KiB of events, so that commands do not wait for long. The
     /// timer then fires again at once, and the next entry continues.
+    // Implements L11 of protocol.md.
     pub fn next_due(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<K> {
         if self.timer.is_some_and(|(pending, _)| pending == timer) {
             self.timer = None;

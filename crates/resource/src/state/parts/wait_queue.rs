@@ -121,6 +121,7 @@ impl<T: Clone> WaitQueue<T> {
 
     /// First command, and what it wants. Commands of sessions that have ended are removed, because nothing
     /// may be granted to them any more.
+    // Implements S9 of protocol.md.
     pub fn first(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
         while let Some(command) = self.queue.get_min().map(|(_, (command, _))| *command) {
             if !cx.has_ended(command.session) {

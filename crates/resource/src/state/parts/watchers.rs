@@ -116,6 +116,7 @@ impl<S: Ord + Clone> Watchers<S> {
     ///
     /// If the session of an instance has no room for the event, the instance loses its watches. Its streams
     /// then end as lagged.
+    // Implements E7 of protocol.md.
     pub fn tell<E: Serialize>(
         &mut self,
         cx: &mut Context<'_>,

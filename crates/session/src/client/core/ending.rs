@@ -49,7 +49,7 @@ impl Core {
         self.is_outlived = is_outlived;
     }
 
-    /// Ends a session that is outlived and closing, before it sends anything else.
+    /// Ends a session that is outlived and closing, before it sends anything else (L25).
     pub(super) fn leave_to_timeout(&mut self) {
         if self.is_outlived && self.closing.is_some() && !self.state.is_final() {
             self.contacts.revoke();

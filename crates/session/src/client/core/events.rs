@@ -51,7 +51,7 @@ impl Sequencer {
     }
 
     /// Returns the last event acknowledged. An event counts as acknowledged when it is delivered to its
-    /// sinks.
+    /// sinks (E3).
     pub(super) fn acknowledged(&self) -> Index {
         self.last
     }
@@ -103,7 +103,7 @@ impl Sequencer {
 impl Core {
     /// Delivers the events of one index. If earlier events are missing, the client attaches anew, and the
     /// leader sends them again. If they are missing once more, the client gives the session up, because it
-    /// must not skip events silently.
+    /// must not skip events silently (E4).
     pub(super) fn on_event(&mut self, now: LocalTime, header: &EventHeader, bodies: &Bytes) {
         let Some(parts) = split(header, bodies) else {
             return self.leave(now, LinkRole::Main);

@@ -1,4 +1,4 @@
-//! The client's side of the handshake. Nothing else is parsed before it has been accepted.
+//! The client's side of the handshake. Nothing else is parsed before it has been accepted (I5).
 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, LEADERSHIPS, MAGIC, RefusalReason, Role, VERSIONS};

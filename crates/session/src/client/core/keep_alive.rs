@@ -1,4 +1,4 @@
-//! Keep-alives and their confirmation, which determine how long the session is certain to be valid.
+//! Keep-alives and their confirmation, which determine how long the session is certain to be valid (L2).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -78,7 +78,7 @@ impl Contacts {
     }
 
     /// Notes that the servers may have been restored from a backup. Until `settled_at`, another client may
-    /// rely on what the lost history granted to it. A session whose validity has passed must wait that long.
+    /// rely on what the lost history granted to it. A session whose validity has passed must wait that long (S13).
     pub(super) fn unsettled_until(&mut self, settled_at: LocalTime) {
         self.settled_at = self.settled_at.max(settled_at);
     }

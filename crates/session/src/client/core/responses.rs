@@ -140,7 +140,7 @@ impl Core {
     }
 
     /// Takes the state of the cluster's history. The server at the other link may have reported a later
-    /// leadership already.
+    /// leadership already (S12).
     fn on_history(&mut self, now: LocalTime, history: History) {
         if self.leadership.map(|known| known.since) < history.leadership.map(|latest| latest.since) {
             self.leadership = history.leadership;
@@ -161,7 +161,7 @@ impl Core {
         self.on_main_link_bound(now, opened.timeout_ms);
     }
 
-    /// Ends the command that the reply is for.
+    /// Ends the command that the reply is for (S5).
     fn on_reply(&mut self, now: LocalTime, header: ReplyHeader, body: Bytes) {
         self.seen = self.seen.max(header.index);
         let result = match header.outcome {
@@ -179,7 +179,7 @@ impl Core {
 
     /// Handles a command that the server refused before logging it. The client sends a skip for its sequence,
     /// because no later command is applied before the sequence is consumed. An earlier copy of the command
-    /// may be in the log, so only the reply to the skip shows the outcome.
+    /// may be in the log, so only the reply to the skip shows the outcome (S4).
     fn on_not_logged(&mut self, now: LocalTime, sequence: Sequence, reason: NotLogged) {
         let waits = self.waits_after(now, reason);
         let needs_skip = self.window.refuse(sequence, reason, waits);
@@ -195,7 +195,7 @@ impl Core {
     }
 
     /// Sends commands again after a gap. The server reports the gap for each later command in flight. Only
-    /// the first report causes an immediate resend.
+    /// the first report causes an immediate resend (S3).
     fn on_gap(&mut self, now: LocalTime, expected: Sequence) {
         let lowest = self.window.lowest_unanswered();
         let last = self.window.last_admitted();
@@ -209,7 +209,7 @@ impl Core {
         }
     }
 
-    /// Extends the session's validity, and notes that the server at the main link is the leader.
+    /// Extends the session's validity, and notes that the server at the main link is the leader (L2).
     fn on_confirmed(&mut self, now: LocalTime, contact: u64) {
         if let Some(sent) = self.contacts.sent_at(contact) {
             self.confirmation_time = Some(now.since(sent));

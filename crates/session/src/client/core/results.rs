@@ -136,7 +136,7 @@ impl Core {
     }
 
     /// Reports the result of a query, if it has one. Returns whether it did. An answer that is older than
-    /// anything reported before is dropped, and the query is sent again.
+    /// anything reported before is dropped, and the query is sent again (Q2).
     fn report_answer(&mut self, now: LocalTime, number: u64) -> bool {
         let Some(result) = self.queries.result(number, self.events.last()) else { return false };
         if let Ok(Outcome { index, .. }) = *result {

@@ -93,6 +93,7 @@ pub type Sessions = RecoveringSession;
 ///
 /// Commands of an ended session are not sent again in a later one, because the cluster could not recognise
 /// them as duplicates.
+// Implements S14 of protocol.md.
 pub struct RecoveringSession {
     myself: Weak<RecoveringSession>,
     inner: Mutex<Inner>,

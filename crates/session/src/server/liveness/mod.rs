@@ -1,4 +1,4 @@
-//! The leader's record of when it last heard from each session. It lasts for one term and is not replicated.
+//! The leader's record of when it last heard from each session. It lasts for one term and is not replicated (S8).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
@@ -197,6 +197,7 @@ impl Liveness {
 
     /// Notes a contact. `contact` is the number of a keep-alive. `round` is the last quorum round begun: only
     /// a later one can confirm the keep-alive.
+    // Implements S6 of protocol.md.
     pub fn contact(&mut self, now: LocalTime, session: SessionId, contact: Option<u64>, round: Round) {
         let Some(now) = self.read_clock(now) else {
             return;
@@ -235,6 +236,7 @@ impl Liveness {
     /// While the session owes an event, its contacts don't count, and each keep-alive waits until the client
     /// has acknowledged the events before it. An acknowledgement of `first` counts as a contact. So a client
     /// that stays in contact has one timeout for each event.
+    // Implements E6 of protocol.md.
     pub fn await_events(&mut self, now: LocalTime, session: SessionId, first: Option<Index>, applied: Index) {
         let Some(now) = self.read_clock(now) else {
             return;
@@ -309,6 +311,7 @@ impl Liveness {
 
     /// Returns the sessions that have been silent for their timeout, each once. The caller proposes their
     /// expiry in its own term.
+    // Implements S7 of protocol.md.
     pub fn due(&mut self, now: LocalTime) -> Vec<SessionId> {
         let Some(now) = self.read_clock(now) else {
             return Vec::new();

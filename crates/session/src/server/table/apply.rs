@@ -18,6 +18,7 @@ impl Table {
     ///
     /// # Panics
     /// If the entry does not follow the last one applied. Then consensus or its caller has an error.
+    // Implements T2, M2 of protocol.md.
     pub fn apply(&mut self, entry: &Entry, machine: &mut dyn StateMachine) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.apply_into(entry, machine, &mut effects);
@@ -71,6 +72,7 @@ impl Table {
         }
     }
 
+    // Implements R8 of protocol.md.
     fn apply_decoded(
         &mut self,
         term: Term,
@@ -136,7 +138,7 @@ impl Table {
     }
 
     /// Opens a session. A retry of the same attempt finds the session open. Another attempt of the same
-    /// client replaces its session.
+    /// client replaces its session (S1, S10).
     fn apply_open(&mut self, open: Open, machine: &mut dyn StateMachine, effects: &mut Vec<Effect>) {
         let client = open.client;
         let attempt = open.attempt;
@@ -169,7 +171,7 @@ impl Table {
     }
 
     /// Applies a command if it is the next in its session. A skip has no body: it consumes its sequence and
-    /// has no other effect.
+    /// has no other effect (S3).
     fn apply_command(
         &mut self,
         header: &CommandHeader,
@@ -254,7 +256,7 @@ impl Table {
         }
     }
 
-    /// Ends a session at once, and runs the first step of its clean-up.
+    /// Ends a session at once, and runs the first step of its clean-up (S9).
     fn end(
         &mut self,
         session: SessionId,

@@ -90,7 +90,7 @@ impl State {
         !self.timeline.is_empty() || self.levels.of(CLIENTS) > 0
     }
 
-    /// Notes the time of an entry, and applies it if it is a description.
+    /// Notes the time of an entry, and applies it if it is a description (S16).
     pub(super) fn note_for_operators(&mut self, entry: &Entry) {
         if !self.keeps_clients() {
             return;

@@ -61,7 +61,7 @@ impl Table {
     }
 
     /// Puts the events of this entry into the outboxes. Each session gets them as one event, in order of
-    /// publishing, with each distinct body once. Returns whether any session got one.
+    /// publishing, with each distinct body once. Returns whether any session got one (E1).
     pub(super) fn fill_outboxes(&mut self, atomic: bool, effects: &mut Vec<Effect>) -> bool {
         if self.published.events.is_empty() {
             (self.published.atomic, self.published.holds_reply) = (false, false);
@@ -131,7 +131,7 @@ impl State {
         self.sessions.get(&session).is_some_and(|record| !record.given_up)
     }
 
-    /// Drops the replies and events that a client has acknowledged. Returns whether there were any.
+    /// Drops the replies and events that a client has acknowledged. Returns whether there were any (E2).
     pub(super) fn acknowledge(
         &mut self,
         session: SessionId,

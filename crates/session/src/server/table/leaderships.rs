@@ -34,7 +34,7 @@ impl Leaderships {
     }
 
     /// Returns whether this history contains everything that a client has seen. The result is meaningful only
-    /// after `seen.index` has been applied.
+    /// after `seen.index` has been applied (S12).
     ///
     /// All entries of one leadership come from the same log. So two histories that share a leadership are
     /// equal until the next leadership in either of them.

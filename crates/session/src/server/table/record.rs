@@ -14,7 +14,7 @@ use serde::{Deserialize, Serialize};
 
 use super::outbox::Outbox;
 
-/// An open session.
+/// An open session (S4).
 ///
 /// Snapshots contain these fields in this order. The outbox and the replies follow them in a form of their
 /// own.
@@ -74,7 +74,7 @@ pub(super) struct KeptReply {
     pub(super) body: Bytes,
 }
 
-/// Relation of a sequence to those that were consumed.
+/// Relation of a sequence to those that were consumed (S3).
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum SequenceOrder {
     /// It is the next one, to be applied now.

@@ -18,7 +18,7 @@ pub(super) const BODY_CHARGE: u64 = 16;
 /// Bytes that a part counts for. At least as much as it takes in a frame.
 pub(super) const PART_CHARGE: u64 = 16;
 
-/// The events of one index. Clones share the bodies.
+/// The events of one index. Clones share the bodies (E1).
 #[derive(Clone, Debug)]
 pub(crate) struct StoredEvent {
     pub(crate) index: Index,

@@ -18,7 +18,7 @@ const MAX_MARKS: usize = 8_192;
 /// After the thinning, the error of an age is at most this part of the age.
 const PRECISION: u32 = 100;
 
-/// The times of some entries, called marks. Each other entry counts as made at the last mark before it.
+/// The times of some entries, called marks. Each other entry counts as made at the last mark before it (S16).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Timeline {
     marks: OrdMap<Index, ClusterTime>,

@@ -1,5 +1,5 @@
 //! Runs on servers: the state machine of a table. Entries can have a time to live. When it has passed, a log
-//! entry removes them.
+//! entry removes them (L11).
 
 mod entries;
 pub(super) mod export;

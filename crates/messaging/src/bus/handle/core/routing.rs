@@ -1,4 +1,4 @@
-//! The requests of this client, from the call to their end.
+//! The requests of this client, from the call to their end (L10).
 
 use std::collections::BTreeSet;
 use std::mem;

@@ -81,7 +81,7 @@ impl Agent<'_, '_> {
         renewal
     }
 
-    /// Promises a grant, unless it is lost.
+    /// Promises a grant, unless it is lost (L31).
     fn promise(&mut self, instance: InstanceId) -> Option<Promise> {
         let (now, horizon) = (self.cx.time(), self.session.horizon());
         let resource = self.registry.state.instance_of(self.id, instance);

@@ -82,7 +82,7 @@ impl Snapshots {
         true
     }
 
-    /// Returns `None` if the snapshot is lost, or can't answer one of the reads.
+    /// Returns `None` if the snapshot is lost, or can't answer one of the reads (M17).
     pub(super) fn read(
         &mut self,
         registry: &Registry,

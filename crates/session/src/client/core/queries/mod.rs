@@ -70,6 +70,7 @@ struct Query {
 }
 
 #[derive(Debug)]
+// Implements Q1 of protocol.md.
 enum QueryStage {
     /// Waiting for its turn. The query is in `queued`.
     Queued,
@@ -214,7 +215,7 @@ impl Queries {
         }
     }
 
-    /// Makes [`Queries::release`] return an answered query when this event is delivered.
+    /// Makes [`Queries::release`] return an answered query when this event is delivered (Q2).
     pub(super) fn hold(&mut self, number: u64, event: Index) {
         self.held.insert((event, number));
     }

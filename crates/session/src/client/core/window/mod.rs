@@ -16,7 +16,7 @@ use crate::client::outcome::{NotDone, Outcome, SessionError};
 /// Result of a command.
 pub(super) type Ending = (Sequence, Result<Outcome, SessionError>);
 
-/// Commands whose results are reported in order: those of one instance, or those without an instance.
+/// Commands whose results are reported in order: those of one instance, or those without an instance (S11).
 pub(super) type Stream = Option<InstanceId>;
 
 /// After a burst, the window keeps memory for at most this many commands.
@@ -79,7 +79,7 @@ impl Window {
         Window { lowest: Sequence(1), ..Window::default() }
     }
 
-    /// Adds a command that waits for its turn, and returns its sequence.
+    /// Adds a command that waits for its turn, and returns its sequence (S2).
     pub(super) fn submit(&mut self, body: Bytes, deadline: Option<LocalTime>) -> Sequence {
         let sequence = self.last_submitted().next();
         if let Some(deadline) = deadline {
@@ -249,7 +249,7 @@ impl Window {
         ready.into_iter().filter_map(|sequence| Some(self.command_mut(sequence)?.stream)).collect()
     }
 
-    /// Notes that the server refused a command before logging it. Returns whether to send its skip now.
+    /// Notes that the server refused a command before logging it. Returns whether to send its skip now (S4).
     ///
     /// With `waits`, the command is sent again as it is, as long as its caller waits.
     pub(super) fn refuse(&mut self, sequence: Sequence, reason: NotLogged, waits: bool) -> bool {
@@ -337,7 +337,7 @@ impl Window {
     }
 
     /// Takes the results of a stream up to the command `through`: none before an earlier one, and none before
-    /// its event.
+    /// its event (S11).
     pub(super) fn report(&mut self, stream: Stream, through: Sequence, mut report: impl FnMut(Ending)) {
         let events = self.events;
         let mut next = self.unreported(stream).map(|(first, _)| first);
