@@ -5,11 +5,10 @@
 //! cargo run -p example-election
 //! ```
 
-use std::net::TcpListener;
 use std::time::Duration;
 
 use atomix::coordination::election::Elections;
-use atomix::{Atomix, DistributedLeaderElection, Leadership, Replica};
+use atomix::{Address, Atomix, Cluster, DistributedLeaderElection, Leadership};
 use tokio::runtime::{Builder, Runtime};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -27,12 +26,13 @@ struct Client {
 
 impl Client {
     /// Connects, and registers for the election.
-    async fn start(servers: &[String]) -> Result<Client> {
+    async fn start(servers: &[Address]) -> Result<Client> {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build()?;
         let servers = servers.to_vec();
         let registered = runtime.spawn(async move {
+            // A service would add `recover()`. These clients stand for processes that don't come back.
             let builder = Atomix::builder().session_timeout(SESSION_TIMEOUT);
-            let atomix = builder.connect(servers.iter().map(String::as_str)).await?;
+            let atomix = builder.connect(servers).await?;
             let election = atomix.election("/test-election").await?;
             // The client can be elected when this has completed, and not before.
             let elections = election.on_election().await?;
@@ -58,17 +58,8 @@ impl Client {
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let data = tempfile::tempdir()?;
-    let addresses = free_addresses()?;
-    let mut replicas = Vec::new();
-    for address in &addresses {
-        let builder =
-            Replica::builder(address.as_str()).data_dir(data.path().join(address.replace(':', "-")));
-        replicas.push(builder.bootstrap(addresses.iter().map(String::as_str)).await?);
-    }
-    for replica in &replicas {
-        replica.ready().await?;
-    }
+    let cluster = Cluster::dev(3).await?;
+    let addresses = cluster.addresses();
 
     // Clients lead in the order in which they registered.
     let mut first = Client::start(&addresses).await?;
@@ -76,7 +67,8 @@ async fn main() -> Result<()> {
     let mut third = Client::start(&addresses).await?;
     let mut fourth = Client::start(&addresses).await?;
 
-    // A leader closes its session: the next client leads, with a greater epoch.
+    // A leader closes its session: the next client leads, with a greater epoch. The epoch is the leader's
+    // fencing token, so a database that has seen the greater epoch can refuse the former leader.
     let leadership = first.elected().await?;
     first.atomix.close().await?;
     let next = second.elected().await?;
@@ -95,13 +87,13 @@ async fn main() -> Result<()> {
     third.runtime.spawn(async { std::thread::sleep(SESSION_TIMEOUT * 3) });
     let next = fourth.elected().await?;
     assert!(epoch < next.epoch());
-    // Before a critical step it asks. This tells it.
+    // The former leader can ask the cluster whether its epoch still leads.
     assert!(!third.election.is_leader(epoch).await?, "lost leadership");
     println!("session {}: epoch {epoch} does not lead any more", third.atomix.session().await?.id());
 
-    // The same if its session goes on: it was replaced, and has not looked yet.
+    // An evicted leader gets the same answer, although its session goes on.
     let epoch = next.epoch();
-    let other = Atomix::connect(addresses.iter().map(String::as_str)).await?;
+    let other = Atomix::connect(addresses).await?;
     assert!(other.election("/test-election").await?.evict(epoch).await?);
     assert!(!fourth.election.is_leader(epoch).await?, "lost leadership");
     drop(next);
@@ -115,9 +107,7 @@ async fn main() -> Result<()> {
     for client in [first, second, third, fourth] {
         client.runtime.shutdown_background();
     }
-    for replica in replicas {
-        replica.shutdown().await?;
-    }
+    cluster.shutdown().await?;
     Ok(())
 }
 
@@ -126,11 +116,4 @@ async fn stop() {
     loop {
         std::thread::park();
     }
-}
-
-/// Three free ports.
-fn free_addresses() -> std::io::Result<Vec<String>> {
-    let listeners: Vec<TcpListener> =
-        (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<_>>()?;
-    listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
 }

@@ -1,4 +1,4 @@
-//! A map and a lock through the umbrella: three replicas in this process, and a client beside them.
+//! A map and a lock, with three replicas that start from seeds in this process, and a client beside them.
 //!
 //! ```text
 //! cargo run -p example-embedded
@@ -23,7 +23,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for address in &addresses {
         let directory = data.path().join(address.replace(':', "-"));
         let builder = Replica::builder(address.as_str()).data_dir(directory);
-        replicas.push(builder.bootstrap(addresses.iter().map(String::as_str)).await?);
+        replicas.push(builder.cluster_name("example").start(&addresses).await?);
     }
     for replica in &replicas {
         replica.ready().await?;
@@ -31,8 +31,8 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let jobs: DistributedMap<String, Job> = replicas[0].atomix().map("/jobs").await?;
     jobs.put("nightly", &Job { name: "the nightly job".into(), runs: 0 }).await?;
 
-    // Elsewhere: whoever has the lock runs the job, and nobody else can write what comes of it.
-    let client = Atomix::connect(addresses.iter().map(String::as_str)).await?;
+    // In another service, the holder of the lock runs the job. Fencing refuses a former holder's write.
+    let client = Atomix::builder().recover().connect(&addresses).await?;
     let guard = client.lock("/jobs/nightly").await?.lock().await?;
     let jobs: DistributedMap<String, Job> = client.map("/jobs").await?;
     if let Some(mut job) = jobs.get("nightly").await? {

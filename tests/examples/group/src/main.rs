@@ -1,15 +1,14 @@
-//! A membership group of three clients. They follow who joins and leaves, and run tasks for each other, at
-//! once and after 10 seconds. One is killed: the others hear of it.
+//! A membership group of three clients. The members see each other join and leave, and run tasks for each
+//! other, at once and after 10 seconds. When one member is killed, the others see it leave.
 //!
 //! ```text
 //! cargo run -p example-group
 //! ```
 
-use std::net::TcpListener;
 use std::time::{Duration, Instant};
 
 use atomix::coordination::group::{Task, Tasks};
-use atomix::{Atomix, DistributedMembershipGroup, Replica};
+use atomix::{Address, Atomix, Cluster, DistributedMembershipGroup};
 use serde::{Deserialize, Serialize};
 use tokio::runtime::{Builder, Runtime};
 
@@ -26,14 +25,14 @@ struct Print {
 
 impl Task for Print {
     const NAME: &'static str = "print";
-    /// Where it was printed.
+    /// The id of the member that has printed the text.
     type Output = String;
 }
 
 /// Connects, joins the group, and runs tasks for the others.
-async fn join(servers: Vec<String>) -> Result<(Atomix, DistributedMembershipGroup, String)> {
+async fn join(servers: Vec<Address>) -> Result<(Atomix, DistributedMembershipGroup, String)> {
     let builder = Atomix::builder().session_timeout(SESSION_TIMEOUT).recover();
-    let atomix = builder.connect(servers.iter().map(String::as_str)).await?;
+    let atomix = builder.connect(servers).await?;
     let group: DistributedMembershipGroup = atomix.group("group").await?;
     let id = group.join().await?.id().to_owned();
     let serving = group.clone();
@@ -53,17 +52,8 @@ async fn join(servers: Vec<String>) -> Result<(Atomix, DistributedMembershipGrou
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let data = tempfile::tempdir()?;
-    let addresses = free_addresses()?;
-    let mut replicas = Vec::new();
-    for address in &addresses {
-        let builder =
-            Replica::builder(address.as_str()).data_dir(data.path().join(address.replace(':', "-")));
-        replicas.push(builder.bootstrap(addresses.iter().map(String::as_str)).await?);
-    }
-    for replica in &replicas {
-        replica.ready().await?;
-    }
+    let cluster = Cluster::dev(3).await?;
+    let addresses = cluster.addresses();
 
     let (_first, group, _) = join(addresses.clone()).await?;
     let mut joined = group.on_join().await?;
@@ -107,15 +97,6 @@ async fn main() -> Result<()> {
     Runtime::shutdown_background(runtime);
     println!("{id} left the group");
 
-    for replica in replicas {
-        replica.shutdown().await?;
-    }
+    cluster.shutdown().await?;
     Ok(())
-}
-
-/// Three free ports.
-fn free_addresses() -> std::io::Result<Vec<String>> {
-    let listeners: Vec<TcpListener> =
-        (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<_>>()?;
-    listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
 }

@@ -16,16 +16,17 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let mut replicas = Vec::new();
     for server in SERVERS {
         let builder = Replica::builder(server)
+            .cluster_name("bank")
             .registry(|registry| registry.with::<LedgerState>())
             .transport(network.clone());
-        replicas.push(builder.storage(Box::new(MemoryStorage::new())).bootstrap(SERVERS).await?);
+        replicas.push(builder.storage(Box::new(MemoryStorage::new())).start(SERVERS).await?);
     }
     replicas[0].ready().await?;
 
     let bank = replicas[0].atomix().get::<Ledger>("/ledger").await?;
     let mut overdrafts = bank.events();
     bank.watch().await?;
-    let shop = Atomix::builder().transport(network).connect(SERVERS).await?;
+    let shop = Atomix::builder().recover().transport(network).connect(SERVERS).await?;
     let till: Ledger = shop.get("/ledger").await?;
     let transfer = |from: &str, to: &str, cents| till.transfer(from.into(), to.into(), cents);
     assert_eq!(bank.deposit("ada".into(), 500).await?, 500);
@@ -34,7 +35,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     assert_eq!(refused, Err(CallError::Refused(Refusal::Overdrawn { balance: 380 })));
     assert_eq!(overdrafts.next().await?, Overdraft { account: "ada".into(), balance: 380, wanted: 1_000 });
 
-    // Many at once: nothing is lost, nothing is made.
+    // Concurrent transfers keep the sum of the balances.
     let many: Vec<_> = (0..100)
         .map(|i| if i % 2 == 0 { transfer("ada", "shop", 3) } else { transfer("shop", "ada", 2) })
         .collect();

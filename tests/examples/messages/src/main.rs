@@ -5,25 +5,16 @@
 //! cargo run -p example-messages
 //! ```
 
-use std::net::TcpListener;
-
-use atomix::{Atomix, Delivery, DistributedTopic, Replica};
+use atomix::{Atomix, Cluster, Delivery, DistributedTopic};
 
 type Result<T> = std::result::Result<T, Box<dyn std::error::Error>>;
 
 #[tokio::main]
 async fn main() -> Result<()> {
-    let data = tempfile::tempdir()?;
-    let addresses = free_addresses()?;
-    let mut replicas = Vec::new();
-    for address in &addresses {
-        let builder =
-            Replica::builder(address.as_str()).data_dir(data.path().join(address.replace(':', "-")));
-        replicas.push(builder.bootstrap(addresses.iter().map(String::as_str)).await?);
-    }
-    let client = || Atomix::builder().recover().connect(addresses.iter().map(String::as_str));
+    let cluster = Cluster::dev(3).await?;
+    let client = || Atomix::builder().recover().connect(cluster.addresses());
 
-    // Resources are opened by their path. It can do without the slash in front.
+    // Resources are opened by their path. The leading slash is optional.
     let (first, second) = (client().await?, client().await?);
     let topic: DistributedTopic<String> = first.topic("topic").await?;
     let mut messages = topic.on_message().await?;
@@ -39,7 +30,7 @@ async fn main() -> Result<()> {
     assert_eq!([others.next().await?, others.next().await?], ["Hello world!", "Hello again!"]);
     println!("Got message: {}", messages.next().await?);
 
-    // Each client listens at an address of its own. When `open` completes, all others know.
+    // Each client listens at an address of its own. When `open` completes, all other clients know the address.
     let (bus, other) = (first.bus("bus").await?, second.bus("bus").await?);
     bus.open("127.0.0.1:0").await?;
     other.open("127.0.0.1:0").await?;
@@ -56,15 +47,6 @@ async fn main() -> Result<()> {
     println!("hello {answer}");
     assert_eq!(answer, "world!");
 
-    for replica in replicas {
-        replica.shutdown().await?;
-    }
+    cluster.shutdown().await?;
     Ok(())
-}
-
-/// Three free ports.
-fn free_addresses() -> std::io::Result<Vec<String>> {
-    let listeners: Vec<TcpListener> =
-        (0..3).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<std::io::Result<_>>()?;
-    listeners.iter().map(|listener| Ok(listener.local_addr()?.to_string())).collect()
 }

@@ -1,12 +1,12 @@
 //! Another storage in place of the file log: three replicas in this process that keep everything in redb.
-//! They are stopped, and find it again.
+//! The replicas restart, and still have their data.
 //!
 //! ```text
 //! cargo run -p example-own-storage
 //! ```
 //!
-//! The storage is chosen where a replica is built. Whoever writes one of their own implements
-//! `atomix_storage::Storage`, and runs `atomix_testkit::conformance::storage` against it.
+//! `ReplicaBuilder::storage` chooses the storage. To write your own, implement `atomix_storage::Storage`, and
+//! test it with `atomix_testkit::conformance::storage`.
 
 use std::path::Path;
 
@@ -42,7 +42,7 @@ async fn start(data: &Path, addresses: &[String]) -> Result<Vec<Replica>, Box<dy
         let directory = data.join(address.replace(':', "-"));
         let storage = RedbStorage::open(directory, RedbOptions::default())?;
         let builder = Replica::builder(address.as_str()).storage(Box::new(storage));
-        replicas.push(builder.bootstrap(addresses.iter().map(String::as_str)).await?);
+        replicas.push(builder.cluster_name("example").start(addresses).await?);
     }
     for replica in &replicas {
         replica.ready().await?;
