@@ -6,12 +6,13 @@ pub(crate) async fn add_up(
     total: &DistributedLong,
     stop: impl Future,
 ) -> Result<(), QueueError> {
-    let handler = async |amount, attempt: Attempt| {
+    let total = total.clone();
+    let handler = move |amount, attempt: Attempt| async move {
         let txn = Transaction::new();
         total.within(&txn).add(amount);
         attempt.within(&txn).done();
         txn.commit().await?;
         Ok(())
     };
-    amounts.worker().concurrency(16).run_until(stop, handler).await
+    amounts.worker().concurrency(16).run_spawned_until(stop, handler).await
 }
