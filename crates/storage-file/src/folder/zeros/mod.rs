@@ -3,21 +3,28 @@
 //! A sync is fastest in a file whose blocks were written before. So a thread writes the zeros of the next segment
 //! in advance. It reserves the whole length first. If the log needs the file before the thread has finished, the
 //! thread stops, and the log takes the file as it is. Syncs in the rest of that file are only somewhat slower.
+//!
+//! The thread writes slowly, because the syncs of the log queue behind its zeros at the device. So a busy log
+//! takes most of each file without zeros, and loses little by that: many entries share each of its syncs.
 
 use std::fs::File;
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::thread::JoinHandle;
+use std::time::Duration;
 
 use parking_lot::Mutex;
 use rustix::fs::{FallocateFlags, fallocate};
 
 use super::Folder;
+use crate::names;
 
 /// Zeros are written in pieces of this length.
 const ZEROS: &[u8] = &[0; 256 << 10];
-/// Zeros between two syncs, so that a file created in the background does not delay the syncs of the log.
+/// Pause between two pieces, which limits the zeros to 5 MiB/s: a small share of a cloud volume's bandwidth.
+const PAUSE: Duration = Duration::from_millis(50);
+/// Zeros between two syncs of a file that is filled without pauses.
 const ZEROS_PER_SYNC: u64 = 4 << 20;
 /// Maximum size of a file whose zeros are written when it is needed. The first segment of a server has this
 /// length.
@@ -35,7 +42,7 @@ pub(super) struct Zeros {
 struct Prepared {
     name: String,
     length: u64,
-    /// The thread holds this lock while it changes the file, but not while it syncs.
+    /// The thread holds this lock while it changes the file, but not while it syncs or pauses.
     stage: Arc<Mutex<Stage>>,
     thread: JoinHandle<io::Result<()>>,
 }
@@ -88,7 +95,9 @@ impl Zeros {
         }
         let stage = Arc::new(Mutex::new(Stage::Announced));
         let (folder, file, shared) = (folder.clone(), name.to_owned(), stage.clone());
-        let run = move || fill_in_background(&folder, &file, length, &shared);
+        // Before the first segment, there is no log that the zeros could delay.
+        let pause = (name != names::segment(1)).then_some(PAUSE);
+        let run = move || fill_in_background(&folder, &file, length, pause, &shared);
         // Without a thread, the file is created when it is needed.
         if let Ok(thread) = std::thread::Builder::new().name("atomix-prepare".into()).spawn(run) {
             self.prepared = Some(Prepared { name: name.to_owned(), length, stage, thread });
@@ -112,7 +121,9 @@ impl Zeros {
             *stage = Stage::Stopped;
         }
         drop(stage);
-        let is_usable = if before == Stage::Reserved && !prepared.thread.is_finished() {
+        prepared.thread.thread().unpark();
+        // A file of the wrong length is replaced, and its space is free only when the thread has closed it.
+        let is_usable = if is_right && before == Stage::Reserved && !prepared.thread.is_finished() {
             // The thread may be in a sync. A later call collects its result.
             prepared.name = format!("{name} (in use)");
             self.prepared = Some(prepared);
@@ -147,6 +158,7 @@ impl Drop for Zeros {
     fn drop(&mut self) {
         if let Some(prepared) = self.prepared.take() {
             *prepared.stage.lock() = Stage::Stopped;
+            prepared.thread.thread().unpark();
             drop(prepared.thread.join());
         }
     }
@@ -173,9 +185,15 @@ fn fill(file: &File, length: u64) -> io::Result<()> {
 }
 
 /// Creates a file, and writes its zeros until it is told to stop. Once its space is reserved, the file may get
-/// data at any time, so this thread never removes it.
-fn fill_in_background(folder: &Folder, name: &str, length: u64, stage: &Mutex<Stage>) -> io::Result<()> {
-    let write = |file: &File| {
+/// data at any time, so this thread never removes it. Unparking the thread ends a pause.
+fn fill_in_background(
+    folder: &Folder,
+    name: &str,
+    length: u64,
+    pause: Option<Duration>,
+    stage: &Mutex<Stage>,
+) -> io::Result<()> {
+    let write = |file: &File, pause: Option<Duration>| {
         for (at, zeros) in pieces(length) {
             let stage = stage.lock();
             if *stage == Stage::Stopped {
@@ -184,7 +202,13 @@ fn fill_in_background(folder: &Folder, name: &str, length: u64, stage: &Mutex<St
             file.write_all_at(zeros, at)?;
             // A fair unlock lets the log's thread in before the next piece.
             parking_lot::MutexGuard::unlock_fair(stage);
-            if (at + zeros.len() as u64).is_multiple_of(ZEROS_PER_SYNC) {
+            let end = at + zeros.len() as u64;
+            if let Some(pause) = pause
+                && end < length
+            {
+                file.sync_data()?;
+                std::thread::park_timeout(pause);
+            } else if end.is_multiple_of(ZEROS_PER_SYNC) {
                 file.sync_data()?;
             }
         }
@@ -203,9 +227,10 @@ fn fill_in_background(folder: &Folder, name: &str, length: u64, stage: &Mutex<St
         }
         *first = Stage::Growing;
         drop(first);
-        if write(file)? { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
+        // The log can't take this file before its last zero, so a pause could make the log wait.
+        if write(file, None)? { Ok(()) } else { Err(io::ErrorKind::Interrupted.into()) }
     })?;
-    if is_reserved { write(&file).map(drop) } else { Ok(()) }
+    if is_reserved { write(&file, pause).map(drop) } else { Ok(()) }
 }
 
 #[cfg(test)]

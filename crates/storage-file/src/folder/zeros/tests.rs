@@ -68,17 +68,43 @@ fn a_file_is_taken_while_its_thread_is_in_a_sync() {
 }
 
 #[test]
-fn no_zeros_overwrite_a_file_that_was_taken_early() {
-    const LENGTH: u64 = 3 * ZEROS_PER_SYNC;
-    for pause in [0, 100, 1_000, 5_000].map(std::time::Duration::from_micros) {
+fn the_thread_pauses_between_pieces_and_no_caller_waits_for_a_pause() {
+    const LENGTH: u64 = 2 * ZEROS.len() as u64;
+    for requested in [None, Some(LENGTH), Some(100)] {
         let place = tempfile::tempdir().unwrap();
         let mut disk = FolderDisk::open(place.path()).unwrap();
-        disk.prepare("file", LENGTH);
-        std::thread::sleep(pause);
-        disk.allocate("file", LENGTH).unwrap();
-        pieces(LENGTH).for_each(|(at, _)| disk.write_at("file", at, &[b"data"]).unwrap());
+        let stage = Arc::new(Mutex::new(Stage::Announced));
+        let folder = disk.folder.clone();
+        let shared = stage.clone();
+        let pause = Some(Duration::from_secs(3_600));
+        let thread = std::thread::spawn(move || fill_in_background(&folder, "file", LENGTH, pause, &shared));
+        // Without the pause, the thread would usually finish in this time.
+        std::thread::sleep(PAUSE);
+        assert!(!thread.is_finished() || *stage.lock() == Stage::Growing);
+        disk.zeros.prepared = Some(Prepared { name: "file".into(), length: LENGTH, stage, thread });
+        if let Some(length) = requested {
+            disk.allocate("file", length).unwrap();
+            assert_eq!(std::fs::metadata(place.path().join("file")).unwrap().len(), length);
+            assert!(length == LENGTH || disk.zeros.prepared.is_none(), "the replaced file is still open");
+        }
         drop(disk);
-        let content = std::fs::read(place.path().join("file")).unwrap();
+    }
+}
+
+#[test]
+fn no_zeros_overwrite_a_file_that_was_taken_early() {
+    const LENGTH: u64 = 3 * ZEROS_PER_SYNC;
+    // Only the first segment is filled without pauses.
+    for (segment, micros) in [(1, 0), (1, 100), (1, 1_000), (1, 5_000), (2, 5_000)] {
+        let name = names::segment(segment);
+        let place = tempfile::tempdir().unwrap();
+        let mut disk = FolderDisk::open(place.path()).unwrap();
+        disk.prepare(&name, LENGTH);
+        std::thread::sleep(Duration::from_micros(micros));
+        disk.allocate(&name, LENGTH).unwrap();
+        pieces(LENGTH).for_each(|(at, _)| disk.write_at(&name, at, &[b"data"]).unwrap());
+        drop(disk);
+        let content = std::fs::read(place.path().join(&name)).unwrap();
         assert_eq!(content.len() as u64, LENGTH);
         assert!(
             content.chunks(ZEROS.len()).all(|piece| piece.starts_with(b"data") && piece[4..] == ZEROS[4..])
