@@ -314,6 +314,8 @@ impl Node {
             self.raft.as_ref().filter(|raft| raft.began_by_transfer() && raft.leader().is_none())
             && let Some(successor) =
                 raft.hard_state().voted_for.and_then(|vote| raft.configuration().member(vote))
+            // A leader that loses its quorum stays in the term in which it has voted for itself.
+            && successor.id != raft.server()
         {
             return ClientResponse::NotLeader {
                 leader: Some(successor.client_address.clone()),

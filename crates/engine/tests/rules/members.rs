@@ -4,12 +4,13 @@ use std::time::Duration;
 
 use atomix_engine::{Input, Notice};
 use atomix_protocol::change::ChangeRefused;
-use atomix_protocol::client::{ClientResponse, ManageAction, ManageOutcome};
+use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::{Address, MemberKind, ServerId};
 use atomix_session::SessionState;
 
 use crate::support::operator::Desk;
+use crate::support::single_server::open;
 use crate::support::world::World;
 
 /// A cluster of three, and a fourth server with an empty directory that is in no list.
@@ -91,6 +92,34 @@ fn r7_a_follower_names_the_leader_to_an_operator() {
     let outcome = world.ordered(desk, 3, ManageAction::Transfer(None));
     let expected = atomix_protocol::change::TransferRefused::NotLeader { leader: expected };
     assert_eq!(outcome, ManageOutcome::TransferRefused(expected));
+}
+
+/// Returns the leader that the present one names to a session when `depose` has ended its leadership.
+fn referral_after(world: &mut World, depose: fn(&mut World, usize)) -> Option<Address> {
+    let leader = world.leader().expect("one");
+    let desk = world.desk(leader);
+    world.say(desk, &Frame::Request(ClientRequest::Open(open(world.status(leader).term.0))));
+    world.run(Duration::from_millis(500));
+    depose(world, leader);
+    world.run(Duration::from_secs(2));
+    let mut heard = world.heard.iter().filter(|(server, link, _)| (*server, *link) == (leader, desk.link));
+    let referral = heard.find_map(|(_, _, frame)| match Frame::decode(frame) {
+        Ok(Frame::Response(ClientResponse::NotLeader { leader, .. })) => Some(leader),
+        _ => None,
+    });
+    referral.expect("the leader has stepped down")
+}
+
+#[test]
+fn a_leader_names_its_successor_after_a_hand_over_and_never_itself() {
+    let mut world = World::formed(3);
+    world.until("one cluster", |world| (0..3).all(|server| world.status(server).votes));
+    let named = referral_after(&mut world, |world, leader| {
+        let desk = world.desk(leader);
+        world.order(desk, 1, ManageAction::Transfer(None));
+    });
+    assert_eq!(named.as_ref(), Some(&world.servers[world.leader().expect("one")].address));
+    assert_eq!(referral_after(&mut world, World::isolate), None);
 }
 
 #[test]
