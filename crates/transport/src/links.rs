@@ -107,6 +107,8 @@ pub struct Links {
     links: BTreeMap<u64, Link>,
     /// Links with frames that [`Links::flush`] has not written yet.
     unflushed: Vec<u64>,
+    /// The last dial that has failed at a busy server, until [`Links::busy_dials`] returns it.
+    failed_busy_dial: Option<u64>,
     delegate: Option<Box<dyn FnMut(DelegatedWrites) + Send>>,
     /// The runtime of the accepted connections, if it is not that of the event loop.
     serving: Option<Handle>,
@@ -136,6 +138,7 @@ impl Links {
             ordinary: Queue::new(),
             links: BTreeMap::new(),
             unflushed: Vec::new(),
+            failed_busy_dial: None,
             delegate: None,
             serving: None,
             listening: None,
@@ -228,15 +231,16 @@ impl Links {
     }
 
     /// Returns the dials for which the transport has called [`report_busy`](crate::report_busy) since the last
-    /// call, each with the rest of its wait.
+    /// call, each with the rest of its wait. A report wakes no task, so a dial that has just failed counts too.
     #[doc(hidden)]
     pub fn busy_dials(&mut self) -> impl Iterator<Item = (u64, Duration)> {
-        self.links.iter_mut().filter_map(|(link, entry)| {
+        let waiting = self.links.iter_mut().filter_map(|(link, entry)| {
             let Outgoing::Dialing(reports) = &mut entry.outgoing else { return None };
             let report = reports.borrow_and_update();
             let until = report.filter(|_| report.has_changed())?;
             Some((*link, until.saturating_duration_since(Instant::now())))
-        })
+        });
+        waiting.chain(self.failed_busy_dial.take().map(|link| (link, Duration::ZERO)))
     }
 
     /// Gives an accepted connection its number. The number must be new.
@@ -477,6 +481,9 @@ impl Links {
 
     fn lost(&mut self, link: u64, error: TransportError) {
         if let Some(entry) = self.remove(link) {
+            if matches!(&entry.outgoing, Outgoing::Dialing(reports) if reports.borrow().is_some()) {
+                self.failed_busy_dial = Some(link);
+            }
             self.queue(entry.preferred).lost.push_back((link, error));
         }
     }

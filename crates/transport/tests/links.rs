@@ -4,8 +4,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomix_transport::{
-    Connection, DelegatedWrites, FrameSender, LinkEvent, LinkLimits, Links, MemoryNetwork, Transport,
-    TransportError,
+    Connection, DelegatedWrites, FrameSender, LinkEvent, LinkLimits, Links, Listener, MemoryNetwork,
+    Transport, TransportError, report_busy,
 };
 use bytes::Bytes;
 
@@ -41,6 +41,37 @@ async fn a_link_to_an_address_without_a_server_closes() {
     let event = links.next().await;
     assert!(matches!(event, LinkEvent::Closed(LINK, TransportError::Unreachable { .. })), "{event:?}");
     assert!(links.try_next().is_none());
+}
+
+const BUSY_WAIT: Duration = Duration::from_secs(60);
+
+/// Reports two waits, and then falls silent.
+struct Busy;
+
+#[async_trait::async_trait]
+impl Transport for Busy {
+    async fn connect(&self, _: &str) -> Result<Connection, TransportError> {
+        report_busy(BUSY_WAIT);
+        tokio::time::sleep(BUSY_WAIT).await;
+        report_busy(BUSY_WAIT);
+        std::future::pending().await
+    }
+
+    async fn listen(&self, _: &str) -> Result<Box<dyn Listener>, TransportError> {
+        unreachable!("the test only dials")
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_busy_dial_is_reported_and_times_out_only_after_its_last_wait() {
+    let mut links = Links::new(Arc::new(Busy), limits());
+    links.dial(LINK, "there");
+    tokio::time::sleep(BUSY_WAIT / 2).await;
+    assert!(matches!(Vec::from_iter(links.busy_dials())[..], [(LINK, rest)] if !rest.is_zero()));
+    assert_eq!(links.busy_dials().count(), 0);
+    assert!(tokio::time::timeout(BUSY_WAIT * 3 / 2, links.next()).await.is_err());
+    assert!(matches!(links.next().await, LinkEvent::Closed(LINK, _)));
+    assert_eq!(Vec::from_iter(links.busy_dials()), [(LINK, Duration::ZERO)]);
 }
 
 #[tokio::test]
