@@ -97,6 +97,9 @@ impl Queue {
 mod tests {
     use std::future::{pending, ready};
 
+    use atomix_transport::{
+        Connection, LinkEvent, LinkLimits, Links, Listener, MemoryNetwork, Transport, TransportError,
+    };
     use tokio::task::JoinSet;
     use tokio::time::sleep;
 
@@ -114,6 +117,40 @@ mod tests {
 
     async fn has_room(queue: &Queue) -> bool {
         timeout(LONG, queue.run(ready(Ok::<(), ()>(())))).await.is_ok()
+    }
+
+    /// Each dial takes half of [`FIRST_CHECK`] after its turn has come.
+    struct Queued(Arc<Queue>, MemoryNetwork);
+
+    #[async_trait::async_trait]
+    impl Transport for Queued {
+        async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+            let dial = pin!(async {
+                sleep(FIRST_CHECK / 2).await;
+                self.1.connect(address).await
+            });
+            self.0.run(dial).await
+        }
+
+        async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+            self.1.listen(address).await
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_queue_that_moves_may_outlast_the_timeout_of_its_dials() {
+        let transport = Arc::new(Queued(Dials::default().queue("a", false), MemoryNetwork::new()));
+        let mut listener = transport.listen("a").await.unwrap();
+        let limits = LinkLimits { connect_timeout: 2 * FIRST_CHECK, ..LinkLimits::default() };
+        let mut links = Links::new(transport, limits);
+        let dials = 0..20 * DIALS as u64;
+        dials.clone().for_each(|link| links.dial(link, "a"));
+        let mut accepted = Vec::new();
+        for _ in dials {
+            let event = links.next().await;
+            assert!(matches!(event, LinkEvent::Dialed(_)), "{event:?}");
+            accepted.push(listener.accept().await.unwrap());
+        }
     }
 
     #[tokio::test(start_paused = true)]

@@ -32,6 +32,8 @@ use crate::workers::Workers;
 /// Maximum number of handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner
 /// listener.
 pub(crate) const HANDSHAKES: usize = 256;
+/// Maximum number of finished handshakes that wait for `accept`. Further ones keep their places.
+pub(crate) const FINISHED: usize = 16;
 /// Time for which connections may wait in the inner listener without a break, before all of them are refused.
 pub(crate) const BACKLOG_WAIT: Duration = Duration::from_millis(500);
 /// Maximum number of those refusals at once. Each needs a file descriptor.
@@ -65,7 +67,7 @@ impl TlsListener {
         let address = inner.address();
         let name = transport.store.current().holder().map(|holder| holder.peer.clone());
         let chain_end = transport.store.chain_end.subscribe();
-        let (ready, accepted) = mpsc::channel(16);
+        let (ready, accepted) = mpsc::channel(FINISHED);
         let serving: Serving = Box::pin(async move {
             tokio::select! {
                 error = serve(inner, &transport, &ready) => drop(ready.send(Err(error)).await),
@@ -174,7 +176,7 @@ async fn serve(
     let workers = Workers::default();
     let mut tasks = JoinSet::new();
     let mut refusals = JoinSet::new();
-    let mut pending = HashMap::new();
+    let mut pending: HashMap<Id, Pending> = HashMap::new();
     let mut distrusted = HashMap::new();
     let mut sweep = interval(SWEEP);
     sweep.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -186,7 +188,14 @@ async fn serve(
                 pending.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
             }
             Some(_) = refusals.join_next() => {}
-            _ = sweep.tick(), if pending.len() > HANDSHAKES_PER_HOST => evict(&mut pending, &mut distrusted),
+            _ = sweep.tick(), if pending.len() > HANDSHAKES_PER_HOST => {
+                // A listener that only waits for its dialers is not overloaded, and eviction makes room. With
+                // refusals, silent connections could keep honest ones out.
+                if pending.values().all(|entry| entry.waiting.lock().is_some()) {
+                    backlog.since = None;
+                }
+                evict(&mut pending, &mut distrusted);
+            }
             accepted = backlog.next(has_room), if has_room || refusals.len() < REFUSALS => {
                 let handshake = match accepted {
                     Ok(connection) => Handshake::new(connection, transport.endpoint, workers.clone()),

@@ -25,8 +25,9 @@ use crate::workers::Workers;
 ///
 /// Each new connection uses the current content of the files. If that can't be used, the previous content
 /// stays in use. An established connection goes on until the other end's certificate expires. Clones share
-/// their certificates. Together they dial at most 64 handshakes to one address at once. Further ones wait.
-/// If an overloaded listener refuses a dial, the transport retries twice, after random pauses.
+/// their certificates. Together they dial at most 64 handshakes to one address at once, not counting slow
+/// ones that later ones have overtaken. Further ones wait. If an overloaded listener refuses a dial, the
+/// transport retries twice, after random pauses.
 ///
 /// ```
 /// # #[cfg(feature = "issue")]

@@ -13,7 +13,7 @@ use tokio::time::{Instant, timeout};
 use super::*;
 use crate::dials::DIALS;
 use crate::handshake::{HANDSHAKE_TIMEOUT, Handshake};
-use crate::listener::{HANDSHAKES, HANDSHAKES_PER_HOST};
+use crate::listener::{FINISHED, HANDSHAKES, HANDSHAKES_PER_HOST};
 use crate::records::{FRAME_BYTES, outgoing};
 
 #[tokio::test]
@@ -172,4 +172,37 @@ async fn clones_of_a_transport_dial_one_address_in_turns() {
         }
         assert_eq!(accepted.len(), expected);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_overloaded_listener_refuses_its_stale_backlog_and_the_retry_succeeds() {
+    let world = World::new();
+    let client = world.with(world.trust());
+    let mut listener = world.server().listen(ADDRESS).await.unwrap();
+    for _ in 0..FINISHED + HANDSHAKES {
+        client.connect(ADDRESS).await.unwrap();
+    }
+    let dial = tokio::spawn(async move { client.connect(ADDRESS).await });
+    settle().await;
+    let mut behind = world.network.connect(ADDRESS).await.unwrap();
+    let refusal = timeout(HANDSHAKE_TIMEOUT, receive(&mut behind)).await.unwrap();
+    assert_eq!(refusal.unwrap(), [&b"\xffbusy"[..]]);
+    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    settle().await;
+    assert!(!dial.is_finished(), "the dial pauses before its retry");
+    dial.await.unwrap().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_abandoned_dial_gets_no_flight_of_the_server() {
+    let world = World::new();
+    let client = world.client();
+    let _listener = world.server().listen(ADDRESS).await.unwrap();
+    let mut tls = client.store.current().dial(client.endpoint, "one".try_into().unwrap(), false).unwrap();
+    let Connection { mut sender, mut receiver, .. } = world.network.connect(ADDRESS).await.unwrap();
+    sender.send(&mut vec![outgoing(&mut tls).unwrap()]).await.unwrap();
+    drop(sender);
+    let mut frames = Vec::new();
+    receiver.receive(&mut frames).await.unwrap();
+    assert_eq!(frames, [&b"\xffclosed"[..]]);
 }
