@@ -28,6 +28,7 @@ fn run(liveness: &mut Liveness, from: u64, until: u64) -> Vec<(u64, SessionId)> 
 #[test]
 fn s7_a_session_is_due_after_its_timeout_and_once() {
     let mut liveness = elected(&[ONE, TWO]);
+    liveness.contact(at(0), TWO, None, Round(1));
     run(&mut liveness, 0, 400);
     liveness.contact(at(400), TWO, None, Round(1));
     assert_eq!(run(&mut liveness, 400, 3_000), [(1_000, ONE), (1_400, TWO)]);
@@ -59,12 +60,19 @@ fn admit(liveness: &mut Liveness, crowd: &[SessionId]) -> Vec<(u64, SessionId)> 
 
 #[test]
 fn s7_no_session_is_due_while_a_crowd_returns_to_a_new_leader() {
-    // Session 1 is dead. The last of 3,000 others returns after three timeouts. 99 are no crowd.
-    for (others, expected) in [(3_000, 4_000), (99, 1_000)] {
+    // Session 1 is dead. The last of 3,000 others returns after three timeouts, and that of 99 after 100 ms.
+    for (others, expected) in [(3_000, 4_000), (99, 1_100)] {
         let sessions = Vec::from_iter((1..=1 + others).map(SessionId));
         let due = admit(&mut elected(&sessions), &sessions[1..]);
         assert!(due == [(expected, ONE)], "{} sessions are due, first {:?}", due.len(), due.first());
     }
+}
+
+#[test]
+fn s7_a_straggler_postpones_an_expiry_once_and_by_half_a_second_at_most() {
+    let mut liveness = elected(&[ONE, TWO]);
+    run(&mut liveness, 0, 900);
+    assert_eq!(talk(&mut liveness, 900, 3_000).0, [(1_500, TWO)]);
 }
 
 #[test]
@@ -175,6 +183,7 @@ fn e6_contacts_count_again_once_it_has_acknowledged() {
 #[test]
 fn e6_a_session_that_is_gone_anyway_is_due_when_it_would_have_been() {
     let mut liveness = elected(&[ONE, TWO]);
+    liveness.contact(at(0), TWO, None, Round(1));
     run(&mut liveness, 0, 800);
     liveness.await_events(at(800), ONE, Some(Index(7)), Index(7));
     liveness.await_events(at(800), TWO, Some(Index(7)), Index(7));

@@ -1,5 +1,8 @@
 //! Tests how long the core waits for frozen servers, and for busy ones.
 
+use atomix_protocol::Term;
+use atomix_protocol::relay::{Destination, RelayFrame};
+
 use super::*;
 
 const fn millis(count: u64) -> Duration {
@@ -27,13 +30,22 @@ impl Rig {
         }
     }
 
-    /// Creates a session that has lost its leader, and has dialled the first of three servers. The leader's
-    /// link has closed, or was silent.
-    fn searching(has_closed: bool) -> (Self, LinkId) {
+    fn with_three_servers() -> Self {
         let mut rig = Rig::connected();
         let addresses = ["leader", "b", "c"].map(Address::from).to_vec();
         let servers = Servers { configuration: Index(1), addresses };
         rig.respond(MAIN, ClientResponse::Servers(servers));
+        rig
+    }
+
+    fn refer(&mut self, link: LinkId, leader: Option<&str>) {
+        self.respond(link, ClientResponse::NotLeader { leader: leader.map(Address::from), term: Term(2) });
+    }
+
+    /// Creates a session that has lost its leader, and has dialled the first of three servers. The leader's
+    /// link has closed, or was silent.
+    fn searching(has_closed: bool) -> (Self, LinkId) {
+        let mut rig = Rig::with_three_servers();
         if has_closed {
             rig.core.step(rig.now, Input::Closed(MAIN));
         }
@@ -117,6 +129,34 @@ fn a_client_that_is_late_itself_extends_an_attempt_up_to_the_handshake_timeout()
 fn after_the_leaders_link_has_closed_the_other_servers_get_a_quarter_of_the_session_timeout() {
     let (mut rig, link) = Rig::searching(true);
     assert_eq!(rig.wait_for_close(link), u128::from(TIMEOUT_MS / 4));
+}
+
+#[test]
+fn after_a_hand_over_only_a_named_successor_gets_a_quarter_of_the_session_timeout() {
+    for (successor, expected) in [(Some("c"), TIMEOUT_MS / 4), (None, 250)] {
+        let mut rig = Rig::with_three_servers();
+        rig.refer(MAIN, successor);
+        let link = rig.wait_for_dial();
+        assert_eq!(rig.wait_for_close(link), u128::from(expected));
+    }
+}
+
+#[test]
+fn s17_a_busy_dial_gets_more_time_and_its_failure_leads_to_no_relay() {
+    for (is_busy, expected) in [(false, 750), (true, 1_250)] {
+        let mut rig = Rig::with_three_servers();
+        rig.refer(MAIN, Some("c"));
+        let to_leader = rig.wait_for_dial();
+        if is_busy {
+            rig.core.note_busy_dial(rig.now, to_leader, millis(500));
+        }
+        assert_eq!(rig.wait_for_close(to_leader), expected);
+        let to_follower = rig.wait_for_dial();
+        rig.send_hello(to_follower);
+        rig.refer(to_follower, Some("c"));
+        let request = Output::Send(to_follower, RelayFrame::Request(Destination::Leader).encode());
+        assert_eq!(rig.drain().contains(&request), !is_busy);
+    }
 }
 
 /// Tokio polls sockets between two long steps of a task, but runs their readers only after the next step. The
