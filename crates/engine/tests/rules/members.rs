@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix_engine::{Input, Notice};
 use atomix_protocol::change::ChangeRefused;
-use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome};
+use atomix_protocol::client::{ClientRequest, ClientResponse, ManageAction, ManageOutcome, OpenSession};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::{Address, MemberKind, ServerId};
 use atomix_session::SessionState;
@@ -98,7 +98,8 @@ fn r7_a_follower_names_the_leader_to_an_operator() {
 fn referral_after(world: &mut World, depose: fn(&mut World, usize)) -> Option<Address> {
     let leader = world.leader().expect("one");
     let desk = world.desk(leader);
-    world.say(desk, &Frame::Request(ClientRequest::Open(open(world.status(leader).term.0))));
+    let opening = OpenSession { timeout_ms: 5_000, ..open(world.status(leader).term.0) };
+    world.say(desk, &Frame::Request(ClientRequest::Open(opening)));
     world.run(Duration::from_millis(500));
     depose(world, leader);
     world.run(Duration::from_secs(2));
