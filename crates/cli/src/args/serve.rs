@@ -35,7 +35,7 @@ The log goes to standard error. --log debug adds details. SIGTERM and SIGINT end
 another server. SIGHUP reloads the certificates, the token file, the log filter, and the quotas and limits of clients.
 The log names other changed settings, which need a restart.
 
-Under systemd with Type=notify, the server reports when it is ready in the sense of /ready, and extends the start timeout while it catches up.")]
+Under systemd with Type=notify, the server reports when it is ready in the sense of /ready, and extends the start timeout while it loads or catches up.")]
 pub(crate) struct Serve {
     /// TOML file with settings [env: ATOMIX_CONFIG]
     #[arg(long, value_name = "FILE")]

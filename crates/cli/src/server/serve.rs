@@ -33,7 +33,9 @@ pub(crate) async fn run(
     let data_dir = settings.data_dir.clone();
     let reloader = Reloader::new(&settings, &log);
     let builder = Service::builder(settings.into()).registry(register);
+    let extension = systemd::extend_start();
     let mut service = builder.start_over(|path| storages.for_server(path)).await?;
+    drop(extension);
     let stopping = service.stopping();
     let replica = service.replica();
     let etcd = etcd.map(|listener| listener.serve(replica, &flags)).transpose()?;

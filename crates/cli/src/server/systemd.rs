@@ -1,6 +1,7 @@
 //! Tells systemd the state of the server, for a unit with `Type=notify`.
 
 use std::convert::Infallible;
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 use std::{env, future, io};
 
@@ -17,12 +18,28 @@ pub(crate) const SOCKET: &str = "NOTIFY_SOCKET";
 const LOG_TARGET: &str = "atomix_cli::serve";
 /// Pause after each look at the status, which changes with every write.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Maximum time between two looks. The status may not change during the copy of a snapshot.
+/// Maximum time between two extensions of the start timeout. The status may not change during the copy of a snapshot.
 const MAX_PAUSE: Duration = Duration::from_secs(10);
-/// Further microseconds that a server asks for while it catches up. After a start timeout, its copy would begin anew.
-const EXTENSION_MICROS: u32 = 60_000_000;
+/// Further microseconds that a server asks for while it loads or catches up, because a restart would begin that work
+/// anew. The last extension must also cover the wait for other servers that load more slowly.
+const EXTENSION_MICROS: u32 = 300_000_000;
 /// Maximum delay of a stop while systemd does not read its socket.
 const STOP_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// Extends the start timeout until the result is dropped. Another thread does that, because opening a storage may block.
+pub(crate) fn extend_start() -> mpsc::Sender<()> {
+    let (guard, dropped) = mpsc::channel();
+    if env::var_os(SOCKET).is_some() {
+        spawn_blocking(move || {
+            while dropped.recv_timeout(MAX_PAUSE) == Err(RecvTimeoutError::Timeout) {
+                let status = NotifyState::Status("not ready: reading the data directory");
+                // `report` warns of a socket that does not work.
+                let _ = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(EXTENSION_MICROS), status]);
+            }
+        });
+    }
+    guard
+}
 
 /// Sends `READY=1` when the server is ready in the sense of `/ready`, so that `systemctl restart` returns only
 /// when the next server may stop. Also keeps the line of `systemctl status` current.
