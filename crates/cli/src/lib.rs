@@ -23,6 +23,7 @@ mod demo;
 mod etcd;
 pub mod exit;
 mod job;
+mod legacy;
 mod manuals;
 mod operations;
 mod output;

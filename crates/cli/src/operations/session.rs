@@ -7,12 +7,13 @@ use serde_json::{Value, json};
 use crate::args::{ClusterQuery, Session, SessionOrder};
 use crate::client::session;
 use crate::exit::{Result, failure, note, say};
+use crate::legacy::explain_version;
 use crate::output::clients::{
     CLIENT_HEADS, activity, client_cells, client_name, elapsed, json_line, participant_json,
 };
 use crate::output::durations::{exact, rough};
 use crate::output::table::{Table, or_dash};
-use crate::resources::holders::{cut_to, explain_version};
+use crate::resources::holders::cut_to;
 use crate::resources::revocation::end_session;
 
 /// Runs `atomix session`.

@@ -18,6 +18,7 @@ use crate::args::{
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, ensure, failure, print, say};
 use crate::job;
+use crate::legacy;
 use crate::output::stderr;
 use crate::output::text::{WithData, field, or_unreadable};
 use crate::resources::holders::{Participants, announced, holders_in_words};
@@ -110,11 +111,7 @@ async fn inspect(atomix: &Atomix, path: &str) -> Result<(Option<Holder>, u32, u6
     if atomix.exists(path).await?.is_none() {
         return Ok((None, 0, 0));
     }
-    let readers = match atomix.read_write_lock(path).await {
-        // Locks of an earlier version can't be shared, and none can until all servers are upgraded.
-        Err(Error::Resource(ResourceError::WrongKind { .. } | ResourceError::UnknownKind(_))) => 0,
-        lock => lock?.readers().await?,
-    };
+    let readers = legacy::readers(atomix, path).await?;
     let lock = atomix.lock(path).await?;
     Ok((lock.holder().await?.filter(|_| readers == 0), readers, lock.queue_len().await?))
 }

@@ -8,14 +8,15 @@ use std::time::Duration;
 use atomix::overview::{Elapsed, Participant, Role, Wait};
 use atomix::resource::ResourceHandle;
 use atomix::resource::text::shell_word;
-use atomix::{Atomix, Error, ResourceError};
+use atomix::{Atomix, Error};
 use serde::Serialize;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
 use crate::args::{At, HolderOrder, Holders};
 use crate::client::session;
-use crate::exit::{Failure, Result, failure, note, say};
+use crate::exit::{Result, note, say};
+use crate::legacy::{self, explain_version};
 use crate::output::clients::{activity, elapsed, json_line, participant_json, participant_table};
 use crate::output::stderr;
 use crate::output::text::name;
@@ -57,28 +58,13 @@ pub(crate) fn cut_to<T>(rows: &[T], limit: Option<usize>) -> &[T] {
     &rows[..shown]
 }
 
-fn is_too_old(error: &Error) -> bool {
-    matches!(error, Error::Resource(ResourceError::NotUnderstood { .. }))
-}
-
-/// Converts the error of a query for clients.
-pub(crate) fn explain_version(error: Error) -> Failure {
-    if is_too_old(&error) {
-        return failure!("the servers are too old to name clients, holders and waiters: upgrade them");
-    }
-    error.into()
-}
-
 /// The holders and waiters in the status of a resource. `None` if the servers are too old to name them.
 pub(crate) struct Participants(Option<Vec<Participant>>);
 
 impl Participants {
     /// Reads the holders and waiters of a resource.
     pub(crate) async fn at(atomix: &Atomix, path: &str) -> Result<Self> {
-        match atomix.participants_at(path).await {
-            Err(error) if is_too_old(&error) => Ok(Participants(None)),
-            found => Ok(Participants(Some(found?))),
-        }
+        legacy::participants(atomix, path).await.map(Participants)
     }
 
     /// Returns the text of a status, with a table of the holders and waiters below it.

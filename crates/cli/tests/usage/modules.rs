@@ -4,10 +4,11 @@ use std::fs;
 use std::path::Path;
 
 /// The modules, from the bottom up.
-const LAYERS: [&str; 15] = [
+const LAYERS: [&str; 16] = [
     "output",
     "args",
     "exit",
+    "legacy",
     "signals",
     "client",
     "job",

@@ -4,9 +4,8 @@ use std::time::Duration;
 
 use atomix::collections::queue::QueueSettings;
 use atomix::queue::Queue;
-use atomix::queue::op::Status;
 use atomix::resource::{Handle, Sharing};
-use atomix::{Atomix, Consistency, Error, ResourceError};
+use atomix::{Atomix, Error, ResourceError};
 use atomix_http::json::MAX_EXACT;
 use serde_json::{Value, json};
 use tokio::time::sleep;
@@ -15,6 +14,7 @@ use super::AnyTasks;
 use super::forms::milliseconds;
 use crate::args::{ResourceQuery, TaskSettings};
 use crate::exit::{Result, bail, note, say};
+use crate::legacy;
 use crate::output::durations::exact;
 
 /// Pauses before further tries to replace the settings of an empty queue. Another command may have it open to
@@ -73,11 +73,8 @@ async fn open_with(atomix: &Atomix, path: &str, wanted: QueueSettings) -> Result
     let tasks: AnyTasks = atomix.get(path).await?;
     let session = atomix.session().await?;
     let queue = Handle::<Queue>::open(&session, path, &None, Sharing::Shared).await?;
-    let status = match queue.query(&Status {}, Consistency::Linearizable).await {
-        // Earlier servers can't tell whether a client insists on the settings.
-        Err(ResourceError::NotUnderstood { .. }) => return Ok(tasks),
-        answer => answer?.1,
-    };
+    // Only the status tells whether a client insists on the settings.
+    let Some(status) = legacy::queue_status(&queue).await? else { return Ok(tasks) };
     let found = QueueSettings::from(status.settings);
     if found == wanted || status.overview.is_configured || !status.overview.is_timing_declared {
         return Ok(tasks);

@@ -7,11 +7,12 @@ use atomix::queue::op::{
     Reconfigure, SCHEDULES, Selector, Status,
 };
 use atomix::resource::Handle;
-use atomix::{Consistency, QueueSettings, ResourceError};
+use atomix::{Consistency, QueueSettings};
 use sha2::{Digest, Sha256};
 
 use super::pass::{Found, Pass};
 use crate::exit::{Result, bail, failure, note};
+use crate::legacy;
 use crate::transfer::record::{QueueSetup, Record};
 
 /// What the input has of a queue.
@@ -89,23 +90,11 @@ fn tell_of_repeats(pass: &Pass<'_>, imported: u64, counts_tasks: bool) {
 }
 
 async fn find_progress(pass: &Pass<'_>, queue: &Handle<Queue>, summary: &Summary) -> Result<Progress> {
-    let count = |import| queue.query(&Imported { import }, Consistency::Linearizable);
     let mut known_origins = 0;
     if summary.origins > 0 {
-        // An import that began before the upgrade goes on in the same way.
-        for import in [summary.id_of_file, summary.id_of_all] {
-            let counted = count(import).await?.1;
-            if counted > 0 {
-                return Ok(Progress { uses_origins: false, import, counted, known_origins });
-            }
-        }
-        if !knows_origins(queue).await? {
-            return Ok(Progress {
-                uses_origins: false,
-                import: summary.id_of_all,
-                counted: 0,
-                known_origins,
-            });
+        let earlier = legacy::counted_import(queue, summary.id_of_file, summary.id_of_all).await?;
+        if let Some((import, counted)) = earlier {
+            return Ok(Progress { uses_origins: false, import, counted, known_origins });
         }
         for batch in pass.batches() {
             let origins = batch?.iter().filter_map(|(_, record)| origin_of(record)).collect();
@@ -113,16 +102,8 @@ async fn find_progress(pass: &Pass<'_>, queue: &Handle<Queue>, summary: &Summary
             known_origins += known.into_iter().map(u64::from).sum::<u64>();
         }
     }
-    let counted = count(summary.id_of_rest).await?.1;
+    let counted = queue.query(&Imported { import: summary.id_of_rest }, Consistency::Linearizable).await?.1;
     Ok(Progress { uses_origins: true, import: summary.id_of_rest, counted, known_origins })
-}
-
-async fn knows_origins(queue: &Handle<Queue>) -> Result<bool> {
-    match queue.query(&HasOrigins { origins: Vec::new() }, Consistency::Linearizable).await {
-        Ok(_) => Ok(true),
-        Err(ResourceError::NotUnderstood { .. }) => Ok(false),
-        Err(error) => Err(error.into()),
-    }
 }
 
 fn origin_of(record: &Record) -> Option<Origin> {

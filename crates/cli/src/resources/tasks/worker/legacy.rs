@@ -1,4 +1,5 @@
 //! `atomix tasks run` while a server has an earlier version. It takes the task as an item of a plain queue.
+//! The last release that needs this is 0.1.1.
 
 use atomix::Atomix;
 use atomix::collections::DistributedQueue;
