@@ -169,9 +169,10 @@ instead. That command also ends the session of a holder that does not let go.")]
 Example:
   atomix resume /hall/1 --cluster 127.0.0.1:8701
 
-A program's own resource stops on all servers if its code panics, or if servers have different copies of it. The error of its next operation
-names the cause. Mend the code, raise the revision of its kind, and start all servers with it. Then resume the resource. Exits with 1 if a
-server still has the earlier code, or if the resource had not stopped.")]
+A program's own resource stops on all servers if its code panics, or if the servers have at least three different copies of it, and none
+has a majority. The error of its next operation names the cause. Fix the code, raise the revision of its kind, and start all servers with it.
+Repair copies that differ, as `atomix doctor` advises. Then resume the resource. Exits with 1 if a server still has the earlier code, or if
+the resource had not stopped.")]
     Resume(At),
     /// Prints the kind of the resource at a path; exits with 1 if there is none
     #[command(after_help = "\
