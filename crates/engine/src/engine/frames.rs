@@ -70,7 +70,7 @@ impl Engine {
         let accepted = link.dialed.is_none();
         match (&link.stage, frame) {
             (LinkStage::Client(_), Frame::Request(request)) => self.on_request(id, request),
-            (LinkStage::Peer(peer), Frame::Peer(message)) => {
+            (&LinkStage::Peer(peer), Frame::Peer(message)) => {
                 // A reserve member that gets a copy learns of its new role only at the end of that copy.
                 let is_copying = node.roster.arrival == autopilot::arrival::Arrival::WithoutCopy
                     && matches!(message, PeerMessage::AppendEntries(_) | PeerMessage::InstallSnapshot(_));
@@ -78,7 +78,7 @@ impl Engine {
                     node.roster.configured_by = Some((peer.server, node.now));
                 }
                 if let PeerMessage::AppendEntries(append) = &message {
-                    node.stats.leaders_clock = node.stats.leaders_clock.max((append.term, append.time));
+                    crate::reports::interventions::note_late_entries(node, append);
                 }
                 node.consensus(atomix_raft::Input::Received { from: peer.server, message });
             }

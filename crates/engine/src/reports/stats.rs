@@ -1,7 +1,7 @@
 //! Counters of a server. The status shows some of them. A simulator reads the others, to see which cases a
 //! run has tested.
 
-use atomix_protocol::{ClusterTime, Index, Term};
+use atomix_protocol::{EntryId, Index};
 
 /// How often each case has occurred since this server started.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -98,6 +98,6 @@ pub struct Stats {
     pub(crate) recovered_index: Index,
     /// Last entry in the snapshot from which the state was last restored.
     pub(crate) restored_index: Index,
-    /// Latest term and cluster time that a leader has sent. Raft's own clock lags while it copies earlier terms.
-    pub(crate) leaders_clock: (Term, ClusterTime),
+    /// Last entry that this server got long after the leader wrote it, because the server was catching up.
+    pub(crate) last_late_entry: EntryId,
 }

@@ -267,8 +267,10 @@ fn a_follower_that_catches_up_audits_only_new_acts() {
     world.run(Duration::from_secs(3));
     world.heal();
     world.run(Duration::from_secs(3));
+    // An act that is only slow to commit is still new.
+    world.servers.iter_mut().for_each(|server| server.sync = Duration::from_secs(3));
     world.permit(permissions, "late", Right::Own, "/");
-    world.run(Duration::from_secs(1));
+    world.run(Duration::from_secs(7));
     for (index, server) in world.servers.iter().enumerate() {
         let has_record = |client: &str| {
             let mut notices = server.notices.iter();
