@@ -107,7 +107,7 @@ where
         self.0.remove_span(pairs_of(key), read_value::<V>)
     }
 
-    /// Returns whether a key has a value.
+    /// Returns whether `value` is among the values of `key`.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]

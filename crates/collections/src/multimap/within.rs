@@ -43,7 +43,7 @@ where
         self.0.of_span("get", pairs_of(key), read_value::<V>)
     }
 
-    /// Returns whether a key has a value.
+    /// Returns whether `value` is among the values of `key`.
     pub fn contains<Q, W>(
         &self,
         key: &Q,
@@ -58,7 +58,7 @@ where
         self.0.contains("contains", selecting_key(&(key, value)))
     }
 
-    /// Requires that a key lacks a value.
+    /// Requires that `value` is not among the values of `key`.
     pub fn require_absent<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -70,7 +70,7 @@ where
         self
     }
 
-    /// Requires that a key has a value.
+    /// Requires that `value` is among the values of `key`.
     pub fn require_present<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,

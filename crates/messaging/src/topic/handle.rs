@@ -221,8 +221,9 @@ impl<T: DeserializeOwned> Messages<T> {
     /// Waits for the next message. If the future is dropped, no message is lost.
     ///
     /// # Errors
-    /// [`MessageError::Ended`] once the stream has ended, on this call and every later one. After
-    /// [`MessageError::Unreadable`], it goes on.
+    /// - [`MessageError::Ended`] if the stream has ended, for example because the program has read too slowly
+    ///   or the session has ended. Each later call returns that error too.
+    /// - [`MessageError::Unreadable`] if a message does not decode. The stream continues after this error.
     pub async fn next(&mut self) -> Result<T, MessageError> {
         poll_fn(|cx| self.poll(cx)).await
     }

@@ -30,7 +30,7 @@ pub struct TopicWithin<'a, T> {
 }
 
 impl<T: Serialize + DeserializeOwned> TopicWithin<'_, T> {
-    /// Sends a message to all subscriptions. The result is their number.
+    /// Sends a message to all subscriptions. After the commit, the result is the number of subscriptions.
     pub fn publish<Q>(&self, message: &Q) -> Deferred<u64>
     where
         T: Borrow<Q>,

@@ -34,8 +34,8 @@ pub(crate) fn deleted() -> Outcome {
     Outcome { index: Index::ZERO, body: codec::to_bytes(&OperationStatus::Deleted) }
 }
 
-/// An operation that was submitted. Await it to get an index and the reply. The index is where the command
-/// took effect, or the state that the query read.
+/// An operation that was submitted. Await it to get an index and the reply. For a command, the index is that
+/// of its log entry. For a query, it is that of the last entry in the state that was read.
 #[must_use = "the operation was submitted, but only awaiting this returns its outcome"]
 pub struct Call<T> {
     pub(crate) untyped: UntypedCall,
@@ -62,7 +62,7 @@ impl<T: DeserializeOwned> Call<T> {
     /// Waits for the reply, without its index.
     ///
     /// # Errors
-    /// As awaiting the call.
+    /// The error that awaiting the call returns, converted to `E`.
     pub async fn reply<E: From<ResourceError>>(self) -> Result<T, E> {
         Ok(self.await?.1)
     }

@@ -18,7 +18,9 @@ use crate::state::resource::Resource;
 /// as it is.
 ///
 /// # Errors
-/// [`ResourceError::OtherConfiguration`]; [`ResourceError::NotConfigured`]; otherwise as [`Handle::open`].
+/// - [`ResourceError::OtherConfiguration`] if the resource exists with another configuration.
+/// - [`ResourceError::NotConfigured`] if the resource does not exist, and `configuration` is `None`.
+/// - The errors of [`Handle::open`].
 pub fn open_configured<S, T, Q>(
     session: &Arc<dyn Session>,
     path: &str,

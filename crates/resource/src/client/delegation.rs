@@ -45,7 +45,8 @@ pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, Re
 /// Checks that a transaction can complete the task of a delegated session.
 ///
 /// # Errors
-/// [`ResourceError::NotUnderstood`] until the upgrade to 0.1.4 is final; *not done*.
+/// [`ResourceError::NotUnderstood`] until the upgrade to 0.1.4 is final. The call also fails if the cluster
+/// does not answer.
 pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceError> {
     let kind = Feature::AbsentCallers.name();
     match state_of(session, kind).await? {
@@ -57,7 +58,7 @@ pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceErro
 /// Submits a command immediately. The future returns the answer, with the index of its entry.
 ///
 /// # Errors
-/// *not done* or *unknown*.
+#[doc = crate::errors_doc!(effect)]
 pub fn send(
     session: &dyn Session,
     command: &Command,
@@ -78,7 +79,7 @@ pub fn send(
 /// Waits until all live clients have the events of an entry.
 ///
 /// # Errors
-/// [`ResourceError::Unconfirmed`].
+/// [`ResourceError::Unconfirmed`] if the cluster has not confirmed the delivery.
 pub async fn await_delivery(session: &dyn Session, index: Index) -> Result<(), ResourceError> {
     delivered(session, None, index).await
 }

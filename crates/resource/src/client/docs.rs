@@ -13,7 +13,8 @@ macro_rules! errors_doc {
     // For a write whose method has its own rule for a dropped future.
     (effect) => {
         "If the error's `is_not_done()` is true, nothing changed, and a retry is safe. If `is_unknown()` is true, \
-         for example because the session ended before the reply, the write may have been applied."
+         for example because the session ended before the reply, the write may have been applied. If neither is \
+         true, the write was applied, and only its result is missing."
     };
     (write) => {
         concat!(

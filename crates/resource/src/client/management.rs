@@ -39,7 +39,9 @@ pub enum Deleted {
 /// holder then gets an event first, and the resource is deleted once the holder has let go.
 ///
 /// # Errors
-/// [`ResourceError::InUse`]; *not done*; *unknown*. After *unknown*, it is harmless to delete again, unless a
+/// [`ResourceError::InUse`] if the resource has a holder, and `force` is false.
+///
+/// If the error's `is_unknown()` is true, the resource may have been deleted. A retry is safe, unless another
 /// client may have created a new resource at the path.
 pub fn delete(
     session: &Arc<dyn Session>,
@@ -86,7 +88,8 @@ pub enum Resumed {
 /// Resumes a resource that has stopped because its code panicked. Its state is that before the panic.
 ///
 /// # Errors
-/// *not done* or *unknown*, after which it is harmless to resume again.
+/// The call fails if the cluster has not confirmed it, for example because the session has ended. Resuming
+/// twice does no harm, so a retry is safe.
 pub fn resume(
     session: &Arc<dyn Session>,
     path: &str,
@@ -105,7 +108,7 @@ pub fn resume(
 /// Returns the kind of the resource at a path, or `None` if there is none. The read is linearizable.
 ///
 /// # Errors
-/// *not done*.
+/// The call fails if the cluster can't answer it, for example because the session has ended. A retry is safe.
 pub fn exists(
     session: &Arc<dyn Session>,
     path: &str,
@@ -137,7 +140,9 @@ pub fn no_op(
 /// of a long list is read linearizably.
 ///
 /// # Errors
-/// [`ResourceError::NotUnderstood`] if a server has an earlier version; *not done*.
+/// [`ResourceError::NotUnderstood`] while a server has an earlier version.
+///
+/// The call fails if the cluster can't answer it, for example because the session has ended. A retry is safe.
 pub fn list(
     session: &Arc<dyn Session>,
     under: &str,
@@ -162,7 +167,9 @@ pub fn list(
 /// Returns the resources that have stopped or have dead tasks, in the order of their paths.
 ///
 /// # Errors
-/// [`ResourceError::NotUnderstood`] if a server has an earlier version; *not done*.
+/// [`ResourceError::NotUnderstood`] while a server has an earlier version.
+///
+/// The call fails if the cluster can't answer it, for example because the session has ended. A retry is safe.
 pub async fn troubles(session: &Arc<dyn Session>) -> Result<Vec<Trouble>, ResourceError> {
     let mut all = Vec::new();
     let mut next = Some(FindTroubles::default());

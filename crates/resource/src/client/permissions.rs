@@ -22,8 +22,8 @@ const MIN_TOKEN: usize = 16;
 ///
 /// See [the module](crate::permissions).
 ///
-/// Once there are rules, the client needs the right `manage` at `/`. After *unknown*, it is harmless to
-/// repeat a call.
+/// Once there are rules, the client needs the right `manage` at `/`. Repeating a call does no harm, so a
+/// retry is safe even if the error's `is_unknown()` is true.
 #[derive(Clone, Debug)]
 pub struct DistributedPermissions {
     handle: Handle<Permissions>,
@@ -33,8 +33,10 @@ impl DistributedPermissions {
     /// Opens the permissions.
     ///
     /// # Errors
-    /// [`ResourceError::UnknownKind`] while a server has a version without permissions; *not done*;
-    /// *unknown*.
+    /// [`ResourceError::UnknownKind`] while a server has a version without permissions.
+    ///
+    /// The call fails if the cluster can't answer it, for example because the session has ended. A retry is
+    /// safe.
     pub fn open(
         session: &Arc<dyn Session>,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
@@ -45,7 +47,10 @@ impl DistributedPermissions {
     /// `manage` at `/`.
     ///
     /// # Errors
-    /// A [`PermissionRefusal`]; *not done*; *unknown*.
+    /// A [`PermissionRefusal`] if the name or the prefix is invalid, if there are too many rules, or if no
+    /// client could manage the cluster afterwards.
+    ///
+    #[doc = crate::errors_doc!(effect)]
     pub fn add(
         &self,
         client: &str,
@@ -59,7 +64,7 @@ impl DistributedPermissions {
     /// on.
     ///
     /// # Errors
-    /// As [`DistributedPermissions::add`].
+    /// The same as for [`DistributedPermissions::add`].
     pub fn add_all(
         &self,
         rules: Vec<Rule>,
@@ -73,7 +78,9 @@ impl DistributedPermissions {
     /// A session ends if its client may no longer read a resource that the session has open.
     ///
     /// # Errors
-    /// [`PermissionRefusal::NoManager`]; *not done*; *unknown*.
+    /// [`PermissionRefusal::NoManager`] if no client could change the rules afterwards.
+    ///
+    #[doc = crate::errors_doc!(effect)]
     pub fn remove(
         &self,
         client: &str,
@@ -87,16 +94,19 @@ impl DistributedPermissions {
     /// Removes all rules. Afterwards every client may do everything.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = crate::errors_doc!(effect)]
     pub fn clear(&self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<> {
         self.handle.command(&Clear {}).reply()
     }
 
-    /// Lets the cluster know a client by a token, which must be random. Returns the id of the token. A client
-    /// can have several.
+    /// Adds an access token that authenticates a client. The token must be random. Returns the id of the
+    /// token. A client can have several.
     ///
     /// # Errors
-    /// A [`PermissionRefusal`]; *not done*; *unknown*.
+    /// A [`PermissionRefusal`] if the name or the token is invalid, if another client has the token, or if
+    /// there are too many tokens.
+    ///
+    #[doc = crate::errors_doc!(effect)]
     pub fn add_token(
         &self,
         client: &str,
@@ -114,7 +124,7 @@ impl DistributedPermissions {
     /// Removes a token, and ends the sessions that use it. Returns whether it existed.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = crate::errors_doc!(effect)]
     pub fn remove_token(&self, id: u64) -> impl Future<Output = Result<bool, ResourceError>> + Send + use<> {
         self.handle.command(&RemoveToken { id }).reply()
     }
@@ -122,7 +132,8 @@ impl DistributedPermissions {
     /// Returns all rules and tokens. The read is linearizable.
     ///
     /// # Errors
-    /// *not done*.
+    /// The call fails if the cluster can't answer it, for example because the session has ended. A retry is
+    /// safe.
     pub fn list(&self) -> impl Future<Output = Result<Listing, ResourceError>> + Send + use<> {
         self.handle.query(&List {}, Consistency::Linearizable).reply()
     }

@@ -84,7 +84,7 @@ impl KeyedRequest {
     /// `path`, and the request's write must be at this path too.
     ///
     /// # Errors
-    /// *not done*; *unknown*.
+    #[doc = crate::errors_doc!(effect)]
     pub async fn close(
         &self,
         session: &dyn Session,

@@ -88,13 +88,14 @@ pub enum Revoked {
 pub struct RevokedHolder {
     /// The session.
     pub session: SessionId,
-    /// Its client. `None` if the session has just ended, and for all but the first 100 holders.
+    /// The holder's client. `None` if the session has just ended, and for all but the first 100 holders.
     pub client: Option<ClientInfo>,
     /// Greatest token of its revoked grants.
     pub token: Index,
-    /// Time for it to give them back.
+    /// Time that the holder has to give the grants back.
     pub grace: Duration,
-    /// Its session timeout. If it keeps the grants, it loses them about this long after the grace period.
+    /// The holder's session timeout. A holder that keeps the grants loses them about this long after the
+    /// grace period.
     pub session_timeout: Duration,
 }
 
@@ -175,7 +176,7 @@ impl EndingSession {
     /// Waits until the session has ended.
     ///
     /// # Errors
-    /// As [`Handover::completed`].
+    /// The same as for [`Handover::completed`].
     pub async fn completed(&self) -> Result<(), ResourceError> {
         wait_for(&*self.caller, &Progress::Ending(self.client.session)).await
     }
@@ -194,8 +195,11 @@ impl fmt::Debug for EndingSession {
 /// next one gets the grant. It needs the right `manage` at the path.
 ///
 /// # Errors
-/// [`ResourceError::Declined`] if the resource is of a kind without such grants, or a server has an earlier
-/// version; *not done*; *unknown*. After *unknown*, it is harmless to repeat a revocation that names a token.
+/// [`ResourceError::Declined`] if the resource has no grants that can be revoked, such as a map, or if a
+/// server has an earlier version.
+///
+/// If the error's `is_unknown()` is true, the revocation may have begun. A retry is safe if the revocation
+/// [names a token](Revocation::token), because it then can't hit the next holder.
 pub fn revoke(
     operator: &Arc<dyn Session>,
     path: &str,
@@ -232,8 +236,9 @@ pub fn revoke(
 /// client that is out of reach counts on them for that long.
 ///
 /// # Errors
-/// [`ResourceError::Declined`] for the caller's own session, or if a server has an earlier version; *not
-/// done*; *unknown*, after which it is harmless to end the session again.
+/// [`ResourceError::Declined`] for the caller's own session, or if a server has an earlier version.
+///
+/// Ending a session twice does no harm, so a retry is safe even if the error's `is_unknown()` is true.
 pub fn end_session(
     operator: &Arc<dyn Session>,
     session: SessionId,

@@ -16,7 +16,9 @@ use crate::wire::path::full_path;
 /// size then follows a change by a second, or by longer if it is very large.
 ///
 /// # Errors
-/// [`ResourceError::NotUnderstood`] if a server has an earlier version; *not done*.
+/// [`ResourceError::NotUnderstood`] while a server has an earlier version.
+///
+/// The call fails if the cluster can't answer it, for example because the session has ended. A retry is safe.
 pub fn sizes(
     session: &Arc<dyn Session>,
     under: &str,

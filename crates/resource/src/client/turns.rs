@@ -178,7 +178,7 @@ impl Update<'_> {
     /// If nothing is written, this read alone decides the result. So it is linearizable.
     ///
     /// # Errors
-    /// As [`Update::read_without_turn`].
+    /// The same as for [`Update::read_without_turn`].
     pub async fn read<R, G, P>(
         &mut self,
         handle: &Handle<R>,
@@ -213,8 +213,11 @@ impl Update<'_> {
     /// first.
     ///
     /// # Errors
-    /// As [`Handle::query`]. [`ResourceError::PartlyDone`] if the last attempt has failed because the
-    /// program's closure has written the key itself.
+    /// [`ResourceError::PartlyDone`] if the last attempt has failed because the program's closure has written
+    /// the key itself.
+    ///
+    /// The call fails if the cluster can't answer it, for example because the session has ended. A retry is
+    /// safe.
     pub async fn read_without_turn<R, G>(
         &mut self,
         handle: &Handle<R>,

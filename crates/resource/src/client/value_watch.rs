@@ -114,7 +114,9 @@ impl<T> ValueWatch<T> {
     /// Waits for the next value. If the future is dropped, no value is lost.
     ///
     /// # Errors
-    /// [`StreamEnd`], on this call and every later one.
+    /// [`StreamEnd::Lagged`] if the program has read too slowly, so that events are missing.
+    /// [`StreamEnd::Ended`] if no more events will come, for example because the session has ended. Each
+    /// later call returns the same error.
     pub async fn next(&mut self) -> Result<T, StreamEnd> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -150,7 +152,7 @@ impl<T: Send + 'static> ValueWatch<T> {
     /// interprets events. The command `U` ends the watch.
     ///
     /// # Errors
-    /// As [`Handle::command`].
+    #[doc = crate::errors_doc!(watch)]
     pub fn start<R, W, U>(
         handle: &Handle<R>,
         watch: &W,
@@ -167,7 +169,7 @@ impl<T: Send + 'static> ValueWatch<T> {
     /// As [`ValueWatch::start`], for a command that replies no value. The first value is the next one.
     ///
     /// # Errors
-    /// As [`Handle::command`].
+    #[doc = crate::errors_doc!(watch)]
     pub fn later<R, W, U>(
         handle: &Handle<R>,
         watch: &W,

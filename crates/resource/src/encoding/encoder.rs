@@ -43,7 +43,7 @@ impl Encoder {
     /// As [`encode_value`](super::encode_value).
     ///
     /// # Errors
-    /// Also if the value is too large.
+    /// If the value is too large or nested too deeply, or its `Serialize` fails.
     pub fn value<T: Serialize + ?Sized>(self, value: &T) -> Result<Bytes> {
         serializer::encode::<value::Value, T>(value, DEPTH, self.max)
     }
@@ -76,7 +76,7 @@ impl Encoder {
     /// As [`encode_key`](super::encode_key).
     ///
     /// # Errors
-    /// Also if the key is too large.
+    /// If the key is too large, contains NaN or is nested too deeply, or its `Serialize` fails.
     pub fn key<T: Serialize + ?Sized>(self, key: &T) -> Result<Bytes> {
         serializer::encode::<key::Key, T>(key, DEPTH, self.max)
     }
@@ -106,7 +106,7 @@ impl Encoder {
     /// reads it.
     ///
     /// # Errors
-    /// If the value is too large or too deep, or its type refuses.
+    /// If the value is too large or nested too deeply, or its `Serialize` fails.
     pub fn postcard<T: Serialize + ?Sized>(self, value: &T) -> std::result::Result<Bytes, ResourceError> {
         compact::encode(&[], value, self.max, Bounds::REQUEST).map_err(EncodingError::of_operation)
     }

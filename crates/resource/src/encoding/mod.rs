@@ -68,7 +68,7 @@ pub(crate) use self::losses::{
 /// Encodes a value.
 ///
 /// # Errors
-/// If the value is too deep, or its type refuses.
+/// If the value is nested too deeply, or its `Serialize` fails.
 pub fn encode_value<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, EncodingError> {
     Encoder::UNLIMITED.value(value)
 }
@@ -96,7 +96,7 @@ where
 /// Decodes a value. All bytes must be used.
 ///
 /// # Errors
-/// If the bytes hold no `T`.
+/// If the bytes do not decode as a `T`.
 pub fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     deserializer::decode::<value::Value, T>(bytes, token::DEPTH)
 }
@@ -104,7 +104,7 @@ pub fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingErro
 /// Encodes a key.
 ///
 /// # Errors
-/// If the key contains NaN or is too deep, or its type refuses.
+/// If the key contains NaN or is nested too deeply, or its `Serialize` fails.
 pub fn encode_key<T: Serialize + ?Sized>(key: &T) -> Result<Bytes, EncodingError> {
     Encoder::UNLIMITED.key(key)
 }
@@ -112,7 +112,7 @@ pub fn encode_key<T: Serialize + ?Sized>(key: &T) -> Result<Bytes, EncodingError
 /// Encodes a key that programs will read as a `T`, and that they find again.
 ///
 /// # Errors
-/// If the key can't be written or read back, or if it has other bytes each time.
+/// If the key can't be written or read back, or if two encodings of the key differ.
 pub fn encode_readable_key<T, Q>(key: &Q) -> Result<Bytes, EncodingError>
 where
     T: Serialize + DeserializeOwned,
@@ -124,7 +124,7 @@ where
 /// Decodes a key. All bytes must be used.
 ///
 /// # Errors
-/// If the bytes hold no `T`.
+/// If the bytes do not decode as a `T`.
 pub fn decode_key<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     deserializer::decode::<key::Key, T>(bytes, token::DEPTH)
 }

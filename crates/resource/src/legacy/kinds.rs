@@ -37,7 +37,7 @@ where
     /// created.
     ///
     /// # Errors
-    /// As [`Handle::open`].
+    /// The same as for [`Handle::open`].
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

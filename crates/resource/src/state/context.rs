@@ -403,7 +403,7 @@ impl CommandContext<'_> {
     }
 
     /// The clients that get an event of this command acknowledge it at once. The handle waits for that if it
-    /// submits the command with [`Handle::command_delivered`](crate::Handle::command_delivered) (E6).
+    /// submits the command with [`Handle::command_delivered`](crate::Handle::command_delivered).
     pub fn confirm_delivery(&mut self) {
         self.context.entry.confirm_delivery();
     }

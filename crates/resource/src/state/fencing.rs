@@ -70,7 +70,8 @@ impl Fences {
     /// asked, its answer decides.
     ///
     /// # Errors
-    /// See [`FenceRefusal`].
+    /// A [`FenceRefusal`] if the command must be refused, for example because the lock has had a later
+    /// holder.
     pub fn pass(&mut self, cx: &Context<'_>, token: FencingToken) -> Result<(), FenceRefusal> {
         if let Some(checked) = cx.checked.filter(|checked| checked.token == token) {
             checked.answer?;

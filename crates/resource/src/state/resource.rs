@@ -22,9 +22,9 @@ use crate::encoding::Codec;
 /// [`Context::random`] instead. Servers compare their copies, and stop a resource of which no majority has
 /// equal ones.
 ///
-/// A panic stops the resource on all servers, and changes nothing else. For that, a server keeps a rare clone
-/// of the state, and repeats the calls since on it. So a clone must share nothing mutable with its original.
-/// See [`Resource::REVISION`].
+/// A panic stops the resource on all servers, and changes nothing else. For that, a server clones the state
+/// from time to time, and after a panic replays the later calls on that clone. So a clone must share nothing
+/// mutable with its original. See [`Resource::REVISION`].
 ///
 /// [`Resource::Operations`] lists the operations. The state implements [`Apply`](crate::Apply) for each
 /// command and [`Answer`](crate::Answer) for each query. This trait covers everything else: creation,
@@ -133,7 +133,7 @@ pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static
 
     /// Decides about a request to delete the resource. By default the resource is deleted when this method
     /// returns. Sessions that have it open then get [`ResourceError::Deleted`](crate::ResourceError::Deleted)
-    /// from their next operation (L3).
+    /// from their next operation.
     ///
     /// If a resource grants something, such as a lock, it must not be deleted while a grant counts. Otherwise
     /// a later resource at the same path could grant the same thing to another session. Such a resource

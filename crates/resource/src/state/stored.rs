@@ -77,7 +77,7 @@ impl Stored {
     /// Reads a small state. Its last fields may be optional, so it needs all its bytes at once.
     ///
     /// # Errors
-    /// As [`Stored::read`].
+    /// The same as for [`Stored::read`].
     pub fn whole<T: DeserializeOwned>(mut self) -> Result<T, RestoreError> {
         while !self.unread.is_empty() {
             self.widen()?;
@@ -88,7 +88,7 @@ impl Stored {
     /// Moves past a list or a map, and returns its elements for reading them later.
     ///
     /// # Errors
-    /// As [`Stored::read`].
+    /// The same as for [`Stored::read`].
     pub fn list<T: DeserializeOwned>(&mut self) -> Result<StoredList<T>, RestoreError> {
         let length: u64 = self.read()?;
         let start = self.range().start;

@@ -28,7 +28,8 @@ assert_eq!(sum.get()?, 5);
 /// A number as a part of a [transaction](atomix_resource::transaction). [`DistributedLong::within`] returns
 /// it.
 ///
-/// Reads see the earlier writes of their transaction. Conditions are about the number before the transaction.
+/// Reads see the earlier writes of their transaction. Conditions check the number as it was before the
+/// transaction.
 #[derive(Debug)]
 pub struct LongWithin<'a>(Scope<'a, Long>);
 
@@ -55,7 +56,7 @@ impl LongWithin<'_> {
         }
     }
 
-    /// Requires that the number is this one.
+    /// Requires that the number equals `value`.
     pub fn require_value(&self, value: i64) -> &Self {
         self.0.require("require_value", &Get {}, &value);
         self

@@ -31,6 +31,8 @@ const SETTLE: Duration = Duration::from_secs(3);
 const RETRY: Duration = Duration::from_millis(25);
 /// Time between two questions to a new member.
 const POLL: Duration = Duration::from_millis(50);
+/// Reads that check the state of a new member.
+const SAMPLES: usize = 5_000;
 /// Longest wait for a snapshot or a new member.
 pub(crate) const WAIT: Duration = Duration::from_secs(300);
 
@@ -98,7 +100,13 @@ impl<'a> Large<'a> {
                 }
             }
         };
-        self.writes::<C>(join).await
+        let measured = self.writes::<C>(join).await?;
+        let new = self.cluster.addresses().pop().ok_or("the cluster has no member")?;
+        let ballast = KEYS..KEYS + self.state_bytes as usize / BALLAST_BYTES;
+        let step = (ballast.len() / SAMPLES).max(1);
+        let keys = Vec::from_iter(ballast.step_by(step).cycle().take(SAMPLES).map(key));
+        C::check_member(&new, &keys, &value(BALLAST_BYTES)).await?;
+        Ok(measured)
     }
 
     /// Writes at the leader while `meanwhile` runs. That gets the leader's number. It returns how many
@@ -152,6 +160,7 @@ impl<'a> Large<'a> {
             usage.percent(usage.idle_micros),
             usage.disk_kib / 1024.0,
         );
+        ensure!(C::MAY_FAIL_WRITES || failed.load(Ordering::Relaxed) == 0, "writes have failed: {details}");
         Ok((figures, details))
     }
 }

@@ -238,8 +238,9 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
     /// Waits for the next change. If the future is dropped, no change is lost.
     ///
     /// # Errors
-    /// [`WatchEnd`] once the stream has ended, on this call and every later one. After
-    /// [`WatchEnd::Unreadable`], the stream continues.
+    /// A [`WatchEnd`] if the stream has ended, for example because the program has read too slowly or the
+    /// session has ended. Each later call returns that error too. Only [`WatchEnd::Unreadable`] concerns a
+    /// single change, and the stream continues after it.
     pub async fn next(&mut self) -> Result<MapChange<K, V>, WatchEnd> {
         poll_fn(|cx| self.poll(cx)).await
     }

@@ -157,7 +157,7 @@ assert!(first.version < second.version);
 "#)]
     ///
     /// # Errors
-    #[doc = atomix_resource::errors_doc!(read)]
+    /// The same as for [`DistributedMap::get`].
     pub fn get_versioned<Q>(
         &self,
         key: &Q,
@@ -179,7 +179,7 @@ assert_eq!(map.get_or_default("a", 7).await?, 1);
 "#)]
     ///
     /// # Errors
-    #[doc = atomix_resource::errors_doc!(read)]
+    /// The same as for [`DistributedMap::get`].
     pub fn get_or_default<Q>(
         &self,
         key: &Q,

@@ -78,8 +78,8 @@ impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
     /// Returns the value of a key.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if it does not decode. After the [end](MapView::end) of the view, its reason,
-    /// unless the program has closed its client.
+    /// [`MapError::Unreadable`] if the value does not decode. After the view has [ended](MapView::end), the
+    /// call fails with the reason, unless the program has closed its client.
     pub fn get<Q>(&self, key: &Q) -> Result<Option<V>, MapError>
     where
         K: Borrow<Q>,

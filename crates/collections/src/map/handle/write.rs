@@ -98,6 +98,8 @@ assert_eq!(map.replace("a", &2).await?, Some(1));
 "#)]
     ///
     /// # Errors
+    /// [`MapError::Unreadable`] if the previous value does not decode. The key was set all the same.
+    ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn replace<Q, W>(
         &self,
@@ -123,6 +125,8 @@ assert_eq!(map.remove("a").await?, None);
 "#)]
     ///
     /// # Errors
+    /// [`MapError::Unreadable`] if the previous value does not decode. The key was removed all the same.
+    ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove<Q>(
         &self,

@@ -83,8 +83,9 @@ impl Lease {
 }
 
 impl<T> Taken<T> {
-    /// Removes the item from the queue. Returns `false` if it was not in this client's hands any more,
-    /// because the patience of the queue was over. Then another client can have it too.
+    /// Removes the item from the queue. Returns `false` if this client had lost the item, because the queue's
+    /// [patience](crate::queue::QueueSettings::patience) had run out. Another client may then process the
+    /// item too.
     ///
     /// The report waits out backpressure at the client and at the servers. It takes effect even if the future
     /// is dropped.
@@ -109,7 +110,7 @@ impl<T> Taken<T> {
     ///
     /// # Errors
     /// The call fails if the cluster has not confirmed the report, for example because the session has ended.
-    /// The item then returns when the session ends.
+    /// The item returns to the queue all the same.
     pub fn fail(self) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
         self.lease.give_back(Returned::Failed)
     }

@@ -57,8 +57,9 @@ impl<T: DeserializeOwned> QueueStream<T> {
     /// Waits for the next change. If the future is dropped, no change is lost.
     ///
     /// # Errors
-    /// [`QueueError::Ended`] once the stream has ended, on this call and every later one. After
-    /// [`QueueError::Unreadable`], it goes on.
+    /// - [`QueueError::Ended`] if the stream has ended, for example because the program has read too slowly
+    ///   or the session has ended. Each later call returns that error too.
+    /// - [`QueueError::Unreadable`] if an item does not decode. The stream continues after this error.
     pub async fn next(&mut self) -> Result<QueueChange<T>, QueueError> {
         decode(self.changes.next().await?)
     }

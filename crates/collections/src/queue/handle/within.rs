@@ -17,7 +17,8 @@ use super::{encoded, read};
 use crate::queue::op::{Add, Cancel, Done, Enqueue, Inspect, Peek, Pop, Rejected, Selector, Submitted};
 use crate::queue::state::Queue;
 
-/// A queue as a part of a [transaction](atomix_resource::transaction). Its reads must precede its effects.
+/// A queue as a part of a [transaction](atomix_resource::transaction). Read the queue before you change it:
+/// for example, `len` fails after a `push` in the same transaction.
 pub struct QueueWithin<'a, T> {
     pub(super) scope: Scope<'a, Queue>,
     pub(super) queue: &'a Handle<Queue>,
@@ -96,8 +97,9 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.enqueue("submit", task, TaskOptions::new())
     }
 
-    /// Adds a task with options. If its key is taken, the transaction goes on without it. A task that this
-    /// transaction [completes](TakenWithin::done) takes neither its key nor a place.
+    /// Adds a task with options. If another task has the same key, the transaction commits without adding the
+    /// task. A task that this transaction [completes](TakenWithin::done) no longer holds its key, and does
+    /// not count towards the queue's capacity. So a handler can submit its own successor.
     pub fn submit_with<Q>(&self, task: &Q, options: TaskOptions) -> Deferred<Submitted>
     where
         T: Borrow<Q>,

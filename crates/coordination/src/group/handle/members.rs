@@ -116,7 +116,7 @@ impl<M> Members<M> {
         Some(GroupMember::new(self.group.clone(), id.into(), member))
     }
 
-    /// Returns whether the copy has all that a completed `join` promises. False while the client is out of
+    /// Returns whether the copy has each member whose `join` has completed. False while the client is out of
     /// contact, or reads the members again.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
@@ -227,10 +227,11 @@ impl<M, T> Selection<M, T> {
 }
 
 impl<M, T> MemberStream<M, T> {
-    /// Waits for the next one. If the future is dropped, none is lost.
+    /// Waits for the next member or change. If the future is dropped, no item is lost.
     ///
     /// # Errors
-    /// [`StreamEnd`], on this call and every later one.
+    /// [`StreamEnd::Lagged`] if the program has read too slowly. [`StreamEnd::Ended`] if no more changes will
+    /// come, for example because the group was deleted. Each later call returns the same error.
     pub async fn next(&mut self) -> Result<T, StreamEnd> {
         poll_fn(|cx| self.poll_item(cx)).await
     }

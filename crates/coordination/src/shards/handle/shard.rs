@@ -125,8 +125,8 @@ impl Shard {
     /// end with the handler. The member releases the shard only after this call has dropped the future.
     ///
     /// # Errors
-    /// [`Lost`], also if the guard has ended during the future's last poll, or before the call. Then the
-    /// future is not polled.
+    /// [`Lost`] if the guard has ended, even during the last poll of `work`. If the guard had ended before
+    /// the call, `work` is never polled.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         let _kept = self.keep();
         run_while_valid(|| !self.valid_for().is_zero(), self.lost(), work).await

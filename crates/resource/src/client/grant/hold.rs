@@ -107,31 +107,33 @@ impl Hold {
         Hold { grant: Arc::new(grant), held: true }
     }
 
-    /// Index of the entry that granted it. Later grants have greater indices.
+    /// Returns the index of the log entry that made the grant. Later grants have greater indices.
     #[must_use]
     pub fn index(&self) -> Index {
         self.grant.index
     }
 
-    /// The command that requested it. With the instance, it names the grant.
+    /// Returns the sequence number of the command that requested the grant. This number and the instance
+    /// identify the grant.
     #[must_use]
     pub fn request(&self) -> Sequence {
         self.grant.request
     }
 
-    /// Another command has ended the grant, so dropping this sends nothing.
+    /// Drops the hold without sending a release. Call this after another command has ended the grant, such as
+    /// the completion of a task.
     pub fn ended(mut self) {
         self.held = false;
     }
 
-    /// The session that holds it.
+    /// Returns the session that holds the grant.
     #[must_use]
     pub fn session(&self) -> &Arc<dyn Session> {
         self.grant.requests.session()
     }
 
-    /// Returns how much longer the grant is valid, on the session's clock, if the cluster sends nothing more
-    /// (L2). Returns zero after it is lost, revoked or given back.
+    /// Returns how much longer the grant is valid, on the session's clock, if the cluster sends nothing more.
+    /// Returns zero after the grant is lost, revoked or given back.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         self.grant.valid_for()
@@ -168,17 +170,17 @@ impl Hold {
     /// soon as the grant is lost.
     ///
     /// # Errors
-    /// [`Lost`], also if the grant was lost before the call, or during the future's last poll.
+    /// [`Lost`] if the grant is lost, even before the call or during the last poll of `work`.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         run_while_valid(|| !self.valid_for().is_zero(), self.downgrade().wait_for_loss(), work).await
     }
 
-    /// Gives the grant back. Returns when the cluster has it. From this call on, the grant is no longer
-    /// valid.
+    /// Gives the grant back. Returns when the cluster has confirmed the release. From this call on, the grant
+    /// is no longer valid.
     ///
     /// # Errors
-    /// *Not done* or *unknown*. The grant is given back as soon as the cluster takes it, or when the session
-    /// ends.
+    /// The call fails if the cluster has not confirmed the release. No retry is needed: the grant is given
+    /// back as soon as the cluster can be reached, or when the session ends.
     pub fn release(self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<> {
         self.grant.end();
         let release = self.grant.requests.leave(self.grant.request);

@@ -13,7 +13,8 @@ use super::request::Request;
 use super::requests::Denied;
 use super::waiters::Decision;
 
-/// A request until its grant. Dropping it ends the request, or gives the grant back.
+/// The future of a request that waits for its grant. Dropping the future ends the request, or gives the grant
+/// back.
 #[must_use = "the request was submitted, but only awaiting this returns the grant"]
 pub struct Pending<G>(pub(super) Pin<Box<dyn Future<Output = GrantResult<G>> + Send>>);
 
@@ -48,7 +49,8 @@ impl<G: Send + 'static> Queued<G> {
     /// Waits for the grant.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// [`Denied::Refused`] if the resource refuses the request, for example because its queue is full.
+    /// [`Denied::Resource`] if the request fails, for example because the session ends.
     pub fn granted(self) -> Pending<G> {
         Pending(Box::pin(self.request.grant(ready(self.reply), None)))
     }
@@ -57,14 +59,14 @@ impl<G: Send + 'static> Queued<G> {
     /// [`Requests::pass`](crate::grant::Requests::pass).
     ///
     /// # Errors
-    /// [`Denied`].
+    /// The same as for [`Queued::granted`].
     pub fn passed(self) -> impl Future<Output = Decision<G>> + Send + use<G> {
         self.request.pass(ready(self.reply), None)
     }
 }
 
 impl<G> Queued<G> {
-    /// The command that made the request.
+    /// Returns the sequence number of the command that made the request.
     #[must_use]
     pub fn request(&self) -> Option<Sequence> {
         self.request.request

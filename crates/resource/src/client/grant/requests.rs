@@ -48,11 +48,11 @@ pub trait Granting: Resource + Apply<Self::Leave> {
 /// Why a request has ended without a grant.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Denied {
-    /// The resource refused it.
+    /// The resource has refused the request.
     #[error("not done: {0}")]
     Refused(Refusal),
-    /// Not done, or unknown. [`ResourceError`] distinguishes these. If the request did get a grant, the
-    /// client gives it back.
+    /// The request has failed, or its outcome is unknown. If the request did get a grant, the client gives it
+    /// back.
     #[error(transparent)]
     Resource(#[from] ResourceError),
 }
@@ -119,7 +119,7 @@ impl<S: Granting> InSession<S> {
 }
 
 impl<S: Granting> Requests<S> {
-    /// Requests to an open resource.
+    /// Wraps an open resource, so that a handle can request its grants.
     #[must_use]
     pub fn new(handle: Handle<S>) -> Arc<Self> {
         Arc::new(Requests { handle, present: PerSession::default() })
@@ -132,8 +132,8 @@ impl<S: Granting> Requests<S> {
     }
 
     /// Returns whether a request that has ended without a grant can be made again, in a later session of the
-    /// client. Waits for that session. An unknown request was withdrawn. After a refusal that passes by
-    /// itself, such as a full disk, it only pauses.
+    /// client. Waits for that session. A request with an unknown outcome was withdrawn, so a retry is safe.
+    /// After a temporary refusal, such as for a full disk, the call only pauses.
     pub async fn recover_from(&self, denied: &Denied) -> bool {
         self.wait_to_recover(denied, &mut Backoff::default()).await
     }
@@ -163,7 +163,8 @@ impl<S: Granting> Requests<S> {
     /// cluster can't be reached. Dropping the future ends the request, or gives the grant back.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// [`Denied::Refused`] if the resource refuses the request, for example because its queue is full.
+    /// [`Denied::Resource`] if the request fails, for example because the session ends.
     #[track_caller]
     pub fn request<O>(self: &Arc<Self>, command: &O, deadline: Option<LocalTime>) -> Pending<S::Grant>
     where
@@ -177,7 +178,7 @@ impl<S: Granting> Requests<S> {
     /// at `location`.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// The same as for [`Requests::request`].
     #[doc(hidden)]
     pub fn request_from<O>(
         self: &Arc<Self>,
@@ -273,7 +274,8 @@ impl<S: Granting> Requests<S> {
     /// passage of a barrier. Returns its index and data. Dropping the future ends the request.
     ///
     /// # Errors
-    /// [`Denied`]. If the session ends meanwhile, it is unknown whether the request was granted.
+    /// The same as for [`Requests::request`]. If the session ends meanwhile, it is unknown whether the
+    /// request was granted.
     pub fn pass<O>(
         self: &Arc<Self>,
         command: &O,
@@ -290,7 +292,7 @@ impl<S: Granting> Requests<S> {
     /// recovery, this wait goes on in the next session.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// The same as for [`Requests::request`].
     pub fn wait<O>(
         self: &Arc<Self>,
         command: &O,
@@ -325,7 +327,7 @@ impl<S: Granting> Requests<S> {
     /// the queue.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// The same as for [`Requests::request`].
     #[track_caller]
     pub fn enqueue<O>(
         self: &Arc<Self>,
@@ -342,7 +344,7 @@ impl<S: Granting> Requests<S> {
     /// at `location`.
     ///
     /// # Errors
-    /// [`Denied`].
+    /// The same as for [`Requests::request`].
     #[doc(hidden)]
     pub fn enqueue_from<O>(
         self: &Arc<Self>,

@@ -47,7 +47,7 @@ pub trait ResourceHandle: Sized {
     /// serves several kinds, or compares configurations.
     ///
     /// # Errors
-    /// As [`Handle::open`].
+    /// The same as for [`Handle::open`].
     fn open_at(
         session: &Arc<dyn Session>,
         path: &str,
@@ -62,7 +62,7 @@ pub trait ResourceHandle: Sized {
 /// Opens the resource at a path, and creates it if there is none. See [`Handle::open`].
 ///
 /// # Errors
-/// As [`Handle::open`].
+/// The same as for [`Handle::open`].
 pub fn open<H: ResourceHandle>(
     session: &Arc<dyn Session>,
     path: &str,
@@ -102,9 +102,11 @@ impl<R: Resource> Handle<R> {
     /// [`Handle::command_numbered`] waits only inside [`Handle::in_open_session`].
     ///
     /// # Errors
-    /// [`ResourceError::WrongKind`] if the path holds a resource of another kind. [`ResourceError::BadPath`],
-    /// [`ResourceError::BadConfiguration`] or [`ResourceError::UnknownKind`] if the servers refuse. *not
-    /// done* or *unknown*, after which it is harmless to open again.
+    /// - [`ResourceError::BadPath`] if the path is invalid.
+    /// - [`ResourceError::BadConfiguration`] if the resource refuses the configuration.
+    /// - [`ResourceError::UnknownKind`] if the servers have not registered the kind.
+    ///
+    #[doc = crate::errors_doc!(open)]
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -196,7 +198,7 @@ impl<R: Resource> Handle<R> {
         self.untyped.recovered().await
     }
 
-    /// The program holds something that this resource has granted in the present session. The client opens no
+    /// Declares that the program holds a grant of the present session, such as a lock. The client opens no
     /// later session before the returned value is dropped.
     #[must_use]
     #[track_caller]
@@ -235,7 +237,7 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Returns the error of what was not done because the session has ended.
+    /// Returns the error for a call that was not done because the session has ended.
     #[must_use]
     pub fn session_ended(&self) -> ResourceError {
         ResourceError::NotDone(
@@ -285,8 +287,8 @@ impl<R: Resource> Handle<R> {
         self.submit(&Fenced { token: guard.fencing_token(), operation }, Submission::Fenced)
     }
 
-    /// Submits a command immediately. The future completes when, besides, all live clients to which the
-    /// command has published an event have it. The resource has to call
+    /// Submits a command immediately. The future waits for the reply, and until all live clients have
+    /// received the command's events. The resource has to call
     /// [`CommandContext::confirm_delivery`](crate::CommandContext::confirm_delivery). A client that does not
     /// answer delays this by its session timeout at most. Later commands of this client do not wait.
     pub fn command_delivered<O>(

@@ -33,7 +33,7 @@ impl<R: Resource> Handle<R> {
     /// calls may overtake it, unless the program awaits it first.
     ///
     /// # Errors
-    /// Those of the last attempt.
+    /// The error of the last attempt.
     pub fn in_open_session<T, F, A>(
         &self,
         mut attempt: A,

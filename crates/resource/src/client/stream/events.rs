@@ -16,7 +16,7 @@ use crate::state::resource::{CodecOf, Resource};
 
 /// The events that a resource publishes to this client. Dropping this ends the stream.
 ///
-/// It also ends at an event that this program can't decode, because it comes from a newer release.
+/// The stream also ends at an event that this program can't decode, such as one from a newer release.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it. [`Handle::resubscribing_events`]
 /// returns a stream that outlasts a recovery.
@@ -31,7 +31,9 @@ impl<E> Events<E> {
     /// Waits for the next event. If the future is dropped, no event is lost.
     ///
     /// # Errors
-    /// [`StreamEnd`] once the stream is over, on this call and every later one.
+    /// [`StreamEnd::Lagged`] if the program has read too slowly, so that events are missing.
+    /// [`StreamEnd::Ended`] if no more events will come, for example because the session has ended. Each
+    /// later call returns the same error.
     pub async fn next(&mut self) -> Result<E, StreamEnd> {
         self.events.next().await
     }

@@ -183,7 +183,9 @@ impl<T> EventStream<T> {
     /// Waits for the next event. If the future is dropped, no event is lost.
     ///
     /// # Errors
-    /// [`StreamEnd`] once the stream is over, on this call and every later one.
+    /// [`StreamEnd::Lagged`] if the program has read too slowly, so that events are missing.
+    /// [`StreamEnd::Ended`] if no more events will come, for example because the session has ended. Each
+    /// later call returns the same error.
     pub async fn next(&mut self) -> Result<T, StreamEnd> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
@@ -201,7 +203,7 @@ impl<T> EventStream<T> {
     /// Returns the next event if one is already queued, or `None`.
     ///
     /// # Errors
-    /// As [`EventStream::next`].
+    /// The same as for [`EventStream::next`].
     pub fn try_next(&mut self) -> Result<Option<T>, StreamEnd> {
         locked(&self.queue).next()
     }

@@ -46,12 +46,12 @@ pub enum Interruption {
     End,
 }
 
-/// A stream that subscribes again after its client has recovered, or after it has lagged. It then returns
-/// [`StreamItem::Gap`].
+/// A stream that subscribes again after its client has recovered, or after it has lagged. In place of the
+/// events that it has missed, the stream returns [`StreamItem::Gap`].
 ///
 /// It ends only if the resource was deleted or has stopped, the client has ended, or the servers refuse the
-/// subscription. It subscribes again while the program waits for the next item. The method `resubscribing` of
-/// a stream returns it.
+/// subscription. It subscribes again while the program waits for the next item. To get such a stream, call
+/// `resubscribing` on a watch or a subscription.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it.
 #[must_use = "dropping the stream ends the subscription"]
@@ -86,7 +86,8 @@ impl<T: 'static, E: 'static> Resubscribing<T, E> {
     /// Continues the subscription `first` of a resource. Authors of handles use this.
     ///
     /// `interruption` interprets the errors of a subscription. After a gap, `subscribe` gets the
-    /// [present](Handle::present) handle of an open session. It is called again after each passing failure.
+    /// [present](Handle::present) handle of an open session. The stream retries `subscribe` after each
+    /// temporary failure.
     pub fn new<R, S, A, F>(
         handle: &Handle<R>,
         first: S,

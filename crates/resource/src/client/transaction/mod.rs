@@ -33,7 +33,7 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Begins a transaction without parts.
+    /// Begins an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
@@ -59,16 +59,18 @@ impl Transaction {
     /// each run repeats that write for 30 s, and the final conflict undoes none. So write with `within`, or spawn
     /// the task after `run` has returned.
     ///
-    /// A closure that only reads Atomix's own kinds ends beside any writers, because it goes on with a snapshot.
-    /// After three conflicts, a closure gets a turn: other closures that would change what it has read wait for
-    /// it, for at most 4 s. Plain writes never wait.
+    /// Writers can't starve a closure that only reads Atomix's own kinds, because that closure continues on a
+    /// snapshot. After three conflicts, a closure gets a turn: other closures that would change what it has
+    /// read wait for it, for at most 4 s. Plain writes never wait.
     ///
     /// If this future is dropped during the commit, the commit still takes effect.
     ///
     /// # Errors
-    /// The closure's error, which abandons the transaction. Otherwise as [`Transaction::commit`].
-    /// [`TransactionError::Conflict`] only after 30 s of conflicts. [`ResourceError::PartlyDone`] in place of
-    /// a conflict if the closure has written outside its transaction.
+    /// - The closure's error, which abandons the transaction.
+    /// - [`TransactionError::Conflict`] after 30 s of conflicts.
+    /// - [`ResourceError::PartlyDone`] in place of that conflict, if the closure has written outside its
+    ///   transaction.
+    /// - The other errors of [`Transaction::commit`].
     pub async fn run<T, F>(closure: impl FnMut(Transaction) -> F) -> Result<T, TransactionError>
     where
         F: Future<Output = Result<T, TransactionError>>,
@@ -84,7 +86,7 @@ impl Transaction {
     /// handles. The page of `atomix::Error` has an example.
     ///
     /// # Errors
-    /// As [`Transaction::run`].
+    /// The same as for [`Transaction::run`].
     pub async fn try_run<T, E, F>(closure: impl FnMut(Transaction) -> F) -> Result<T, E>
     where
         E: From<TransactionError>,
@@ -105,13 +107,18 @@ impl Transaction {
 
     /// Submits the transaction immediately. Returns the index of its log entry, which is the version of all
     /// its writes. A transaction without effects makes no entry, and returns the index of the state that it
-    /// has read. If it has only reads, it took place at its last request, and the commit asks nothing.
+    /// has read. If the transaction has only reads, the commit sends no request, because the reads already
+    /// show one consistent state.
     ///
     /// If the future is dropped, the transaction still takes effect.
     ///
     /// # Errors
-    /// The first part that fails: see [`TransactionError`]. *not done*; *unknown*. Within the closure of
-    /// [`Transaction::run`] or of an update, an effect fails if it would change what that closure has read.
+    /// The error names the first part that fails, for example as [`TransactionError::Unmet`] for a condition.
+    /// Nothing has changed then. Within the closure of [`Transaction::run`] or of an update, an effect fails
+    /// if it would change what that closure has read.
+    ///
+    /// After [`TransactionError::Resource`], check `is_unknown()`. If that is true, for example because the
+    /// session ended before the reply, either all effects were applied or none.
     pub fn commit(self) -> impl Future<Output = Result<Index, TransactionError>> + Send + use<> {
         let mut shared = self.draft.lock();
         let submitted = if shared.runner.is_some() {

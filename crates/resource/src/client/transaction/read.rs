@@ -22,7 +22,7 @@ impl<T> Read<T> {
     /// Waits for the reply, and converts it. An error of `convert` names this part.
     ///
     /// # Errors
-    /// As awaiting the read, and those of `convert`.
+    /// The call fails if the read fails, or if `convert` returns an error.
     pub async fn and_then<U, E: fmt::Display>(
         self,
         convert: impl FnOnce(T) -> Result<U, E>,

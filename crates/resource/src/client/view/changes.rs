@@ -17,7 +17,8 @@ use crate::client::stream::{EventStream, Interruption, Resubscribing, StreamEnd,
 
 type Change<R> = ViewChange<<R as Content>::Key, <R as Content>::Value>;
 
-/// The changes of a view, one after the other. What this returns is in the view already.
+/// The changes of a view, one after the other. The view has already applied each change that the stream
+/// returns.
 ///
 /// The stream outlasts a recovery, and then returns the differences. A clearing, or the differences after a
 /// recovery, count as one event in its queue. This is also a [`Stream`], whose last item is the error that

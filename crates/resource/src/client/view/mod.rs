@@ -101,7 +101,7 @@ impl<R: Content> View<R> {
     /// Copies what a resource holds.
     ///
     /// # Errors
-    /// As [`Handle::command`].
+    #[doc = crate::errors_doc!(watch)]
     pub async fn new(handle: Handle<R>) -> Result<Self, ResourceError> {
         let (updater, task) = Updater::start(handle).await?;
         let seen = AtomicU64::new(updater.version());
@@ -114,11 +114,11 @@ impl<R: Content> View<R> {
         self.updater.copy().values.clone()
     }
 
-    /// Returns the values, unless they will stay old without the program's doing. After the program has
-    /// closed its client, it gets the last known values.
+    /// Returns the values, or fails if the copy can't catch up any more. If the program has closed the client
+    /// itself, the call still returns the last known values.
     ///
     /// # Errors
-    /// Those that [`View::end`] returns.
+    /// The reason that [`View::end`] returns, for example that the resource was deleted.
     pub fn try_values(&self) -> Result<OrdMap<R::Key, R::Value>, ResourceError> {
         match self.end() {
             Some(end) if self.updater.handle.session().end() != Some(SessionEnd::Closed) => Err(end),
@@ -144,7 +144,7 @@ impl<R: Content> View<R> {
     /// Waits until the copy has all changes that completed before this call.
     ///
     /// # Errors
-    /// As [`Handle::query`]; [`ResourceError::Deleted`].
+    #[doc = crate::errors_doc!(read)]
     pub async fn refresh(&self) -> Result<(), ResourceError> {
         let updater = &self.updater;
         let attempt = |present: Handle<R>| async move {

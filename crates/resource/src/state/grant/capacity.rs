@@ -52,19 +52,19 @@ pub struct Permits {
 }
 
 impl Permits {
-    /// All are free.
+    /// Creates `total` permits, which are all free.
     #[must_use]
     pub fn new(total: u32) -> Self {
         Permits { total, free: total }
     }
 
-    /// How many there are.
+    /// Returns the number of all permits.
     #[must_use]
     pub fn total(&self) -> u32 {
         self.total
     }
 
-    /// How many are free.
+    /// Returns the number of free permits.
     #[must_use]
     pub fn free(&self) -> u32 {
         self.free

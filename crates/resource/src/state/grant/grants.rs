@@ -92,7 +92,7 @@ pub struct Grants<C: Capacity, E = GrantEvent<()>> {
 }
 
 impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
-    /// Nothing is granted yet.
+    /// Creates a state without grants or waiting requests.
     #[must_use]
     pub fn new(capacity: C) -> Self {
         let held = OrdMap::new();
@@ -142,7 +142,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         left
     }
 
-    /// Call it from [`Resource::session_ended`](crate::Resource::session_ended).
+    /// Removes the grants and the requests of an ended session. Call this from
+    /// [`Resource::session_ended`](crate::Resource::session_ended).
     pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
         let grants = self.held.range(first..).map(|(request, _)| *request);
@@ -160,7 +161,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         slice
     }
 
-    /// Call it from [`Resource::timer_fired`](crate::Resource::timer_fired).
+    /// Ends the waiting request whose timeout has passed. Call this from
+    /// [`Resource::timer_fired`](crate::Resource::timer_fired).
     pub fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         if self.rest == Some(timer) {
             self.rest = None;
@@ -170,9 +172,9 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         self.serve(cx);
     }
 
-    /// Call it from [`Resource::deletion_asked`](crate::Resource::deletion_asked). What is held can only be
-    /// deleted by force: then all grants are revoked, and the resource goes when its holders have given them
-    /// back.
+    /// Decides whether the resource can be deleted. Call this from
+    /// [`Resource::deletion_asked`](crate::Resource::deletion_asked). What is held can only be deleted by
+    /// force: then all grants are revoked, and the resource goes when its holders have given them back.
     pub fn deletion_asked(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
         if self.held.is_empty() {
             self.refuse_all(cx, Refusal::Deleted);
@@ -229,7 +231,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         changed
     }
 
-    /// The capacity, without what is taken.
+    /// Returns the capacity, which tracks how much is free.
     #[must_use]
     pub fn capacity(&self) -> &C {
         &self.capacity
@@ -263,7 +265,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         cx.publish(self.held.keys().copied(), &E::from(GrantEvent::Revoked { through: self.revoked }));
     }
 
-    /// Call it from [`Resource::revocable_grants`](crate::Resource::revocable_grants).
+    /// Returns the grants that an operator can revoke. Call this from
+    /// [`Resource::revocable_grants`](crate::Resource::revocable_grants).
     #[must_use]
     pub fn revocable(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
         let first = session.unwrap_or(SessionId(0));
@@ -274,9 +277,10 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         C::IS_HELD.then(|| selected.map(|(request, (token, _))| (*request, *token)).collect())
     }
 
-    /// Call it from [`Resource::revoke_grants`](crate::Resource::revoke_grants). The grants count as held
-    /// until they are given back. Waiting requests of the session go behind all others, so that it does not
-    /// get the same again at once.
+    /// Revokes a session's grants. Call this from
+    /// [`Resource::revoke_grants`](crate::Resource::revoke_grants). The grants count as held until they are
+    /// given back. Waiting requests of the session go behind all others, so that it does not get the same
+    /// again at once.
     pub fn revoke_from(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
         let grants = self.revocable(Some(session)).into_iter().flatten();
         let holders = grants.filter(|(_, token)| *token <= through).map(|(request, _)| request);
@@ -298,8 +302,9 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         self.held.values().map(|(token, _)| *token)
     }
 
-    /// Call it from [`Resource::participants`](crate::Resource::participants). `detail` says in a few words
-    /// what a request has or wants. A revoked grant is listed until it is given back.
+    /// Lists the holders and the waiters. Call this from
+    /// [`Resource::participants`](crate::Resource::participants). `detail` says in a few words what a request
+    /// has or wants. A revoked grant is listed until it is given back.
     pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&C::Wants) -> D) {
         for (request, (token, wants)) in &self.held {
             let holder = list.holder(request.session).detail(detail(wants));

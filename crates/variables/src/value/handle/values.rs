@@ -29,12 +29,13 @@ impl<T> Values<T> {
 }
 
 impl<T: DeserializeOwned> Values<T> {
-    /// Waits for the next value. `None` if there is none any more. If the future is dropped, no value is
-    /// lost.
+    /// Waits for the next value. `None` means that the value is absent, for example because it was removed.
+    /// If the future is dropped, no value is lost.
     ///
     /// # Errors
-    /// [`ValueError::Ended`] once the stream has ended, on this call and every later one. After
-    /// [`ValueError::Unreadable`], it goes on.
+    /// - [`ValueError::Ended`] if the stream has ended, for example because the program has read too slowly
+    ///   or the session has ended. Each later call returns that error too.
+    /// - [`ValueError::Unreadable`] if a value does not decode. The stream continues after this error.
     pub async fn next(&mut self) -> Result<Option<T>, ValueError> {
         read(self.values.next().await?.as_ref())
     }

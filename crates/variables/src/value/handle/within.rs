@@ -17,8 +17,8 @@ use crate::value::state::Value;
 /// A value as a part of a [transaction](atomix_resource::transaction). [`DistributedValue::within`] returns
 /// it.
 ///
-/// Reads see the earlier writes of their transaction. Conditions are about the value before the transaction.
-/// If a condition or a write fails, the commit returns the error.
+/// Reads see the earlier writes of their transaction. Conditions check the value as it was before the
+/// transaction. If a condition or a write fails, the commit returns the error.
 pub struct ValueWithin<'a, T> {
     pub(super) value: &'a DistributedValue<T>,
     pub(super) scope: Scope<'a, Value>,
@@ -69,7 +69,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         self
     }
 
-    /// Requires that the value is this one.
+    /// Requires that the stored value equals `value`.
     pub fn require_value<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,

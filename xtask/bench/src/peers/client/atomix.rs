@@ -132,6 +132,20 @@ impl<const IS_SECURE: bool> Client for Atomix<IS_SECURE> {
 impl<const IS_SECURE: bool> Operator for Atomix<IS_SECURE> {
     type Holder = AtomixHolder<IS_SECURE>;
 
+    const MAY_FAIL_WRITES: bool = false;
+
+    async fn check_member(address: &str, keys: &[String], value: &Bytes) -> Result<()> {
+        let client = Self::reading_at(address).await?;
+        let map = client.map.with_consistency(atomix::Consistency::Sequential);
+        for key in keys {
+            ensure!(map.get(key.as_str()).await?.as_ref() == Some(value), "{key} is lost or wrong");
+        }
+        // The leader answers the reads until the client has connected to the member.
+        let answered = Self::status(address).await?.counters.queries_answered;
+        ensure!(answered >= keys.len() as u64 / 2, "the new member has answered only {answered} reads");
+        Ok(())
+    }
+
     async fn progress(address: &str) -> Result<Progress> {
         let status = Self::status(address).await?;
         Ok(Progress {

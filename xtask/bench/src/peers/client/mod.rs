@@ -88,6 +88,14 @@ pub(crate) struct Progress {
 pub(crate) trait Operator: Client {
     type Holder: Holder;
 
+    /// Whether a write may fail during a snapshot or a catch-up, without failing the measurement.
+    const MAY_FAIL_WRITES: bool = true;
+
+    /// Checks that a new member answers reads of these keys itself, each with this value.
+    async fn check_member(_address: &str, _keys: &[String], _value: &Bytes) -> Result<()> {
+        Ok(())
+    }
+
     async fn progress(address: &str) -> Result<Progress>;
 
     /// Causes a snapshot of the whole present state, and waits for its end. Returns its length.

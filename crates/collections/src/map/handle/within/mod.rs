@@ -55,14 +55,16 @@ assert_eq!(map.get("bob").await?, Some(30));
 
 /// A map as a part of a [transaction](atomix_resource::transaction). [`DistributedMap::within`] returns it.
 ///
-/// Reads see the earlier writes of their transaction. Conditions are about the map before the transaction. If
-/// a condition or a write fails, the commit returns the error. Several writes of one key become one.
+/// Reads see the earlier writes of their transaction. Conditions check the map as it was before the
+/// transaction, so `require_absent` can follow a `put` of the same key. If a condition or a write fails, the
+/// commit returns the error. Several writes of one key become one.
 pub struct MapWithin<'a, K, V> {
     map: &'a DistributedMap<K, V>,
     backend: Backend<'a>,
 }
 
-/// Reads. Each fails as [`Transaction::commit`] does, or if an entry does not decode.
+/// # Reads
+/// A read fails as [`Transaction::commit`] does, or if an entry does not decode.
 impl<'a, K, V> MapWithin<'a, K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -93,7 +95,8 @@ where
         self.entry("get_versioned", key, false)
     }
 
-    /// Returns whether a key is present. A change of only its value is no conflict.
+    /// Returns whether a key is present. If another client changes only the value, the transaction has no
+    /// conflict.
     pub fn contains_key<Q>(
         &self,
         key: &Q,
@@ -136,8 +139,8 @@ where
         self.of_span("entries", Ok(Span::default()), read_pair)
     }
 
-    /// Returns the entries of a range, in the order of their keys. Each change within the range is a
-    /// conflict, also a new key.
+    /// Returns the entries of a range, in the order of their keys. If another client changes, adds or removes
+    /// a key in the range before the commit, the transaction has a conflict.
     pub fn range<R: KeyRange>(
         &self,
         keys: R,
@@ -228,7 +231,7 @@ where
     }
 }
 
-/// Conditions and writes.
+/// # Conditions and writes
 impl<K, V> MapWithin<'_, K, V>
 where
     K: Serialize + DeserializeOwned,

@@ -148,7 +148,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    #[doc = atomix_resource::errors_doc!(write)]
+    /// [`ResourceError::NotUnderstood`] for a rate limit, while a server has a release before 0.1.3.
+    ///
+    #[doc = atomix_resource::errors_doc!(effect)]
+    ///
+    /// # Cancel safety
+    /// If the future is dropped, the settings may or may not be replaced, because servers before 0.1.3 need a
+    /// second command. A retry is safe.
     pub fn configure(
         &self,
         settings: QueueSettings,
