@@ -141,6 +141,7 @@ fn simulations(first: u64, count: u64) -> Vec<Step> {
         programs("measures", "--package atomix-programs --test programs -- measures::"),
         programs("gateways", "--package atomix-programs --test gateways"),
         programs("instances", "--package atomix-sim --test sim -- instances:: neighbours:: platforms::"),
+        programs("crowd", "--package atomix-sim --test sim -- crowd::"),
     ]
 }
 

@@ -1,5 +1,6 @@
 //! The simulator, as users call it. One executable: each more would be linked anew.
 
+mod crowd;
 mod dev_cluster;
 mod faults;
 mod instances;
