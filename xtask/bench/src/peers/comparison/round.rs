@@ -158,7 +158,9 @@ impl<'a> Round<'a> {
             cluster.is_aged = true;
         }
         let length = self.options.seconds;
-        let load = ClosedLoop { workers, warm_up: WARM_UP.min(length), length, servers: cluster.pids() };
+        // A warm-up would hide the first stalls of a young log.
+        let warm_up = if row == Row::Young { Duration::ZERO } else { WARM_UP.min(length) };
+        let load = ClosedLoop { workers, warm_up, length, servers: cluster.pids() };
         let at_leader = || connect::<C>(&all[leader..=leader], workers.div_ceil(8));
         let measure = async {
             match row {
