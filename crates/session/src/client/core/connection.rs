@@ -338,8 +338,12 @@ impl Core {
         }
     }
 
-    pub(super) fn main_link_gone(&mut self, now: LocalTime, next: LocalTime) {
+    pub(super) fn main_link_gone(&mut self, now: LocalTime, mut next: LocalTime) {
         if let Some(link) = self.link.take() {
+            let was_turned_away = link.has_answered && !link.is_bound() && now < link.give_up;
+            if was_turned_away {
+                next = next + self.router.backoff(now.since(link.dialed), self.timeout / 2);
+            }
             self.queries.link_lost(now, link.id);
             self.note_end(now, &link);
         }

@@ -16,8 +16,10 @@ const SPREAD: Duration = Duration::from_millis(5);
 /// Pause before the second attempt. An election takes about 50 ms, so the first attempts follow each other
 /// every 10 to 20 ms.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
-/// Maximum pause between two attempts.
+/// Maximum pause between two attempts, while servers answer quickly.
 const MAX_PAUSE: Duration = Duration::from_millis(250);
+/// Time from the dial to the answer above which a server counts as overloaded.
+const SLOW_ANSWER: Duration = Duration::from_millis(500);
 
 /// Initial timeout of an attempt. A frozen process still accepts connections, so only a timeout detects
 /// it.
@@ -260,6 +262,15 @@ impl Router {
         now + pause
     }
 
+    /// Returns a further pause after a server has needed `answer_time` to turn the client away. A slow answer
+    /// means overload, which quick retries would keep up. A client that knows where the leader is goes on.
+    pub(super) fn backoff(&mut self, answer_time: Duration, longest: Duration) -> Duration {
+        match answer_time.checked_sub(SLOW_ANSWER) {
+            Some(excess) if self.hint.is_none() => self.up_to(longest.min(2 * excess)),
+            _ => Duration::ZERO,
+        }
+    }
+
     /// Notes that the tried server is not the leader. Returns when to try next.
     pub(super) fn redirected(&mut self, now: LocalTime, leader: Option<Address>) -> LocalTime {
         let named = leader.is_some();
@@ -433,6 +444,18 @@ mod tests {
         assert!(pauses[1] <= FIRST_PAUSE && pauses[1] >= FIRST_PAUSE * 3 / 4);
         assert!(pauses[..5].iter().sum::<Duration>() < Duration::from_millis(75), "{pauses:?}");
         assert!(pauses[20..].iter().all(|pause| *pause <= MAX_PAUSE && *pause >= MAX_PAUSE * 3 / 4));
+    }
+
+    #[test]
+    fn only_a_slow_answer_without_a_leader_adds_a_pause() {
+        let mut router = router();
+        let longest = Duration::from_secs(2);
+        assert_eq!(router.backoff(SLOW_ANSWER, longest), Duration::ZERO);
+        let pauses = Vec::from_iter((0..50).map(|_| router.backoff(10 * longest, longest)));
+        assert!(pauses.iter().all(|pause| *pause <= longest), "{pauses:?}");
+        assert!(pauses.iter().min() < Some(&(longest / 4)) && pauses.iter().max() > Some(&(longest / 2)));
+        router.redirected(LocalTime::ZERO, Some("a".into()));
+        assert_eq!(router.backoff(10 * longest, longest), Duration::ZERO);
     }
 
     #[test]
