@@ -1,17 +1,19 @@
-//! Limits the handshakes that one transport dials to one address at once.
+//! Limits the handshakes that the tasks of one runtime dial to one address at once.
 //!
 //! When a leader fails, all sessions of a process dial together. Without a limit, each handshake would be
-//! so slow that it times out, or that the listener drops it as stalled.
+//! so slow that it times out, or that the listener drops it as stalled. All transports share the limit, because
+//! a program may create one for each session.
 
 use std::collections::HashMap;
 use std::pin::pin;
 use std::sync::atomic::AtomicU64;
 use std::sync::atomic::Ordering::Relaxed;
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, LazyLock, Weak};
 use std::time::Duration;
 
 use atomix_transport::report_busy;
 use parking_lot::Mutex;
+use tokio::runtime::{self, Handle};
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::timeout;
 
@@ -25,10 +27,12 @@ const FIRST_CHECK: Duration = Duration::from_millis(200);
 /// Time between later checks. Thousands of dials may wait, so they must wake rarely.
 const LATER_CHECK: Duration = Duration::from_millis(500);
 
-/// Queues by address, and by whether the dial is anonymous. A server's gateways dial anonymously, and must not
-/// delay its links to other servers.
+pub(crate) static ALL_DIALS: LazyLock<Dials> = LazyLock::new(Dials::default);
+
+/// Queues by runtime, by address, and by whether the dial shows a server's certificate. A server's gateways
+/// dial without it, and must not delay its links to other servers.
 #[derive(Default)]
-pub(crate) struct Dials(Mutex<HashMap<(String, bool), Weak<Queue>>>);
+pub(crate) struct Dials(Mutex<HashMap<(runtime::Id, String, bool), Weak<Queue>>>);
 
 pub(crate) struct Queue {
     free: Semaphore,
@@ -39,8 +43,8 @@ pub(crate) struct Queue {
 }
 
 impl Dials {
-    pub(crate) fn queue(&self, address: &str, is_anonymous: bool) -> Arc<Queue> {
-        let key = (address.into(), is_anonymous);
+    pub(crate) fn queue(&self, address: &str, is_server: bool) -> Arc<Queue> {
+        let key = (Handle::current().id(), address.into(), is_server);
         let mut queues = self.0.lock();
         if let Some(queue) = queues.get(&key).and_then(Weak::upgrade) {
             return queue;
@@ -168,8 +172,8 @@ mod tests {
         let dials = Dials::default();
         let _frozen = freeze(&dials.queue("a", true), DIALS).await;
         assert!(!has_room(&dials.queue("a", true)).await);
-        for (address, is_anonymous) in [("a", false), ("b", true), ("c", true)] {
-            assert!(has_room(&dials.queue(address, is_anonymous)).await);
+        for (address, is_server) in [("a", false), ("b", true), ("c", true)] {
+            assert!(has_room(&dials.queue(address, is_server)).await);
         }
         assert_eq!(dials.0.lock().len(), 2);
     }

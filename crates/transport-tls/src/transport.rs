@@ -10,9 +10,9 @@ use async_trait::async_trait;
 use atomix_transport::{Connection, Listener, Transport, TransportError, report_busy};
 use tokio::time::{sleep, timeout};
 
-use crate::certificate::host;
+use crate::certificate::{Holder, host};
 use crate::credentials::Store;
-use crate::dials::Dials;
+use crate::dials::ALL_DIALS;
 use crate::failure::{Cause, Failure, FailureLog};
 use crate::files::{TlsError, TlsFiles};
 use crate::handshake::{HANDSHAKE_TIMEOUT, Handshake, expected_name};
@@ -25,8 +25,10 @@ use crate::workers::Workers;
 ///
 /// Each new connection uses the current content of the files. If that can't be used, the previous content
 /// stays in use. An established connection goes on until the other end's certificate expires. Clones share
-/// their certificates. Together they dial at most 64 handshakes to one address at once, not counting slow
-/// ones that later ones have overtaken. Further ones wait. If an overloaded listener refuses a dial, the
+/// their certificates.
+///
+/// All transports on one runtime together dial at most 64 handshakes to one address at once, not counting slow
+/// ones that later ones have overtaken. Further dials wait. If an overloaded listener refuses a dial, the
 /// transport retries twice, after random pauses.
 ///
 /// ```
@@ -61,7 +63,6 @@ pub struct TlsTransport {
     pub(crate) store: Arc<Store>,
     pub(crate) failures: Arc<FailureLog>,
     pub(crate) workers: Workers,
-    dials: Arc<Dials>,
     /// Whether the transport dials without its certificate.
     is_anonymous: bool,
 }
@@ -81,7 +82,6 @@ impl TlsTransport {
             store,
             failures: Arc::default(),
             workers: Workers::default(),
-            dials: Arc::default(),
             is_anonymous: false,
         })
     }
@@ -128,7 +128,7 @@ impl TlsTransport {
     }
 
     /// Opens one connection to `target`, whose certificate must name `host`.
-    async fn dial(&self, target: &str, host: &str) -> Result<Connection, DialError> {
+    pub(crate) async fn dial(&self, target: &str, host: &str) -> Result<Connection, DialError> {
         let TlsTransport { endpoint, is_anonymous, .. } = *self;
         let name = expected_name(endpoint, host)?;
         // The first flight is ready before the connection exists, because a busy listener drops silent
@@ -151,7 +151,7 @@ impl TlsTransport {
 
 #[derive(Debug, thiserror::Error)]
 #[error(transparent)]
-enum DialError {
+pub(crate) enum DialError {
     Inner(#[from] TransportError),
     Handshake(#[from] Failure),
 }
@@ -193,7 +193,8 @@ impl Transport for TlsTransport {
                 sleep(pause).await;
             }
         });
-        self.dials.queue(target, self.is_anonymous).run(dial).await
+        let is_server = !self.is_anonymous && self.store.current().holder().is_some_and(Holder::is_server);
+        ALL_DIALS.queue(target, is_server).run(dial).await
     }
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {

@@ -148,7 +148,7 @@ async fn a_burst_from_one_host_is_admitted() {
     tokio::spawn(async move { while listener.accept().await.is_ok() {} });
     let clients = (0..HANDSHAKES + 20).map(|_| world.with(world.trust()));
     let dials: JoinSet<_> =
-        clients.map(|client| async move { client.connect(ADDRESS).await.unwrap() }).collect();
+        clients.map(|client| async move { client.dial(ADDRESS, "one").await.unwrap() }).collect();
     dials.join_all().await;
     // Neither does a health check of the port cause a warning.
     drop(world.network.connect(ADDRESS).await);
@@ -157,10 +157,10 @@ async fn a_burst_from_one_host_is_admitted() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn clones_of_a_transport_dial_one_address_in_turns() {
+async fn all_transports_of_a_runtime_dial_one_address_in_turns() {
     let world = World::new();
     let mut silent = world.network.listen(ADDRESS).await.unwrap();
-    let clients = std::iter::repeat_n(world.client(), DIALS + 10);
+    let clients = (0..DIALS + 10).map(|_| world.with(world.trust()));
     let _dials: JoinSet<_> =
         clients.map(|client| async move { client.connect(ADDRESS).await.map(drop) }).collect();
     let mut accepted = Vec::new();
