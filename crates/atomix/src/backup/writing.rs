@@ -186,9 +186,9 @@ impl Atomix {
     }
 
     /// Returns an index that includes all acknowledged writes. The answer to any linearizable query names
-    /// one. This query needs `manage` at `/` like the backup itself, so that a refusal names that right.
+    /// one.
     async fn acknowledged(&self) -> Result<Index, Error> {
-        let exists = Envelope::Exists(atomix_resource::permissions::PATH.into());
+        let exists = Envelope::Exists("/".into());
         let query = self.session().await?.query(exists.encode(), Consistency::Linearizable);
         Ok(query.await.map_err(ResourceError::from)?.index)
     }

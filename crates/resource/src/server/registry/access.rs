@@ -230,6 +230,12 @@ impl Access for Registry {
             return None;
         }
         let missing = last.into_inner()?;
+        // No resource has the path `/`. Only a backup asks for it, to learn the latest index.
+        if let Action::Query(_, body) = action
+            && matches!(Request::decode(body), Request::Query(Query::Exists(path)) if path == "/")
+        {
+            return Some(MissingRight::new(client, Right::Manage, "/"));
+        }
         // The kind is the one in the request, so the answer does not reveal what is at the path.
         if missing.right() == Right::Read
             && let Action::Command(_, body) = action
