@@ -164,10 +164,14 @@ impl World {
             state.say(Some(machine), Source::Fault, "an operator asks the leader to hand over".into());
             state.machines[machine].server.filter(|_| state.leader != Some(machine)).map(ServerId)
         };
+        let host = format!("{}:", state().machines[machine].name);
         self.visit(OPERATOR, async move |process| {
             let action = ManageAction::Transfer(successor);
+            // This machine comes first, because a silent one would use up the whole time.
+            let mut servers = process.servers();
+            servers.sort_by_key(|address| !address.starts_with(&host));
             // Other faults may keep the leader away, and a single server has no successor.
-            let _ = manage_over(process.transport(), process.servers(), action, limit).await;
+            let _ = manage_over(process.transport(), servers, action, limit).await;
             Ok(())
         });
     }
