@@ -13,8 +13,7 @@ use serde::{Deserialize, Serialize};
 /// of former holders: see [`Fence`](crate::Fence).
 ///
 /// ```
-/// use atomix_coordination::Token;
-///
+/// # use atomix_coordination::Token;
 /// let (earlier, later) = (Token::from(7), Token::from(12));
 /// assert!(earlier < later);
 /// assert_eq!(later.to_string(), "12"); // as in the environment of a child process

@@ -14,7 +14,8 @@ impl Atomix {
     /// # async fn example() -> Result<(), atomix::Error> {
     /// use atomix::Atomix;
     ///
-    /// let atomix = Atomix::builder().recover().connect(["db1:8701", "db2:8701", "db3:8701"]).await?;
+    /// let servers = ["db1:8701", "db2:8701", "db3:8701"];
+    /// let atomix = Atomix::builder().recover().connect(servers).await?;
     /// # Ok(())
     /// # }
     /// ```
@@ -32,7 +33,8 @@ impl Atomix {
     /// # async fn example() -> Result<(), atomix::Error> {
     /// use atomix::{Atomix, DistributedMap};
     ///
-    /// let atomix = Atomix::connect(["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"]).await?;
+    /// let servers = ["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"];
+    /// let atomix = Atomix::connect(servers).await?;
     /// let users: DistributedMap<String, u32> = atomix.map("/users").await?;
     /// # Ok(())
     /// # }

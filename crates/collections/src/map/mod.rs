@@ -66,12 +66,12 @@
 //! # use atomix_collections::register;
 //! # use atomix_resource::Registry;
 //! # use atomix_testkit::loopback::Loopback;
-//! use atomix_collections::DistributedMap;
-//!
+//! # use atomix_collections::DistributedMap;
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(Registry::new())).session();
-//! let stock: DistributedMap<String, u32> = DistributedMap::open(&session, "/stock").await?;
+//! # let stock: DistributedMap<String, u32> = DistributedMap::open(&session, "/stock").await?;
+//! // `stock` comes from `atomix.map("/stock")`.
 //! stock.put("apples", &5).await?;
 //!
 //! // Take one apple, even if other clients take some at the same time.
@@ -93,8 +93,7 @@
 //! # use atomix_resource::Registry;
 //! # use atomix_testkit::loopback::Loopback;
 //! # use std::collections::BTreeMap;
-//! use atomix_collections::{DistributedMap, MapChange};
-//!
+//! # use atomix_collections::{DistributedMap, MapChange};
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(Registry::new())).session();

@@ -13,7 +13,8 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(atomix_resource::Registry::new())).session();
-//! let services: DistributedMultiMap<String, String> = DistributedMultiMap::open(&session, "/services").await?;
+//! # let services: DistributedMultiMap<String, String> = DistributedMultiMap::open(&session, "/services").await?;
+//! // `services` comes from `atomix.multimap("/services")`.
 //! services.put("web", "10.0.0.7:80").await?;
 //! services.put("web", "10.0.0.8:80").await?;
 //! assert_eq!(services.get("web").await?, ["10.0.0.7:80", "10.0.0.8:80"]);

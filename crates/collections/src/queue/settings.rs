@@ -16,8 +16,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 ///
 /// ```
 /// use std::time::Duration;
-/// use atomix_collections::queue::QueueSettings;
-///
+/// # use atomix_collections::queue::QueueSettings;
 /// let minute = Duration::from_secs(60);
 /// let settings = QueueSettings::default().attempts(10).backoff(minute, 60 * minute).time_limit(5 * minute);
 /// assert_eq!(settings.get_attempts(), Some(10));

@@ -12,7 +12,8 @@
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(atomix_resource::Registry::new())).session();
-//! let online: DistributedSet<String> = DistributedSet::open(&session, "/online").await?;
+//! # let online: DistributedSet<String> = DistributedSet::open(&session, "/online").await?;
+//! // `online` comes from `atomix.set("/online")`.
 //! let mut changes = online.watch().await?;
 //! assert!(online.add("ada").await?);
 //! assert!(!online.add("ada").await?); // it is there already

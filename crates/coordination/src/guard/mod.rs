@@ -144,7 +144,8 @@ macro_rules! guard {
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 assert!(guard.valid_for() > Duration::from_secs(4)); // the session's timeout is 5 seconds
-loopback.expire(session.id());
+// ... the session expires ...
+# loopback.expire(session.id());
 assert_eq!(guard.valid_for(), Duration::ZERO);
 "#)]
             #[must_use]
@@ -157,7 +158,8 @@ assert_eq!(guard.valid_for(), Duration::ZERO);
             /// thread that runs, also while the client's runtime stands still.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
-loopback.expire(session.id());
+// ... the session expires ...
+# loopback.expire(session.id());
 guard.lost().await;
 "#)]
             pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
@@ -166,11 +168,11 @@ guard.lost().await;
 
             /// Returns why the guard is lost, or `None` while it is valid.
             #[doc = example!(r#"
-use atomix_coordination::Loss;
-
+# use atomix_coordination::Loss;
 let guard = lock.lock().await?;
 assert_eq!(guard.loss(), None);
-loopback.expire(session.id());
+// ... the session expires ...
+# loopback.expire(session.id());
 assert!(matches!(guard.loss(), Some(Loss::SessionEnded(_))));
 "#)]
             #[must_use]
@@ -187,7 +189,8 @@ assert!(matches!(guard.loss(), Some(Loss::SessionEnded(_))));
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 assert_eq!(guard.run(async { 6 * 7 }).await, Ok(42));
-loopback.expire(session.id());
+// ... the session expires ...
+# loopback.expire(session.id());
 assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
 "#)]
             /// # Errors

@@ -11,8 +11,7 @@ use super::{LAYOUT_BYTES, MOST_SHARDS, NAME_BYTES};
 /// Which shards there are. A `u32` converts to a number of shards.
 ///
 /// ```
-/// use atomix_coordination::shards::{Layout, ShardId};
-///
+/// # use atomix_coordination::shards::{Layout, ShardId};
 /// assert_eq!(Layout::from(1).shard_of("any key"), Some(ShardId::Number(0)));
 /// let regions = Layout::names(["eu", "us"]);
 /// assert_eq!(regions.shard_of("eu"), Some("eu".into()));

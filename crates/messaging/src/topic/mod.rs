@@ -23,7 +23,8 @@
 //! # use atomix_testkit::loopback::Loopback;
 //! # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(atomix_resource::Registry::new())).session();
-//! let topic = DistributedTopic::<String>::open(&session, "/news").await?;
+//! # let topic = DistributedTopic::<String>::open(&session, "/news").await?;
+//! // `topic` comes from `atomix.topic("/news")`.
 //! let mut messages = topic.on_message().await?;
 //! topic.publish("Hello world!").await?;
 //! assert_eq!(messages.next().await?, "Hello world!");

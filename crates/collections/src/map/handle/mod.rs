@@ -74,6 +74,15 @@ use example;
 ///
 /// `atomix.map(path)` returns this handle. The [module](crate::map) has the guarantees and an example.
 ///
+/// | to | call |
+/// |---|---|
+/// | read | [`get`](Self::get), [`entries`](Self::entries), [`range`](Self::range) |
+/// | write | [`put`](Self::put), [`put_if_absent`](Self::put_if_absent), [`remove`](Self::remove) |
+/// | change a value atomically | [`update`](Self::update), [`replace_if`](Self::replace_if) |
+/// | let an entry expire | [`put_for`](Self::put_for), [`with_ttl`](Self::with_ttl) |
+/// | follow changes, or keep a local copy | [`watch`](Self::watch), [`view`](Self::view) |
+/// | write under a lock, or in a transaction | [`fenced`](Self::fenced), [`within`](Self::within) |
+///
 /// Clones are cheap and share the open instance. A method submits its operation when it is called, not when
 /// its future is polled. So several calls can be in progress at once. Writes take effect in the order of the
 /// calls, and outcomes come in that order. A read that is not awaited may see a later write. If a future is

@@ -73,7 +73,7 @@ impl<T: DeserializeOwned> QueueStream<T> {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// let orders: DistributedQueue<u32> = DistributedQueue::open(&session, "/orders").await?;
+    /// # let orders: DistributedQueue<u32> = DistributedQueue::open(&session, "/orders").await?;
     /// let mut changes = orders.watch().await?.resubscribing();
     /// orders.push(&7).await?;
     /// match changes.next().await? {

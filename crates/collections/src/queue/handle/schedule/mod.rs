@@ -30,8 +30,7 @@ const MAX_SLEEP: Duration = Duration::from_secs(5);
 ///
 /// ```
 /// use std::time::{Duration, UNIX_EPOCH};
-/// use atomix_collections::queue::{Missed, Schedule};
-///
+/// # use atomix_collections::queue::{Missed, Schedule};
 /// let hourly = Schedule::every(Duration::from_secs(3_600)).missed(Missed::All);
 /// let at = |seconds| UNIX_EPOCH + Duration::from_secs(seconds);
 /// assert_eq!(hourly.next_after(at(4_000)), Some(at(7_200)));

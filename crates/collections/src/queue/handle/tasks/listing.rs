@@ -123,7 +123,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
+    /// # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
     /// mails.submit("ada@example").await?;
     /// mails.take().await?.fail(Failure::permanent("no such domain")).await?;
     /// let dead = mails.list(TaskState::Dead, None).await?;

@@ -44,6 +44,14 @@ use crate::queue::state::Queue;
 /// `atomix.task_queue(path, settings)` returns this handle. The [module](crate::queue) has the guarantees and
 /// an example.
 ///
+/// | to | call |
+/// |---|---|
+/// | add a task with options, or in a transaction | [`submit_with`](Self::submit_with), [`within`](Self::within) |
+/// | add tasks on a schedule, as with cron | [`schedule`](Self::schedule) |
+/// | see waiting or dead tasks | [`counts`](Self::counts), [`list`](Self::list) |
+/// | retry or remove a dead task | [`revive`](Self::revive), [`discard`](Self::discard) |
+/// | operate the queue | [`pause`](Self::pause), [`resume`](Self::resume), [`configure`](Self::configure) |
+///
 /// Clones are cheap and share the open queue.
 pub struct DistributedTaskQueue<T> {
     pub(super) queue: DistributedQueue<T>,

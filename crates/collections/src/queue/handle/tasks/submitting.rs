@@ -23,8 +23,7 @@ use crate::queue::state::Queue;
 ///
 /// ```
 /// use std::time::Duration;
-/// use atomix_collections::queue::TaskOptions;
-///
+/// # use atomix_collections::queue::TaskOptions;
 /// let reminder = TaskOptions::new().delay(Duration::from_secs(3_600)).key("reminder/ada");
 /// let update = TaskOptions::new().group("customer/7").header("traceparent", "00-4bf92f-00f067-01");
 /// let indexing = TaskOptions::new().key("document/7").rerun();
@@ -138,7 +137,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// let reports: DistributedTaskQueue<u32> = DistributedTaskQueue::open(&session, "/reports", QueueSettings::default()).await?;
+    /// # let reports: DistributedTaskQueue<u32> = DistributedTaskQueue::open(&session, "/reports", QueueSettings::default()).await?;
     /// let first = reports.submit_with(&7, TaskOptions::new().key("customer/7").priority(1)).await?;
     /// let second = reports.submit_with(&7, TaskOptions::new().key("customer/7")).await?;
     /// assert!(first.is_new && !second.is_new && second.id == first.id);

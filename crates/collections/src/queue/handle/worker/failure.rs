@@ -36,8 +36,7 @@ static FURTHER_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new()
 ///
 /// ```
 /// use std::time::Duration;
-/// use atomix_collections::queue::Failure;
-///
+/// # use atomix_collections::queue::Failure;
 /// fn check(status: &str) -> Result<(), Failure> {
 ///     match status.parse::<u16>()? {
 ///         200 => Ok(()),

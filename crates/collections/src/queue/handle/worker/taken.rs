@@ -68,7 +68,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
     /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
-    /// let numbers: DistributedTaskQueue<u32> = DistributedTaskQueue::open(&session, "/numbers", QueueSettings::default()).await?;
+    /// # let numbers: DistributedTaskQueue<u32> = DistributedTaskQueue::open(&session, "/numbers", QueueSettings::default()).await?;
     /// numbers.submit(&7).await?;
     /// let task = numbers.take().await?;
     /// assert_eq!((*task, task.attempt().number()), (7, 1));
