@@ -330,8 +330,9 @@ async fn serve(client: &Client, model: &Model, group: &Group) {
         assert!(now() >= earliest, "task {} runs before {earliest:?}", message.number);
         ledger.handle(&message);
         mark("group.serve");
-        let session = session.clone();
-        in_steps(process, move || is_confirmed(&*session), async move {
+        // Only the start needs a valid session. A handler that has begun may have to react to a lost grant.
+        assert!(is_confirmed(&*session), "a handler begins although its session may have expired");
+        in_steps(process, || true, async move {
             sleep(Duration::from_millis(message.number % 8 * 20)).await;
             message
         })
