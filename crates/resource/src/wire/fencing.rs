@@ -31,7 +31,7 @@ pub struct FencingToken {
 #[non_exhaustive]
 pub enum FenceRefusal {
     /// The lock has had a later holder.
-    #[error("token {token} is out of date: a later holder of the lock has token {greatest}")]
+    #[error("token {token} is out of date: a later holder or leader has token {greatest}")]
     OutOfDate {
         /// Token of the refused operation.
         token: Index,
