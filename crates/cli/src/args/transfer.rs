@@ -15,7 +15,7 @@ Examples:
   atomix export /users --from atomix.backup | atomix import - --cluster 127.0.0.1:8701
 
 The export shows one point in time. From a cluster, it needs the right `manage` at /, and disk space for a backup in TMPDIR.
-Locks and the like belong to sessions, and are left out. Exits with 1 if there is nothing at the path, or a resource
+Locks, elections, groups and the like are left out. Exits with 1 if there is nothing at the path, or a resource
 whose data only a backup can hold.")]
 pub(crate) struct Export {
     /// A resource or a folder, such as /team. / stands for all
@@ -47,7 +47,7 @@ pub(crate) struct Import {
     /// Import at this path instead of the one that was exported
     #[arg(long, value_name = "PATH", value_parser = folder)]
     pub(crate) to: Option<String>,
-    /// Print what would change, and change nothing
+    /// Print what would change, and change nothing. Needs the right `write` for a queue that does not exist yet
     #[arg(long)]
     pub(crate) dry_run: bool,
     /// Replace entries, values and settings that differ from the file
