@@ -1,8 +1,12 @@
 //! What a server tells systemd.
 
+use std::process::Stdio;
+
 use atomix_cli::cluster::free_addresses;
 use rustix::process::Signal;
+use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixDatagram;
+use tokio::process::Command;
 use tokio::time::timeout;
 
 use crate::support::run::WAIT;
@@ -37,4 +41,35 @@ async fn a_server_is_ready_only_with_its_cluster_and_tells_of_its_stop() {
     first.signal(Signal::TERM);
     while !next(&socket).await.starts_with("STOPPING=1\n") {}
     first.ended().await.check(0, &[]);
+}
+
+/// Takes a lease on a file. The kernel then blocks each opening for writing, until this program ends.
+const LEASE: &str = "
+import fcntl, os, signal, sys
+signal.signal(signal.SIGIO, signal.SIG_IGN)
+fcntl.fcntl(os.open(sys.argv[1], os.O_RDONLY), fcntl.F_SETLEASE, fcntl.F_RDLCK)
+print(flush=True)
+sys.stdin.read()
+";
+
+#[tokio::test]
+#[ignore = "needs python3"]
+async fn a_server_extends_the_start_timeout_while_its_directory_is_slow() {
+    let mut shell = Shell::new();
+    let path = shell.path("notify");
+    let socket = UnixDatagram::bind(&path).expect("a socket");
+    shell.export("NOTIFY_SOCKET", path.to_str().expect("a name"));
+    std::fs::create_dir(shell.path("data")).expect("a directory");
+    shell.write("data/lock", "");
+    let mut lease = Command::new("python3");
+    lease.args(["-c", LEASE]).arg(shell.path("data/lock")).stdin(Stdio::piped()).stdout(Stdio::piped());
+    let mut lease = lease.kill_on_drop(true).spawn().expect("Python starts");
+    lease.stdout.as_mut().expect("a pipe").read_u8().await.expect("Python has the lease");
+
+    let address = free_addresses(1).expect("a port").remove(0);
+    let _server = shell.start(&format!("serve --listen {address} --bootstrap {address} --data-dir data"));
+    let message = next(&socket).await;
+    assert!(message.starts_with("EXTEND_TIMEOUT_USEC=300000000\nSTATUS=not ready: reading"), "{message}");
+    drop(lease);
+    while !next(&socket).await.starts_with("READY=1\n") {}
 }
