@@ -16,7 +16,7 @@ pub(crate) enum Benchmark {
     Bus,
     /// A map with a million keys
     Keys,
-    /// Appends to the log, beside a raw loop of writes
+    /// Appends to the log and its recovery, beside raw writes and reads
     Log,
     /// Memory of a server during ten million writes
     Memory,

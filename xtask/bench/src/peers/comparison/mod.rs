@@ -18,6 +18,9 @@ use report::Column;
 use round::Round;
 use row::Row;
 
+/// Minimum rate of writes with TLS and rules, as a share of the plain rate.
+const MIN_SECURE_SHARE: f64 = 0.8;
+
 #[derive(clap::Args)]
 pub(crate) struct Options {
     /// Rounds, each on fresh members
@@ -135,8 +138,12 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
     println!("\n{}", report::table(&columns, options));
     println!("Median (minimum–maximum), and its ratio to the last column of Atomix.\n");
     println!("{notes}- Rounds: {}, with loads of {:?}", options.rounds, options.seconds);
-    match columns.iter().flat_map(|column| &column.samples).filter(|(_, value)| value.is_none()).count() {
-        0 => Ok(()),
-        failed => Err(format!("failed measurements: {failed}").into()),
+    let samples = columns.iter().flat_map(|column| &column.samples);
+    let failed = samples.filter(|(_, value)| value.is_none()).count();
+    ensure!(failed == 0, "failed measurements: {failed}");
+    if let Some(share) = report::secure_share(&columns) {
+        println!("- With TLS and rules, 64 outstanding writes reach {share:.2} of the plain rate");
+        ensure!(share >= MIN_SECURE_SHARE, "TLS and rules must keep {MIN_SECURE_SHARE} of the plain rate");
     }
+    Ok(())
 }

@@ -4,7 +4,7 @@ use clap::ValueEnum as _;
 
 use super::Options;
 use super::row::Row;
-use crate::measure::rounds::median;
+use crate::measure::rounds::{median, ratios};
 use crate::measure::text;
 use crate::peers::system::{Kind, System};
 
@@ -43,6 +43,12 @@ impl Column {
         }
         cell
     }
+}
+
+/// Returns the rate of writes with TLS and rules as a share of the plain rate, if both were measured.
+pub(super) fn secure_share(columns: &[Column]) -> Option<f64> {
+    let rates = |kind| Some(columns.iter().rfind(|column| column.system.kind == kind)?.values(Row::Write64));
+    Some(median(&ratios(&rates(Kind::Secure)?, &rates(Kind::Atomix)?))).filter(|share| !share.is_nan())
 }
 
 pub(super) fn table(columns: &[Column], options: &Options) -> String {

@@ -8,6 +8,8 @@
 //! A third row shows the log of a server over hours: segments of the usual length, a small snapshot for each,
 //! and compaction, which recycles the segments. No ratio is required of it.
 
+mod recovery;
+
 use std::path::Path;
 use std::time::{Duration, Instant};
 
@@ -66,7 +68,7 @@ pub(super) fn run() -> Result<bool> {
     }
     print_table(&rows);
     println!("medians of {ROUNDS} rounds [least-most]; the first two ratios must be at least {WANTED}");
-    Ok(enough)
+    Ok(recovery::run()? && enough)
 }
 
 /// Adds a row. Returns the median ratio of the two rates.

@@ -1,0 +1,95 @@
+//! Recovery of a log without a snapshot, beside a plain read of the same bytes.
+//!
+//! The two take turns, with the files in the page cache (warm) and without (cold).
+
+use std::fs::{self, File};
+use std::io::{self, BufReader, Read as _};
+use std::path::{Path, PathBuf};
+use std::time::Instant;
+
+use atomix_storage::Storage as _;
+use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
+use harness::task::Result;
+use rustix::fs::{Advice, fadvise};
+
+use super::{LogFile, ROUNDS};
+use crate::measure::rounds::{median, ratios, spread};
+
+const BATCHES: usize = 16_000;
+const ENTRIES_PER_BATCH: usize = 64;
+/// Maximum ratio of the time for recovery to that of the plain read.
+const MAX_RATIO: f64 = 3.0;
+
+/// A file of the log, and its length without the zeros at its end.
+type Segment = (PathBuf, u64);
+
+/// Measures. Returns whether recovery is fast enough.
+pub(super) fn run() -> Result<bool> {
+    let folder = tempfile::tempdir()?;
+    let data = folder.path().join("log");
+    LogFile::create(&data, FileOptions::default().segment_bytes)?.append(ENTRIES_PER_BATCH, BATCHES)?;
+    let segments = segments(&data)?;
+    let mut is_enough = true;
+    for (cache, is_cold) in [("warm", false), ("cold", true)] {
+        let prepare = || if is_cold { evict(&segments) } else { Ok(()) };
+        let mut recoveries = Vec::new();
+        let mut reads = Vec::new();
+        for _ in 0..ROUNDS {
+            prepare()?;
+            recoveries.push(milliseconds(|| recover(&data))?);
+            prepare()?;
+            reads.push(milliseconds(|| read(&segments))?);
+        }
+        let ratios = ratios(&recoveries, &reads);
+        println!("recovery, {cache}: {} ms, plain read {} ms", spread(&recoveries, 0), spread(&reads, 0));
+        println!("ratio: {}, at most {MAX_RATIO} is wanted", spread(&ratios, 2));
+        is_enough &= median(&ratios) <= MAX_RATIO;
+    }
+    Ok(is_enough)
+}
+
+fn milliseconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
+    let begin = Instant::now();
+    work()?;
+    Ok(begin.elapsed().as_secs_f64() * 1e3)
+}
+
+fn recover(data: &Path) -> Result<()> {
+    let mut storage = FileStorage::open(Box::new(FolderDisk::open(data)?), FileOptions::default())?;
+    let mut entries = 0;
+    let found = storage.recover(&mut |_| entries += 1)?;
+    ensure!(found.damage.is_empty(), "the log is corrupt: {:?}", found.damage);
+    // A new log begins with one entry.
+    ensure!(entries == 1 + BATCHES * ENTRIES_PER_BATCH, "the recovery has found {entries} entries");
+    Ok(())
+}
+
+fn read(segments: &[Segment]) -> Result<()> {
+    for (path, length) in segments {
+        let contents = File::open(path)?.take(*length);
+        io::copy(&mut BufReader::with_capacity(128 << 10, contents), &mut io::sink())?;
+    }
+    Ok(())
+}
+
+fn evict(segments: &[Segment]) -> Result<()> {
+    for (path, _) in segments {
+        let file = File::open(path)?;
+        // The page cache drops only what is on the disk.
+        file.sync_all()?;
+        fadvise(&file, 0, None, Advice::DontNeed)?;
+    }
+    Ok(())
+}
+
+fn segments(data: &Path) -> Result<Vec<Segment>> {
+    let mut segments = Vec::new();
+    for entry in fs::read_dir(data)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("log-") {
+            let last = fs::read(entry.path())?.iter().rposition(|byte| *byte != 0);
+            segments.push((entry.path(), last.map_or(0, |last| last as u64 + 1)));
+        }
+    }
+    Ok(segments)
+}
