@@ -2,6 +2,7 @@
 
 use std::pin::pin;
 
+use atomix_resource::grant::Wait;
 use atomix_resource::{Consistency, Index, Registry, ResourceError, Transaction};
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
@@ -51,6 +52,20 @@ fn the_end_of_a_task_wakes_a_worker_for_the_next_one_of_its_group() {
     assert!(poll(&mut second).is_pending());
     ready(first.done()).unwrap();
     assert_eq!(*ready(second).unwrap(), 2);
+}
+
+#[test]
+fn a_worker_that_waits_leaves_nothing_when_its_session_expires() {
+    let bytes_after = |wait| {
+        let loopback = loopback();
+        let _keeps_the_queue = numbers(&loopback, defaults());
+        let worker = numbers(&loopback, defaults());
+        ready(worker.handle().command(&Claim { wait, reader: Reader::ANY })).unwrap();
+        loopback.expire(worker.handle().session().id());
+        loopback.settle();
+        loopback.snapshot().len()
+    };
+    assert_eq!(bytes_after(Wait::Forever), bytes_after(Wait::No));
 }
 
 #[test]
@@ -126,7 +141,7 @@ fn a_worker_gets_the_headers_and_the_group_and_an_earlier_one_ignores_them() {
     let task = take(&tasks).unwrap();
     assert_eq!((task.attempt().group(), task.attempt().header("trace")), (Some("a"), Some("7")));
     ready(task.give_back()).unwrap();
-    let claim = Claim { wait: atomix_resource::grant::Wait::No, reader: Reader::ANY };
+    let claim = Claim { wait: Wait::No, reader: Reader::ANY };
     let verdict = ready(tasks.handle().command(&claim)).unwrap().1;
     let atomix_resource::grant::Verdict::Granted(Given::Item(item)) = verdict else { panic!("{verdict:?}") };
     assert_eq!(postcard::from_bytes::<Ticket>(&item.value).unwrap().id, info.id);

@@ -214,6 +214,7 @@ fn e4_events_come_once_in_order_and_none_is_missing_whatever_happens_to_links_an
     }
     scene.check();
     assert!(scene.world.clients.iter().all(|client| client.events.len() == 60));
+    assert!((0..3).any(|server| scene.world.engine(server).stats().events_resent > 0), "vacuous");
 }
 
 #[test]

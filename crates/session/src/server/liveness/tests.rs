@@ -43,6 +43,7 @@ fn s7_an_election_gives_everybody_a_full_timeout() {
     assert_eq!(run(&mut liveness, 900, 2_000), [(1_900, ONE)]);
     liveness.deposed();
     liveness.opened(at(2_000), TWO, TIMEOUT);
+    liveness.await_events(at(2_000), ONE, Some(Index(7)), Index(7));
     assert_eq!(run(&mut liveness, 2_000, 9_000), []);
 }
 

@@ -168,3 +168,30 @@ impl Snapshot {
         })
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use atomix_protocol::Index;
+
+    use super::*;
+
+    #[test]
+    fn m17_the_youngest_snapshots_end_when_changes_make_them_keep_too_much() {
+        let snapshot = |number| Snapshot {
+            session: SessionId(1),
+            id: Id { index: Index(1), number },
+            time: ClusterTime(0),
+            resources: BTreeMap::new(),
+            used: BTreeSet::new(),
+            bytes: MAX_BYTES / 2,
+            replaced_before: 0,
+        };
+        let mut snapshots = Snapshots { all: Vec::from_iter((1..=4).map(snapshot)), ..Snapshots::default() };
+        let mut left_after = |command_bytes| {
+            snapshots.follow_change(ClusterTime(0), MAX_BYTES / 2, command_bytes, &mut Garbage::default());
+            Vec::from_iter(snapshots.all.iter().map(|snapshot| snapshot.id.number))
+        };
+        assert_eq!(left_after(MAX_BYTES / 2), [1, 2, 3, 4]);
+        assert_eq!(left_after(MAX_BYTES), [1, 2]);
+    }
+}

@@ -1,6 +1,7 @@
 //! Tests the core with crafted frames, also in orders in which no correct server sends them.
 
 mod admission;
+mod failures;
 mod order;
 mod relays;
 mod time_limits;
