@@ -1,5 +1,4 @@
-//! Tests the rules of sessions: the replicated table alone, and joined with clients.
+//! Tests the rules of the replicated session table. The engine's tests join the table with clients.
 
-mod joined;
 mod support;
 mod table;

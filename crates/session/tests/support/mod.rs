@@ -1,5 +1,4 @@
-//! A state machine, a replica and a network for the tests.
+//! A state machine and a replica for the tests.
 
 pub(crate) mod ledger;
 pub(crate) mod replica;
-pub(crate) mod world;
