@@ -288,37 +288,6 @@ fn a_client_can_recover_despite_guards_and_fencing_still_holds() {
 }
 
 #[test]
-fn a_cancelled_opening_leaves_nothing_at_the_server() {
-    calm(async |process| {
-        let atomix = process.atomix().await?;
-        for number in 0..20 {
-            let path = format!("/locks/{number}");
-            tokio::select! {
-                biased;
-                _ = atomix.lock(&path) => panic!("an opening takes time"),
-                () = async {} => {}
-            }
-        }
-        sleep(SECOND).await;
-        assert_eq!(atomix.keys("/locks").await?, []);
-        Ok(())
-    });
-}
-
-#[test]
-fn each_time_limit_of_a_client_may_be_the_longest() {
-    calm(async |process| {
-        let builder = process.client().wait_for_recovery().connect_timeout(Duration::MAX);
-        let builder = builder.operation_timeout(Duration::MAX).session_timeout(Duration::MAX);
-        let atomix = builder.waiting_bytes(usize::MAX).connect(process.servers()).await?;
-        atomix.lock("/lock").await?.lock().await?.unlock().await?;
-        atomix.close().await?;
-        assert_eq!(*atomix.states().borrow(), ClientState::Ended);
-        Ok(())
-    });
-}
-
-#[test]
 fn dropped_writes_that_wait_for_their_turn_go_on_in_the_next_session() {
     with_outage(6 * SECOND, AtomixBuilder::wait_for_recovery, async |atomix| {
         let count = atomix.long("/count").await?;

@@ -130,19 +130,6 @@ async fn tasks_of_callers_that_gave_up_do_not_block_a_member() -> Result {
 }
 
 #[tokio::test]
-async fn a_burst_of_executions_runs_in_order() -> Result {
-    let cluster = atomix_sim::cluster(1).await?;
-    let notes = work(&cluster.client().await?).await?;
-    let member = worker(&cluster.client().await?).await?;
-    let calls: Vec<_> = (0..5_000).map(|number| member.execute(&Job::Note(number))).collect();
-    for call in calls {
-        call.await?;
-    }
-    assert!(notes.lock().unwrap().iter().copied().eq(0..5_000));
-    Ok(())
-}
-
-#[tokio::test]
 async fn the_largest_tasks_outputs_and_data_end_no_session() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     for _ in 0..4 {

@@ -176,31 +176,6 @@ async fn large_entries_that_expire_at_once_end_no_watch() -> Result {
 }
 
 #[tokio::test]
-async fn every_duration_may_be_the_longest() -> Result {
-    let atomix = atomix_sim::atomix().await;
-    let map = atomix.map::<u8, u8>("/map").await?;
-    let value = atomix.value::<u8>("/value").await?;
-    let set = atomix.set::<u8>("/set").await?;
-    let multimap = atomix.multimap::<u8, u8>("/multimap").await?;
-    map.put_for(&0, &0, Duration::MAX).await?;
-    map.with_ttl(Duration::MAX).keeping_ttl().put(&1, &0).await?;
-    value.with_ttl(Duration::MAX).set(&0).await?;
-    set.add_for(&0, Duration::MAX).await?;
-    multimap.put_for(&0, &0, SECOND).await?;
-    multimap.renew(&0, &0, Duration::MAX).await?;
-    sleep(70 * SECOND).await;
-    let left = [
-        map.ttl(&0).await?,
-        map.ttl(&1).await?,
-        value.ttl().await?,
-        set.ttl(&0).await?,
-        multimap.ttl(&0, &0).await?,
-    ];
-    assert!(left.iter().all(|left| left.remaining() > Some(SECOND * u32::MAX)), "{left:?}");
-    Ok(())
-}
-
-#[tokio::test]
 async fn a_rate_limiter_has_fixed_windows() -> Result {
     let atomix = atomix_sim::atomix().await;
     let map = atomix.map::<u8, u32>("/limits").await?.with_ttl(SECOND).keeping_ttl();

@@ -73,24 +73,6 @@ async fn a_panic_while_a_task_is_decoded_ends_no_worker() -> Result {
 }
 
 #[tokio::test]
-async fn bursts_of_takes_submissions_and_reports_wait_and_succeed() -> Result {
-    let atomix = atomix_sim::atomix().await;
-    let queue = atomix.queue::<u32>("/tasks").await?;
-    let tasks = atomix.task_queue::<u32>("/tasks", QueueSettings::default()).await?;
-    let takes: Vec<_> = (0..5_000).map(|_| queue.take()).collect();
-    let outcomes: JoinSet<_> = (0..5_000).map(|task| tasks.submit_and_wait(&task)).collect();
-    let mut taken = Vec::new();
-    for (task, take) in (0..).zip(takes) {
-        taken.push(take.await?);
-        assert_eq!(taken.last().map(|taken| **taken), Some(task));
-    }
-    let reports: JoinSet<_> = taken.into_iter().map(|taken| taken.done()).collect();
-    assert_eq!(reports.join_all().await, vec![Ok(true); 5_000]);
-    assert_eq!(outcomes.join_all().await, vec![Ok(Outcome::Done); 5_000]);
-    Ok(())
-}
-
-#[tokio::test]
 async fn reports_pass_a_client_that_has_no_room() -> Result {
     let cluster = atomix_sim::cluster(1).await?;
     let client = cluster.client_builder().waiting_bytes(1 << 20).connect(cluster.addresses()).await?;

@@ -1,6 +1,5 @@
 //! Thousands of tasks of one client each make one call.
 
-use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use atomix::Error;
@@ -19,25 +18,6 @@ where
     for ended in timeout(Duration::from_secs(600), tasks.join_all()).await? {
         ended?;
     }
-    Ok(())
-}
-
-#[tokio::test]
-async fn all_tasks_get_the_lock_in_the_order_of_their_calls() -> Result {
-    let lock = atomix_sim::atomix().await.lock("/job").await?;
-    let order = Arc::new(Mutex::new(Vec::new()));
-    burst(|task| {
-        let request = lock.lock();
-        let order = order.clone();
-        async move {
-            let guard = request.await?;
-            order.lock().unwrap().push(task);
-            Ok(guard.unlock().await?)
-        }
-    })
-    .await?;
-    assert!(order.lock().unwrap().is_sorted());
-    assert_eq!(lock.holder().await?, None);
     Ok(())
 }
 

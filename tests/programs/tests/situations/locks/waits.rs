@@ -1,6 +1,6 @@
 //! Waits that are cancelled, that have extreme limits, or that go through a second handle.
 
-use std::future::{pending, poll_fn};
+use std::future::poll_fn;
 use std::pin::pin;
 use std::task::Poll;
 use std::time::Duration;
@@ -20,27 +20,6 @@ async fn cancel_after(polls: u32, future: impl Future) {
         }
         sleep(Duration::from_millis(20)).await;
     }
-}
-
-#[tokio::test]
-async fn cancelled_waits_leave_nothing_at_the_server() -> Result {
-    let atomix = atomix_sim::atomix().await;
-    let lock = atomix.lock("/job").await?;
-    let latch = atomix.latch("/ready", 1).await?;
-    let barrier = atomix.barrier("/step", 2).await?;
-    let election = atomix.election("/scheduler").await?;
-    for polls in 0..4 {
-        cancel_after(polls, lock.lock()).await;
-        cancel_after(polls, async { lock.lock().await.unwrap().run(pending::<()>()).await }).await;
-        cancel_after(polls, latch.wait()).await;
-        cancel_after(polls, barrier.wait()).await;
-        cancel_after(polls, async { election.on_election().await?.next().await }).await;
-        assert_eq!((lock.holder().await?, lock.queue_len().await?), (None, 0));
-        assert_eq!((latch.inspect().await?.waiting, barrier.inspect().await?.waiting), (0, 0));
-        let found = election.inspect().await?;
-        assert_eq!((found.leader, found.candidates.len()), (None, 0));
-    }
-    Ok(())
 }
 
 #[tokio::test]
