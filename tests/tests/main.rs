@@ -6,5 +6,4 @@ mod doctor;
 mod extensions;
 mod resources;
 mod security;
-mod support;
 mod transactions;

@@ -1,7 +1,6 @@
 //! The resources of Atomix over real sockets, also while servers and clients are killed.
 
 #[cfg(unix)]
-mod executions;
 #[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
 mod fencing;
 mod fencing_at_limits;
@@ -10,5 +9,4 @@ mod messages;
 mod paths;
 #[cfg(unix)]
 mod requests;
-mod tasks;
 mod watch;

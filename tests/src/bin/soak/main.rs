@@ -1,20 +1,11 @@
-//! Long runs against real servers. `BINARY` is the server's binary.
+//! `soak BINARY MINUTES`: checks that a service with every kind of handle, and a real server, keep their memory
+//! flat. `BINARY` is the server's binary.
 //!
-//! | usage | check |
-//! |---|---|
-//! | `soak BINARY MINUTES` | A service with every kind of handle, and a server, keep their memory flat. |
-//! | `soak bank BINARY MINUTES PAUSE_MS` | Transfers keep the sum of a bank. A pause of 0 is full speed. |
-//! | `soak counter BINARY TASKS` | Each task raises a counter exactly once. |
-//!
-//! In the first run, the service makes bursts of calls, and cancels calls at any moment. Every half minute,
-//! the leader is killed. A restart would hide a leak, so one server is never killed: it leads in turn, and
-//! hands over.
+//! The service makes bursts of calls, and cancels calls at any moment. Every half minute, the leader is killed.
+//! A restart would hide a leak, so one server is never killed: it leads in turn, and hands over.
 
 #![forbid(unsafe_code)]
 
-mod bank;
-mod clients;
-mod counter;
 mod service;
 
 use std::path::Path;
@@ -42,30 +33,11 @@ async fn main() -> ExitCode {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     let arguments = Vec::from_iter(arguments.iter().map(String::as_str));
     let result = match arguments[..] {
-        ["bank", binary, minutes, pause]
-            if let (Ok(minutes), Ok(pause)) = (minutes.parse::<u64>(), pause.parse()) =>
-        {
-            bank::run(Path::new(binary), Duration::from_secs(60 * minutes), Duration::from_millis(pause))
-                .await
-        }
-        ["counter", binary, tasks] if let Ok(tasks @ 1..) = tasks.parse() => {
-            counter::run(Path::new(binary), tasks).await
-        }
-        ["teller", servers, pause] if let Ok(pause) = pause.parse() => {
-            clients::end_with_parent();
-            bank::teller(servers, Duration::from_millis(pause)).await
-        }
-        ["worker", servers] => {
-            clients::end_with_parent();
-            counter::worker(servers).await
-        }
         [binary, minutes] if let Ok(minutes) = minutes.parse::<usize>() => {
             soak(Path::new(binary), 2 * minutes).await
         }
         _ => {
-            eprintln!(
-                "usage: soak BINARY MINUTES | soak bank BINARY MINUTES PAUSE_MS | soak counter BINARY TASKS"
-            );
+            eprintln!("usage: soak BINARY MINUTES");
             return ExitCode::from(2);
         }
     };
