@@ -1,5 +1,5 @@
 //! A client's connection and its close leave no session behind, at whichever await point they are dropped.
-//! The contract suite checks the same for all methods of handles.
+//! The contract suite drops the methods of handles in the same way.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,6 +1,5 @@
 //! The resources of Atomix over real sockets, also while servers and clients are killed.
 
-#[cfg(unix)]
 #[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
 mod fencing;
 mod fencing_at_limits;

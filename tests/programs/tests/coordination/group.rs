@@ -357,6 +357,7 @@ async fn ask(client: &Client, model: &Model, group: &Group) -> Result {
     let mut outcome = Ok(());
     for (number, call) in calls {
         if let Some(output) = client.impatiently(call).await {
+            assert!(!matches!(output, Err(GroupError::NoOutput(_))), "task {number} has lost its output");
             outcome = outcome.and(model.ledger.answered(number, output).inspect(|()| mark("member.execute")));
         }
     }

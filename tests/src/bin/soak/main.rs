@@ -1,8 +1,8 @@
-//! `soak BINARY MINUTES`: checks that a service with every kind of handle, and a real server, keep their memory
-//! flat. `BINARY` is the server's binary.
+//! `soak BINARY MINUTES`: checks that a service with every kind of handle, and a real server, keep their
+//! memory flat. `BINARY` is the server's binary.
 //!
-//! The service makes bursts of calls, and cancels calls at any moment. Every half minute, the leader is killed.
-//! A restart would hide a leak, so one server is never killed: it leads in turn, and hands over.
+//! The service makes bursts of calls, and cancels calls at any moment. Every half minute, the leader is
+//! killed. A restart would hide a leak, so one server is never killed: it leads in turn, and hands over.
 
 #![forbid(unsafe_code)]
 

@@ -122,7 +122,9 @@ pub(super) fn semaphore() -> Table {
 
 pub(super) fn barrier() -> Table {
     let table = TableOf::new(async |x| x.atomix.barrier(&x.path, 2).await)
-        .claims(async |barrier, _| Ok(barrier.inspect().await?.waiting.into()))
+        .claims(async |barrier, x| {
+            Ok((barrier.inspect().await?.waiting + lonely(x).await?.inspect().await?.waiting).into())
+        })
         .order(async |barrier, _| {
             burst(&**barrier, async |barrier: &DistributedBarrier, n| Ok(barrier.wait().await.map(|_| n)?))
                 .await

@@ -49,7 +49,7 @@ pub(super) fn map() -> Table {
             writes fenced: { let guard = x.guard().await?; map.fenced(&guard).put(&x.key(), &x.value()).await? };
             calls renew: map.renew(&x.key(), x.time()).await?;
             calls persist: map.persist(&x.key()).await?;
-            calls ttl: { map.renew(&x.key(), x.time()).await?; assert!(lasts(map.ttl(&x.key()).await?)) };
+            calls ttl: { map.renew(&x.key(), x.time()).await?; assert!(lasts(map.ttl(&x.key()).await?, x.time())) };
             calls get: map.get(&x.key()).await?;
             calls get_or_default: map.get_or_default(&x.key(), Item::default()).await?;
             calls get_versioned: map.get_versioned(&x.key()).await?;

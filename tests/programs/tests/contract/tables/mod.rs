@@ -72,7 +72,7 @@ pub(crate) fn register(registry: Registry) -> Registry {
     registry.with::<own::Shelf>()
 }
 
-/// Returns whether an entry is there, and will stay for a while.
-fn lasts(ttl: Ttl) -> bool {
-    ttl != Ttl::Absent && ttl.remaining().is_none_or(|remaining| remaining > Duration::from_secs(60))
+/// Returns whether an entry has most of this time left. Of a longer time than a century, a century is enough.
+fn lasts(ttl: Ttl, time: Duration) -> bool {
+    ttl.remaining().is_some_and(|remaining| remaining > (time / 2).min(Duration::from_secs(u32::MAX.into())))
 }

@@ -26,14 +26,20 @@ pub(super) fn queue() -> Table {
         })
         .order(async |queue, _| {
             queue.clear().await?;
-            burst(&**queue, async |queue: &Queue, n| Ok(queue.push(&n.into()).await?)).await?;
-            burst(&**queue, async |queue: &Queue, _| {
-                let item = queue.take().await?;
-                let number = item.number();
-                item.done().await?;
-                Ok(number)
-            })
-            .await
+            let push_all = || burst(&**queue, async |queue: &Queue, n| Ok(queue.push(&n.into()).await?));
+            let take_all = || {
+                burst(&**queue, async |queue: &Queue, _| {
+                    let item = queue.take().await?;
+                    let number = item.number();
+                    assert!(item.done().await?, "the item was lost");
+                    Ok(number)
+                })
+            };
+            // The takes wait for their items at first, and then find a backlog.
+            let (awaited, _) = tokio::try_join!(biased; take_all(), push_all())?;
+            push_all().await?;
+            assert!(take_all().await? == awaited, "takes that wait get their items in another order");
+            Ok(awaited)
         });
     rows!(table, |queue, x| {
         DistributedQueue {

@@ -33,7 +33,7 @@ pub(super) fn set() -> Table {
             writes fenced: { let guard = x.guard().await?; set.fenced(&guard).add(&x.new_key()).await? };
             calls renew: set.renew(&x.key(), x.time()).await?;
             calls persist: set.persist(&x.key()).await?;
-            calls ttl: { set.add_for(&x.key(), x.time()).await?; assert!(lasts(set.ttl(&x.key()).await?)) };
+            calls ttl: { set.add_for(&x.key(), x.time()).await?; assert!(lasts(set.ttl(&x.key()).await?, x.time())) };
             calls contains: set.contains(&x.key()).await?;
             calls len: set.len().await?;
             calls is_empty: set.is_empty().await?;
@@ -82,7 +82,7 @@ pub(super) fn multimap() -> Table {
             writes fenced: { let guard = x.guard().await?; map.fenced(&guard).put(&x.key(), &x.value()).await? };
             calls renew: map.renew(&x.key(), &x.old(), x.time()).await?;
             calls persist: map.persist(&x.key(), &x.old()).await?;
-            calls ttl: { map.renew(&x.key(), &x.old(), x.time()).await?; assert!(lasts(map.ttl(&x.key(), &x.old()).await?)) };
+            calls ttl: { map.renew(&x.key(), &x.old(), x.time()).await?; assert!(lasts(map.ttl(&x.key(), &x.old()).await?, x.time())) };
             calls get: map.get(&x.key()).await?;
             calls contains: map.contains(&x.key(), &x.old()).await?;
             calls contains_key: map.contains_key(&x.key()).await?;

@@ -37,7 +37,7 @@ pub(super) fn value() -> Table {
             writes fenced: { let guard = x.guard().await?; value.fenced(&guard).set(&x.value()).await? };
             calls renew: value.renew(x.time()).await?;
             calls persist: value.persist().await?;
-            calls ttl: { value.renew(x.time()).await?; assert!(lasts(value.ttl().await?)) };
+            calls ttl: { value.renew(x.time()).await?; assert!(lasts(value.ttl().await?, x.time())) };
             calls get_versioned: value.get_versioned().await?;
             calls get: value.get().await?;
             calls with_consistency: value.with_consistency(Consistency::Sequential).get().await?;
