@@ -10,7 +10,9 @@
 
 mod recovery;
 
-use std::path::Path;
+use std::fs::{self, File};
+use std::io::{self, Read as _, Seek as _, SeekFrom};
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use atomix_protocol::peer::SnapshotMeta;
@@ -20,6 +22,7 @@ use atomix_protocol::{
 use atomix_storage::Storage;
 use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
 use bytes::Bytes;
+use harness::server::used;
 use harness::task::Result;
 
 use super::table::{Row, print_table};
@@ -78,7 +81,9 @@ fn measure(Case { entries, batches, rolls }: Case, rows: &mut Vec<Row>) -> Resul
     let in_all = WARM_UP + ROUNDS * batches;
     let length = (2 * in_all * (entries * RECORD_BYTES + BATCH_BYTES)).next_multiple_of(PIECE) as u64;
     let segment = if rolls { FileOptions::default().segment_bytes } else { length };
-    let mut log = LogFile::create(&folder.path().join("log"), segment)?;
+    let data = folder.path().join("log");
+    let mut log = LogFile::create(&data, segment)?;
+    write_zeros(&data)?;
     let before = counter("/proc/thread-self/io", "wchar")?;
     log.append(entries, WARM_UP)?;
     let bytes = (counter("/proc/thread-self/io", "wchar")? - before) as usize / WARM_UP;
@@ -110,6 +115,33 @@ fn measure(Case { entries, batches, rolls }: Case, rows: &mut Vec<Row>) -> Resul
         ("ratio", spread(&ratios(&of_log, &of_raw), 2)),
     ]);
     Ok(median(&ratios(&of_log, &of_raw)))
+}
+
+/// A file of the log, and its length without the zeros at its end.
+type Segment = (PathBuf, u64);
+
+fn segments(data: &Path) -> Result<Vec<Segment>> {
+    let mut segments = Vec::new();
+    for entry in fs::read_dir(data)? {
+        let entry = entry?;
+        if entry.file_name().to_string_lossy().starts_with("log-") {
+            segments.push((entry.path(), used(&fs::read(entry.path())?) as u64));
+        }
+    }
+    Ok(segments)
+}
+
+/// Writes the unused part of each segment, as in a reused file. The log only reserves the space of a large new
+/// segment, and a sync in reserved space must also change the file system's records.
+fn write_zeros(data: &Path) -> Result<()> {
+    for (path, used) in segments(data)? {
+        let mut file = File::options().write(true).open(path)?;
+        let unused = file.metadata()?.len() - used;
+        file.seek(SeekFrom::Start(used))?;
+        io::copy(&mut io::repeat(0).take(unused), &mut file)?;
+        file.sync_all()?;
+    }
+    Ok(())
 }
 
 /// A log, and its last index.

@@ -2,9 +2,9 @@
 //!
 //! The two take turns, with the files in the page cache (warm) and without (cold).
 
-use std::fs::{self, File};
+use std::fs::File;
 use std::io::{self, BufReader, Read as _};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Instant;
 
 use atomix_storage::Storage as _;
@@ -12,16 +12,14 @@ use atomix_storage_file::{FileOptions, FileStorage, FolderDisk};
 use harness::task::Result;
 use rustix::fs::{Advice, fadvise};
 
-use super::{LogFile, ROUNDS};
+use super::{LogFile, ROUNDS, Segment, segments};
+use crate::measure::machine::counter;
 use crate::measure::rounds::{median, ratios, spread};
 
 const BATCHES: usize = 16_000;
 const ENTRIES_PER_BATCH: usize = 64;
 /// Maximum ratio of the time for recovery to that of the plain read.
 const MAX_RATIO: f64 = 3.0;
-
-/// A file of the log, and its length without the zeros at its end.
-type Segment = (PathBuf, u64);
 
 /// Measures. Returns whether recovery is fast enough.
 pub(super) fn run() -> Result<bool> {
@@ -34,12 +32,18 @@ pub(super) fn run() -> Result<bool> {
         let prepare = || if is_cold { evict(&segments) } else { Ok(()) };
         let mut recoveries = Vec::new();
         let mut reads = Vec::new();
+        let from_disk = || counter("/proc/self/io", "read_bytes");
+        let before = from_disk()?;
         for _ in 0..ROUNDS {
             prepare()?;
             recoveries.push(milliseconds(|| recover(&data))?);
             prepare()?;
             reads.push(milliseconds(|| read(&segments))?);
         }
+        ensure!(
+            !is_cold || from_disk()? > before,
+            "the files are in memory; set TMPDIR to a folder on a disk"
+        );
         let ratios = ratios(&recoveries, &reads);
         println!("recovery, {cache}: {} ms, plain read {} ms", spread(&recoveries, 0), spread(&reads, 0));
         println!("ratio: {}, at most {MAX_RATIO} is wanted", spread(&ratios, 2));
@@ -80,16 +84,4 @@ fn evict(segments: &[Segment]) -> Result<()> {
         fadvise(&file, 0, None, Advice::DontNeed)?;
     }
     Ok(())
-}
-
-fn segments(data: &Path) -> Result<Vec<Segment>> {
-    let mut segments = Vec::new();
-    for entry in fs::read_dir(data)? {
-        let entry = entry?;
-        if entry.file_name().to_string_lossy().starts_with("log-") {
-            let last = fs::read(entry.path())?.iter().rposition(|byte| *byte != 0);
-            segments.push((entry.path(), last.map_or(0, |last| last as u64 + 1)));
-        }
-    }
-    Ok(segments)
 }
