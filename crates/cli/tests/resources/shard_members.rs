@@ -132,7 +132,8 @@ async fn a_thousand_shards_never_have_two_owners() {
         let before = std::mem::replace(&mut owners, at_rest(&shards, &names[..=earlier]).await);
         let moved = before.iter().zip(&owners).filter(|(before, now)| before != now).count();
         println!("the join of {name} has moved {moved} shards");
-        assert!(moved <= SHARDS as usize / (earlier + 1));
+        // The joiner's rank can give it one of the larger shares.
+        assert!(moved <= (SHARDS as usize).div_ceil(earlier + 1));
     }
 
     members["a"].signal(Signal::KILL);

@@ -300,16 +300,27 @@ impl Model {
         }
     }
 
-    /// Returns the most shards that an even spread can leave where they were, by trying all such spreads.
-    fn most_kept(&self, before: &BTreeMap<ShardId, &str>) -> usize {
-        let names = NAMES.into_iter().filter(|name| self.active(name).is_some());
-        let had = Vec::from_iter(names.map(|name| before.values().filter(|owner| **owner == name).count()));
+    fn active_names(&self) -> Vec<&'static str> {
+        NAMES.into_iter().filter(|name| self.active(name).is_some()).collect()
+    }
+
+    /// Returns the most shards that an even spread can leave where they were, by trying all such spreads. With a
+    /// `favoured` member, only the spreads count that give it a larger share.
+    fn most_kept(&self, before: &BTreeMap<ShardId, &str>, favoured: Option<&str>) -> usize {
+        let names = self.active_names();
+        let had = Vec::from_iter(names.iter().map(|name| shards_of(before, name)));
         let Some(share) = (self.count as usize).checked_div(had.len()) else { return 0 };
+        let favoured = names.iter().position(|name| Some(*name) == favoured);
         let larger = (0usize..1 << had.len()).filter(|set| set.count_ones() == self.count % had.len() as u32);
+        let larger = larger.filter(|set| favoured.is_none_or(|at| set >> at & 1 == 1));
         let kept =
             |set: usize| had.iter().enumerate().map(|(at, had)| (share + (set >> at & 1)).min(*had)).sum();
         larger.map(kept).max().unwrap()
     }
+}
+
+fn shards_of(owners: &BTreeMap<ShardId, &str>, name: &str) -> usize {
+    owners.values().filter(|owner| **owner == name).count()
 }
 
 fn shard_count(step: &Step) -> u32 {
@@ -339,11 +350,18 @@ fn l21_each_change_moves_the_fewest_shards() {
         for step in steps {
             let before = model.settle();
             let was_complete = model.absent.is_empty();
+            let members_before = model.active_names();
             model.take(step);
             let after = model.settle();
             if was_complete && model.absent.is_empty() && step.name != "SetLayout" {
                 let kept = before.iter().filter(|(shard, name)| after.get(shard) == Some(name)).count();
-                assert_eq!(kept, model.most_kept(&before));
+                // A joiner with terms can win a larger share by its rank, which costs one more move.
+                let members = model.active_names();
+                let winner = members.iter().copied().find(|name| {
+                    let is_ranked_joiner = step.name == "JoinWith" && !members_before.contains(name);
+                    is_ranked_joiner && shards_of(&after, name) > model.count as usize / members.len()
+                });
+                assert_eq!(kept, model.most_kept(&before, winner));
             }
         }
     });
