@@ -19,6 +19,9 @@ pub const PROGRAMS: [&str; 3] = ["alice", "bob", "carol"];
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
 /// Duration of a step in [`in_steps`].
 const STEP: Duration = Duration::from_millis(250);
+/// Real time after which a run counts as stuck. The search for a linearizable order is one step of a scenario, and
+/// on a busy machine it can outlast the default.
+const STALL_TIMEOUT: Duration = Duration::from_secs(180);
 
 /// Runs a scenario for the seeds below `seeds`, or for a few of them at the small [size](test_sizes).
 ///
@@ -39,7 +42,7 @@ pub fn simulate_variants(
 ) {
     let count = variants.max(test_sizes::count(seeds as usize) as u64);
     // With the first seeds, all tests would draw the same deployment.
-    let simulation = Simulation::seeds(seeds - count..seeds);
+    let simulation = Simulation::seeds(seeds - count..seeds).patience(STALL_TIMEOUT);
     let reached: BTreeSet<String> = if test_sizes::is_full() || has_chosen_seeds() {
         let summary = simulation.check(scenario);
         println!("{summary}");

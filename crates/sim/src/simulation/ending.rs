@@ -147,7 +147,8 @@ fn stall(state: &State, stall_timeout: Duration) -> String {
     };
     format!(
         "{who} {STALL} for {stall_timeout:?} of real time. Simulated time passes only while all tasks wait: await a timer or a channel \
-         instead of polling or blocking, also in `spawn_blocking`"
+         instead of polling or blocking, also in `spawn_blocking`. If the code only computes for that long, raise \
+         `Simulation::patience`"
     )
 }
 
