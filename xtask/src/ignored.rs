@@ -43,7 +43,8 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
         selection.push("--profile=campaign".into());
     }
     let test = |options: &str| {
-        let mut command = cargo(&["test", "--locked"]);
+        // Otherwise one failure would hide the tests of all later crates.
+        let mut command = cargo(&["test", "--locked", "--no-fail-fast"]);
         command.args(&selection).arg("--").args(words(options));
         if arguments.long {
             command.envs(crate::product::FULL_SIZE);
