@@ -16,7 +16,9 @@ use crate::wire::messages::Header;
 
 /// Time between two checks of a call that lasts.
 const CHECK: Duration = Duration::from_millis(500);
-/// Time without a leader that ends such a call, if it needs one. It is about three election timeouts.
+/// Time without a leader after which the gateway ends and refuses the calls that need one. It is about three
+/// election timeouts. New calls get that time too, because the clients of a dead leader arrive during the election,
+/// and etcd's Go client ends its watches for good if a server refuses them.
 const LEADERLESS: Duration = Duration::from_millis(1_500);
 
 /// What a handler works with. Clones are the same call.
@@ -42,7 +44,7 @@ impl Deref for Call {
 
 impl Call {
     pub(super) fn begin(shared: Arc<Shared>, caller: Arc<Caller>, needs_leader: bool) -> Result<Call> {
-        if needs_leader && shared.cluster.leaderless_for().is_some() {
+        if needs_leader && is_cut_off(&shared) {
             return Err(refusals::no_leader());
         }
         let permit = shared.calls.clone().try_acquire_owned().map_err(|_| refusals::too_many_requests())?;
@@ -61,9 +63,7 @@ impl Call {
         let checks = async {
             loop {
                 sleep(CHECK).await;
-                if self.needs_leader
-                    && self.shared.cluster.leaderless_for().is_some_and(|time| time >= LEADERLESS)
-                {
+                if self.needs_leader && is_cut_off(&self.shared) {
                     return refusals::no_leader();
                 }
                 if let Some(denial) = self.caller.admit().await.err().filter(refusals::is_denial) {
@@ -76,6 +76,11 @@ impl Call {
             reason = checks => reason,
         }
     }
+}
+
+/// Returns whether the server has lacked a leader for longer than an election takes.
+fn is_cut_off(shared: &Shared) -> bool {
+    shared.cluster.leaderless_for().is_some_and(|time| time >= LEADERLESS)
 }
 
 /// Runs long work on a thread of its own, so that other calls go on.

@@ -30,6 +30,31 @@ async fn a_server_that_is_cut_off_answers_only_serializable_reads() {
     assert_eq!(demanding.all(true).await.unwrap_err().message(), "etcdserver: no leader");
 }
 
+/// A client whose server has died as leader connects to another one during the election. etcd's Go client ends
+/// its watches for good if that server refuses it.
+#[tokio::test]
+async fn a_watch_that_needs_a_leader_can_begin_during_an_election() {
+    // A stall of the machine can outlast the gateway's patience, so the test has several attempts.
+    for _ in 0..3 {
+        let (mut cluster, doors) = start::<3>().await;
+        let follower = (cluster.leader().await.unwrap() + 1) % 3;
+        let etcd = &doors[follower].etcd;
+        etcd.put("a", "old").await;
+        etcd.all(true).await.unwrap();
+
+        cluster.isolate(follower).unwrap();
+        let mut statuses = cluster.replica(follower).unwrap().statuses();
+        statuses.wait_for(|status| status.leader.is_none()).await.unwrap();
+        // This call gives the gateway the time to see that status too.
+        etcd.all(true).await.unwrap();
+        let demanding = Etcd(etcd.0.clone().with("hasleader", "true".parse().unwrap()));
+        if demanding.watch(0).await.is_ok() {
+            return;
+        }
+    }
+    panic!("a server refuses a watch as soon as it knows no leader");
+}
+
 // Rule: K5
 #[tokio::test]
 async fn a_lock_passes_on_in_order_and_skips_a_caller_that_has_left() {
