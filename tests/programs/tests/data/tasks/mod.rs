@@ -46,7 +46,7 @@ const LOOK: Duration = Duration::from_millis(500);
 
 #[test]
 fn each_task_has_one_owner_and_one_end() {
-    check_variants(MARKS, 20, 4, |world| {
+    check_variants(MARKS, 40, 4, |world| {
         world.tolerate_panics(handler::PANIC);
         let ledger = Rc::new(Ledger::default());
         let ticks = Rc::new(Ticks::new());
