@@ -196,6 +196,10 @@ impl Test {
 /// the test, whatever has failed. The place is empty if the failure is no panic.
 fn simulated_failure(report: &str) -> Option<(&str, &str)> {
     let (timeline, _) = report.split_once("\nreplay: ")?;
+    // The report of a random history also ends with its replay, but its first panic is the failure itself.
+    if timeline.contains("\nhistory: ") {
+        return None;
+    }
     let failure = timeline.rsplit_once(" FAILED ").map_or("", |(_, failure)| failure);
     let with_place = failure.strip_suffix(')').and_then(|failure| failure.rsplit_once(" ("));
     Some(with_place.map_or(("", failure), |(message, place)| (place, message)))
@@ -276,6 +280,14 @@ mod tests {
         assert!(test.expects("crates/raft/tests/a.rs:1:1:\ndurability: no quorum\n"));
         assert!(!test.expects("crates/raft/src/a.rs:1:1:\ndurability: no quorum\n"));
         assert!(!test.expects("crates/raft/tests/a.rs:1:1:\nno leader\n\nfailures:\n    durability\n"));
+    }
+
+    #[test]
+    fn the_failure_of_a_random_history_counts() {
+        let test = Test::parse("coordination lib model", Some("is lost")).expect("a test");
+        let report = "\na write is lost\nhistory: Limits[] [Put[]]\nreplay: ATOMIX_SEEDS=0..=0\n";
+        assert!(test.expects(&format!("crates/coordination/src/tests.rs:1:1:{report}")));
+        assert!(!test.expects(&format!("crates/coordination/src/state.rs:1:1:{report}")));
     }
 
     #[test]
