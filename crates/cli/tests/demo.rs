@@ -2,19 +2,24 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 use atomix_cli::cluster::until;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
-use crate::support::run::{WAIT, command, ended};
+use crate::support::run::{WAIT, command, ended, ended_within};
+
+/// Longer than the demo's own timeout of 300 s, so a demo that hangs prints its steps and the servers' logs.
+/// On a busy machine, a demo that passes takes over a minute.
+const WHOLE_DEMO: Duration = Duration::from_secs(330);
 
 #[tokio::test]
 async fn the_demo_passes_and_leaves_nothing() {
     let place = tempfile::tempdir().expect("a directory");
-    let mut command = command(&["demo"]);
-    let ended = ended(command.env("TMPDIR", place.path()).spawn().expect("the binary starts")).await;
+    let child = command(&["demo"]).env("TMPDIR", place.path()).spawn().expect("the binary starts");
+    let ended = ended_within(WHOLE_DEMO, child).await;
     ended.check(0, &[]);
     assert!(ended.out.contains("every check held"), "{}", ended.out);
     assert_eq!(ended.out.matches("no command was done twice").count(), 1, "{}", ended.out);

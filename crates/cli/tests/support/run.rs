@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::process::{Child, Command};
 
-/// Longest run of anything.
+/// Longest wait for a command or an event.
 pub(crate) const WAIT: Duration = Duration::from_secs(60);
 
 /// The binary under test.
@@ -38,8 +38,13 @@ pub(crate) fn program(program: &Path, arguments: &[&str]) -> Command {
 
 /// Waits for a child, and takes what it said.
 pub(crate) async fn ended(child: Child) -> Output {
+    ended_within(WAIT, child).await
+}
+
+/// The same for a child that may need more than [`WAIT`].
+pub(crate) async fn ended_within(timeout: Duration, child: Child) -> Output {
     let output =
-        tokio::time::timeout(WAIT, child.wait_with_output()).await.expect("in time").expect("output");
+        tokio::time::timeout(timeout, child.wait_with_output()).await.expect("in time").expect("output");
     Output {
         code: output.status.code(),
         out: String::from_utf8_lossy(&output.stdout).into_owned(),
