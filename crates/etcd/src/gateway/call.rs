@@ -16,10 +16,6 @@ use crate::wire::messages::Header;
 
 /// Time between two checks of a call that lasts.
 const CHECK: Duration = Duration::from_millis(500);
-/// Time without a leader after which the gateway ends and refuses the calls that need one. It is about three
-/// election timeouts. New calls get that time too, because the clients of a dead leader arrive during the election,
-/// and etcd's Go client ends its watches for good if a server refuses them.
-const LEADERLESS: Duration = Duration::from_millis(1_500);
 
 /// What a handler works with. Clones are the same call.
 #[derive(Clone)]
@@ -44,9 +40,6 @@ impl Deref for Call {
 
 impl Call {
     pub(super) fn begin(shared: Arc<Shared>, caller: Arc<Caller>, needs_leader: bool) -> Result<Call> {
-        if needs_leader && is_cut_off(&shared) {
-            return Err(refusals::no_leader());
-        }
         let permit = shared.calls.clone().try_acquire_owned().map_err(|_| refusals::too_many_requests())?;
         let reply_writer = ReplyWriter::new(shared.reply_budget.clone());
         Ok(Call(Arc::new(Parts { shared, caller, reply_writer, needs_leader, _permit: permit })))
@@ -63,7 +56,7 @@ impl Call {
         let checks = async {
             loop {
                 sleep(CHECK).await;
-                if self.needs_leader && is_cut_off(&self.shared) {
+                if self.needs_leader && self.shared.cluster.is_cut_off() {
                     return refusals::no_leader();
                 }
                 if let Some(denial) = self.caller.admit().await.err().filter(refusals::is_denial) {
@@ -76,11 +69,6 @@ impl Call {
             reason = checks => reason,
         }
     }
-}
-
-/// Returns whether the server has lacked a leader for longer than an election takes.
-fn is_cut_off(shared: &Shared) -> bool {
-    shared.cluster.leaderless_for().is_some_and(|time| time >= LEADERLESS)
 }
 
 /// Runs long work on a thread of its own, so that other calls go on.

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use atomix::{MemberKind, Status};
 use axum::response::Response;
-use parking_lot::Mutex;
 use serde_json::json;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 use tonic::Code;
 
 use super::call::Call;
@@ -25,16 +24,19 @@ const VERSION: &str = "3.5.30";
 const CLUSTER_VERSION: &str = "3.5.0";
 const ACTIVATE: i32 = 1;
 const NOSPACE: i32 = 1;
+/// Time without a leader after which the gateway ends and refuses the calls that need one. It is about three
+/// election timeouts.
+const LEADERLESS: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Cluster {
     pub(super) statuses: watch::Receiver<Status>,
     /// Since when the server has known no leader.
-    leaderless: Mutex<Option<Instant>>,
+    leaderless: watch::Sender<Option<Instant>>,
 }
 
 impl Cluster {
     pub(super) fn new(statuses: watch::Receiver<Status>) -> Self {
-        Cluster { statuses, leaderless: Mutex::default() }
+        Cluster { statuses, leaderless: watch::Sender::new(None) }
     }
 
     pub(super) fn header(&self, revision: i64) -> Header {
@@ -49,7 +51,24 @@ impl Cluster {
 
     /// Returns for how long the server has known no leader. `None` if it knows one.
     pub(super) fn leaderless_for(&self) -> Option<Duration> {
-        self.leaderless.lock().map(|since| since.elapsed())
+        self.leaderless.borrow().map(|since| since.elapsed())
+    }
+
+    /// Returns whether the server has lacked a leader for longer than an election takes.
+    pub(super) fn is_cut_off(&self) -> bool {
+        self.leaderless_for().is_some_and(|time| time >= LEADERLESS)
+    }
+
+    /// Waits until the server knows a leader, or fails when it is cut off.
+    ///
+    /// The clients of a dead leader arrive during the election, and etcd's Go client ends its watches for
+    /// good if a server refuses them. A new call waits here, before its handler, so a refused write has no
+    /// effect.
+    pub(super) async fn require_leader(&self) -> Result<()> {
+        let Some(since) = *self.leaderless.borrow() else { return Ok(()) };
+        let mut leaderless = self.leaderless.subscribe();
+        let elected = timeout_at(since + LEADERLESS, leaderless.wait_for(Option::is_none)).await;
+        elected.map(drop).map_err(|_| refusals::no_leader())
     }
 
     /// Follows the server's status until the server stops.
@@ -68,8 +87,9 @@ impl Cluster {
         let hangs = status.disk_hangs() || status.resource_hangs();
         let follows = status.leader.is_some() && !hangs && ending(status).is_none();
         local.has_leader.store(follows, Ordering::Relaxed);
-        let mut leaderless = self.leaderless.lock();
-        *leaderless = if follows { None } else { leaderless.or(Some(Instant::now())) };
+        if follows == self.leaderless.borrow().is_some() {
+            self.leaderless.send_replace((!follows).then(Instant::now));
+        }
         // A new leader knows what is committed only after its own first entry.
         let knows_commits = status.role != "leader" || status.commit_index == status.last_index;
         if follows && knows_commits && (status.is_serving() || status.full) {

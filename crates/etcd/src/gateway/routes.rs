@@ -94,9 +94,13 @@ async fn answer(State(shared): State<Arc<Shared>>, request: Request) -> Response
     let routed = async {
         let handler = find(form, head.uri.path())?;
         check(&head.method, &head.headers)?;
-        let caller = shared.callers.of(peer, login::token_in(&head.headers)).await?;
         let is_set = |name| head.headers.get(name).is_some_and(|value| value == "true");
         let needs_leader = is_set("hasleader") || is_set("grpc-metadata-hasleader");
+        // This comes first, because the search for the caller may wait for the cluster.
+        if needs_leader {
+            shared.cluster.require_leader().await?;
+        }
+        let caller = shared.callers.of(peer, login::token_in(&head.headers)).await?;
         Ok::<_, Status>((handler, Call::begin(shared, caller, needs_leader)?))
     };
     match routed.await {
