@@ -36,7 +36,7 @@ pub(super) struct Cluster {
 
 impl Cluster {
     pub(super) fn new(statuses: watch::Receiver<Status>) -> Self {
-        Cluster { statuses, leaderless: watch::Sender::new(None) }
+        Cluster { statuses, leaderless: watch::Sender::new(Some(Instant::now())) }
     }
 
     pub(super) fn header(&self, revision: i64) -> Header {
