@@ -31,8 +31,6 @@
 //! The leader answers, with a linearizable read for each part of a long list. A leader of an earlier version
 //! gives [`ResourceError::NotUnderstood`].
 
-use std::net::SocketAddr;
-
 use atomix_protocol::handshake::OPERATORS;
 pub use atomix_protocol::introduction::{Introduction, TEXT_BYTES, quoted};
 pub use atomix_protocol::overview::{ClientInfo, Elapsed, Participant, Role, SessionSummary};
@@ -40,7 +38,7 @@ use atomix_protocol::overview::{ListParticipants, ListSessions, Page, Position, 
 use atomix_protocol::sizes::{ListSizes, SizesPage};
 use atomix_resource::{Bytes, is_valid_path};
 
-use crate::{Atomix, Consistency, Error, ResourceError, ResourceSize, SessionId};
+use crate::{Atomix, Consistency, Error, ResourceError, ResourceSize, SessionId, legacy};
 
 /// An open session, with all that it holds, waits for and watches.
 #[derive(Clone, Debug, PartialEq)]
@@ -145,7 +143,7 @@ impl Atomix {
         let query = |from| ListSessions::new(from, last).encode();
         let mut sessions: Vec<SessionSummary> = self.read_pages(first, query, Page::decode).await?;
         for session in &mut sessions {
-            hide_legacy_gateway(&mut session.client);
+            legacy::hide_gateway_process(&mut session.client);
         }
         Ok(sessions)
     }
@@ -155,7 +153,7 @@ impl Atomix {
         let mut participants: Vec<Participant> =
             self.read_pages(Position::default(), query, Page::decode).await?;
         for participant in &mut participants {
-            hide_legacy_gateway(&mut participant.client);
+            legacy::hide_gateway_process(&mut participant.client);
         }
         Ok(participants)
     }
@@ -182,7 +180,7 @@ impl Atomix {
         decode: fn(&Bytes) -> Option<Page<T, P>>,
     ) -> Result<Page<T, P>, Error> {
         let session = self.session().await?;
-        // An earlier server with rules would deny the query, and log that.
+        // A server up to 0.1.1 with rules would deny the query, and log that.
         if self.client().await?.server_feature_level() < OPERATORS {
             return Err(TOO_OLD.into());
         }
@@ -215,24 +213,6 @@ pub async fn sizes_after(
     let too_old = ResourceError::NotUnderstood { kind: "list of sizes", operation: 1 };
     let page = SizesPage::decode(&answer.map_err(ResourceError::from)?.body).ok_or(too_old)?;
     Ok((page.resources, page.has_more))
-}
-
-/// Removes the process from the report of a gateway of an earlier release. Such a gateway reports its own
-/// process for each caller, and an operator who stops that process stops a server.
-///
-/// The label tells a gateway's session. Only an earlier gateway reports a version with it.
-fn hide_legacy_gateway(client: &mut ClientInfo) {
-    let Some(reported) = &mut client.reported else { return };
-    let label = reported.label.as_str();
-    let caller = label.strip_prefix("HTTP from ").and_then(|rest| rest.split(": ").next());
-    let is_of_gateway = ["HTTP", "HTTP doctor", "etcd gateway"].contains(&label)
-        || label.starts_with("HTTP: ")
-        || caller.is_some_and(|address| address.parse::<SocketAddr>().is_ok());
-    if is_of_gateway && !reported.version.is_empty() {
-        let label = std::mem::take(&mut reported.label);
-        *reported = Introduction::default();
-        reported.label = label;
-    }
 }
 
 /// Returns `/`, or a valid path without a slash at its end.

@@ -19,8 +19,8 @@ use atomix_transport::{Connection, Transport, TransportError};
 use bytes::Bytes;
 use tokio::time::sleep;
 
-use crate::ClientError;
 use crate::leader_search::Answer;
+use crate::{ClientError, legacy};
 
 /// Time without a handshake after which a host name is dialled once more.
 const HEAD_START: Duration = Duration::from_millis(250);
@@ -187,10 +187,7 @@ impl RpcConnection {
         loop {
             let bytes = self.next_bytes().await?;
             if let Some(mut setup) = Setup::decode(&bytes) {
-                // Releases up to 0.1.2 call themselves 0.1.0, and only that one answers.
-                if setup.version == "0.1.0" {
-                    setup.version = "0.1.2".into();
-                }
+                legacy::correct_version(&mut setup);
                 return Ok(setup);
             }
             self.decode(&bytes)?;

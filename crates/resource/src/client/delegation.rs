@@ -28,7 +28,7 @@ use crate::wire::delegation::{Action, Answer, Command, Key, Name, wake_address};
 /// If the cluster does not answer, or is still forming after a short wait.
 pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, ResourceError> {
     let state = async |name| match state_of(session, name).await {
-        // A leader of an earlier version refuses a query that it does not know, if the cluster has rules.
+        // A leader up to 0.1.2 refuses a query that it does not know, if the cluster has rules.
         Err(SessionError::NotDone(NotDone::Forbidden)) => Ok(None),
         state => state,
     };

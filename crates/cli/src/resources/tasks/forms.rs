@@ -48,7 +48,7 @@ fn value(task: &Task) -> String {
     task.task.as_ref().map_or_else(|error| format!("({error})"), |value| shown(value, false))
 }
 
-/// Returns the last error. A worker of an earlier version leaves only a reason.
+/// Returns the last error. A worker up to 0.1.1 leaves only a reason.
 fn last_error(task: &Task) -> Option<&str> {
     let kept = task.errors.last().map(|error| error.text.as_str());
     kept.or_else(|| task.returned.is_some().then(|| reason(task.returned)))

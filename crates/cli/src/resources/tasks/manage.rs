@@ -69,7 +69,7 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         if tasks.revive(Index(*id)).await? {
             return Ok(true);
         }
-        // Earlier servers can't answer this, and have no keys.
+        // Servers up to 0.1.1 can't answer this, and have no keys.
         let dead = tasks.get(Index(*id)).await.ok().flatten().filter(|task| task.state == TaskState::Dead);
         let Some(key) = dead.and_then(|task| task.key) else { return Ok(false) };
         let holder = tasks.get_by_key(&key).await.ok().flatten();

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 
 use atomix::coordination::election::{self, DATA_BYTES, Election};
 use atomix::coordination::group::{self, Group};
-use atomix::coordination::legacy::lock::{self as legacy, LockState as LegacyLock};
 use atomix::coordination::lock::{Lock, operations as lock};
 use atomix::coordination::semaphore::{self, Semaphore};
 use atomix::coordination::{GroupError, LockError};
@@ -67,7 +66,7 @@ impl Request {
         Request { ask, resource_kind: R::KIND, refusal }
     }
 
-    fn contending<R: Resource, O: Operation<Reply: Into<Verdict<()>>>>(
+    pub(super) fn contending<R: Resource, O: Operation<Reply: Into<Verdict<()>>>>(
         name: Name,
         request: &O,
         leave: &impl Operation,
@@ -114,14 +113,6 @@ impl Request {
                 take
             }
         })
-    }
-
-    /// Returns the request for a lock that 0.1.0 has created, if the path has that kind.
-    pub(super) fn legacy(path: &str, wanted: &Wanted, wait: Wait, found: &str) -> Option<Self> {
-        let (acquire, cancel) = (legacy::op::Acquire { wait }, legacy::op::Cancel { contender: REQUEST });
-        let is_legacy = matches!(wanted, Wanted::Lock { is_shared: false }) && found == LegacyLock::KIND;
-        is_legacy
-            .then(|| Request::contending::<LegacyLock, _>(name(Kind::Lock, path, None), &acquire, &cancel))
     }
 
     fn candidacy(name: Name, data: Option<&Any>) -> Result<Self> {

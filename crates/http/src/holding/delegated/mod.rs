@@ -6,6 +6,7 @@
 mod acquiring;
 mod id;
 mod kinds;
+mod legacy;
 
 use std::sync::Arc;
 use std::time::Duration;
