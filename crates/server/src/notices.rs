@@ -349,7 +349,7 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 term,
                 follower = follower.0,
                 address = %brief(address),
-                "a member lacks entries that it had acknowledged, although no file is corrupt there; if its data directory was replaced by an older copy, start it with an empty directory and `--join`"
+                "a member lacks entries that it had acknowledged, although no file is corrupt there; if its data directory was replaced by an older copy, start it with an empty directory and its seeds, or `--join` for fixed roles"
             );
         }
         Notice::Full(true) => {

@@ -136,7 +136,7 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
     }
     let is_replaced = |other: &ServerReport| other.member.is_none() && other.address == *address;
     let remedy = if evidence.servers.iter().any(is_replaced) {
-        "start it with its own data directory; if that is lost, start it with an empty one and `--join`, or its seeds"
+        "start it with its own data directory; if that is lost, start it with an empty one and its seeds, or `--join` for fixed roles"
             .into()
     } else if evidence.leader().is_some() {
         format!(

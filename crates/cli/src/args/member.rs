@@ -164,7 +164,8 @@ Examples:
   atomix member add 127.0.0.1:8704 --cluster 127.0.0.1:8701
   atomix member add 127.0.0.1:8704 --replace 2 --timeout 5m --cluster 127.0.0.1:8701
 
-Start the server first, with an empty data directory and `atomix serve --join ... --as learner`. (Without --as learner it gets its vote by itself,
+A server that starts from seeds becomes a member by itself. For fixed roles, start the server first, with an empty data directory and
+`atomix serve --join ... --as learner`. (Without --as learner it gets its vote by itself,
 and needs no `add`.) A new server becomes a learner: it receives the log, and has no vote. When it has caught up, it becomes a voter. In the same
 change, the member that it replaces leaves. A server with a new data directory replaces the member that had its address before.
 

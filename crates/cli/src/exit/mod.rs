@@ -319,15 +319,15 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
         DirectoryProblem::Unusable => "choose a --data-dir that can be created and written",
         DirectoryProblem::Failing => "check its disk, and the rights to its files, then start it again",
         DirectoryProblem::Corrupt => &format!(
-            "{verify}; move the directory away, and start with an empty one and --join or its seeds, as a new member. If this was the only \
-             voter, restore a backup"
+            "{verify}; move the directory away, and start as a new member with an empty one and its seeds, or --join for fixed roles. \
+             If this was the only voter, restore a backup"
         ),
         DirectoryProblem::Irreparable => {
             &format!("{verify}; restore it from a backup, or start a new cluster with an empty one")
         }
         DirectoryProblem::Foreign => "move the other files out of it, or choose another --data-dir",
         DirectoryProblem::OtherVersion => {
-            "start the version that wrote it, or start with an empty one and --join or its seeds, as a new member"
+            "start the version that wrote it, or start as a new member with an empty one and its seeds, or --join for fixed roles"
         }
         DirectoryProblem::Unreadable => {
             "nothing is lost: start the program that wrote it; or correct the type of the state, for example with `#[serde(default)]` at \
@@ -410,7 +410,7 @@ mod tests {
             (DirectoryProblem::InUse, &["in use", "stop"][..], &["empty"][..]),
             (DirectoryProblem::Unusable, &["created and written"], &["empty"]),
             (DirectoryProblem::Failing, &["disk", "rights", "start it again"], &["choose", "empty"]),
-            (DirectoryProblem::Corrupt, &["`atomix log verify d/1`", "an empty one and --join"], &[]),
+            (DirectoryProblem::Corrupt, &["`atomix log verify d/1`", "and its seeds, or --join"], &[]),
             (DirectoryProblem::Irreparable, &["`atomix log verify d/1`", "backup", "empty"], &["--join"]),
             (DirectoryProblem::Foreign, &["move", "out of it"], &["cluster", "version", "empty"]),
             (DirectoryProblem::OtherVersion, &["start the version that wrote it", "--join"], &["cluster"]),

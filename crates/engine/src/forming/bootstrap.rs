@@ -59,7 +59,7 @@ impl Forming {
                     None if configuration.index > Index::ZERO => NonMember::removed(configuration),
                     _ => NonMember {
                         configuration,
-                        notice: "no vote: the configuration in this data directory does not name the directory; start with an empty one and --join"
+                        notice: "no vote: the configuration in this data directory does not name the directory; start with an empty one and its seeds, or --join for fixed roles"
                             .into(),
                         was_removed: false,
                     },

@@ -18,7 +18,7 @@ use crate::output::{Notice, StopReason};
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 
 /// What an operator must do after restores on several machines.
-const REMEDY: &str = "keep the restored directory on one machine, and start all other servers with empty directories and --join";
+const REMEDY: &str = "keep the restored directory on one machine, and start all other servers with empty directories and their seeds, or --join for fixed roles";
 
 /// Returns the index of the configuration that a restore wrote, if the directory has no later one. Only that
 /// configuration lacks its member's address.
