@@ -14,7 +14,8 @@
 //!     .data_dir(directory.path())
 //!     .registry(atomix_etcd::register)
 //!     .command_bytes(atomix_etcd::COMMAND_BYTES)
-//!     .bootstrap(["127.0.0.1:0"])
+//!     .voters(1)
+//!     .start("127.0.0.1:0")
 //!     .await?;
 //! let gateway = Gateway::builder(&replica).start(std::net::TcpListener::bind("127.0.0.1:0")?)?;
 //! println!("etcdctl --endpoints {} put greeting hello", gateway.url());

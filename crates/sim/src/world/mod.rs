@@ -112,8 +112,8 @@ impl World {
         self.add_servers((1..=servers).map(|number| format!("server-{number}")), Kind::Server, &program);
     }
 
-    /// Starts a program that embeds a server on each of these machines. They form the cluster. Otherwise as
-    /// [`World::processes`].
+    /// Prefer this method to [`World::instances`] only for servers with fixed roles. It starts a program that
+    /// embeds a server on each of these machines, which form the cluster. Otherwise as [`World::processes`].
     ///
     /// ```
     /// # use std::time::Duration;
