@@ -1,4 +1,4 @@
-//! The right for whose lack a server has refused a request.
+//! The right that a refused request lacked.
 
 use alloc::string::String;
 use core::fmt;
