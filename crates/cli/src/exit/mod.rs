@@ -410,7 +410,11 @@ mod tests {
             (DirectoryProblem::InUse, &["in use", "stop"][..], &["empty"][..]),
             (DirectoryProblem::Unusable, &["created and written"], &["empty"]),
             (DirectoryProblem::Failing, &["disk", "rights", "start it again"], &["choose", "empty"]),
-            (DirectoryProblem::Corrupt, &["`atomix log verify d/1`", "and its seeds, or --join"], &[]),
+            (
+                DirectoryProblem::Corrupt,
+                &["`atomix log verify d/1`", "empty one and its seeds, or --join"],
+                &[],
+            ),
             (DirectoryProblem::Irreparable, &["`atomix log verify d/1`", "backup", "empty"], &["--join"]),
             (DirectoryProblem::Foreign, &["move", "out of it"], &["cluster", "version", "empty"]),
             (DirectoryProblem::OtherVersion, &["start the version that wrote it", "--join"], &["cluster"]),

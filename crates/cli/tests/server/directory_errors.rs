@@ -47,7 +47,8 @@ async fn of_a_data_directory_say_what_helps_and_say_it_once() {
             data.flip(name, 70);
         }
     });
-    let words = ["identity, term and vote are lost", "`atomix log verify /", "and its seeds, or --join"];
+    let words =
+        ["identity, term and vote are lost", "`atomix log verify /", "empty one and its seeds, or --join"];
     check(lost.await, &words, &["--bootstrap"]);
 
     let refused = start(&address, &directory, |data| {
