@@ -82,7 +82,9 @@ fn step() -> impl Strategy<Value = Step> {
 
 proptest! {
     #[test]
-    fn keys_ring_when_those_of_a_naive_model_do(steps in prop::collection::vec(step(), 1..60)) {
+    fn keys_ring_when_those_of_a_naive_model_do(
+        steps in prop::collection::vec(step(), 1..test_sizes::pick(30_usize, 60)),
+    ) {
         let cluster = Loopback::new(registry());
         let clocks = ready(DistributedClocks::open(&cluster.session(), "/clocks")).unwrap();
         let mut events = clocks.events();

@@ -85,7 +85,10 @@ impl Recorded for Watched {
                 state(over(CrashDisk::new(self.disk.crash(prefix, fate))));
             };
             play(&|_| Fate::Kept);
-            for one in self.disk.pending(prefix) {
+            let pending = self.disk.pending(prefix);
+            // A large snapshot has up to 90 unsynced writes, which are all alike.
+            let chosen = if pending.len() > 8 { test_sizes::cases(pending) } else { pending };
+            for one in chosen {
                 let alone = |fate, others| move |number| if number == one { fate } else { others };
                 play(&alone(Fate::Dropped, Fate::Kept));
                 play(&alone(Fate::Kept, Fate::Dropped));

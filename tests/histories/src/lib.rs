@@ -18,6 +18,8 @@ pub use crate::turns::TurnModel;
 
 /// Number of histories at the full size, unless `PROPTEST_CASES` asks for more.
 const HISTORIES: u64 = 320;
+/// Number of histories at the small size.
+const FEW_HISTORIES: u64 = 8;
 /// Minimum number of steps that a history draws by weight.
 const MIN_STEPS: usize = 50;
 
@@ -91,11 +93,30 @@ impl fmt::Debug for Step {
 /// # Panics
 /// If `run` panics. The report has the seed, and the history without the steps that the failure does not need.
 pub fn check(list: &'static str, weights: &[(&'static str, usize)], run: fn(&Step, &[Step])) {
+    check_costly(&Vec::from_iter(0..FEW_HISTORIES), list, weights, run);
+}
+
+/// As [`check`], but the small size runs only the histories with the numbers in `few`, which count from 0.
+///
+/// # Panics
+/// If `run` panics.
+pub fn check_costly(
+    few: &[u64],
+    list: &'static str,
+    weights: &[(&'static str, usize)],
+    run: fn(&Step, &[Step]),
+) {
     let number = |variable| env::var(variable).ok().and_then(|text| text.parse::<u64>().ok());
     let cases = number("PROPTEST_CASES").unwrap_or(0);
     // The usual value is 1, and seeds count from 0.
     let first = number("PROPTEST_RNG_SEED").unwrap_or(1).saturating_sub(1);
-    for seed in test_sizes::seeds(first..first + cases.max(HISTORIES)) {
+    let wants_more = test_sizes::is_full() || test_sizes::has_chosen_seeds() || cases > HISTORIES;
+    let seeds: Box<dyn Iterator<Item = u64>> = if wants_more {
+        Box::new(test_sizes::seeds(first..first + cases.max(HISTORIES)))
+    } else {
+        Box::new(few.iter().map(|number| first + number))
+    };
+    for seed in seeds {
         let mut history = draw(list, weights, seed);
         let Some(mut report) = failure(seed, &history, run) else { continue };
         for position in (0..history.len()).rev() {
@@ -105,8 +126,7 @@ pub fn check(list: &'static str, weights: &[(&'static str, usize)], run: fn(&Ste
                 None => history.insert(position, removed),
             }
         }
-        let size = test_sizes::pick("", "TEST_SIZE=full ");
-        panic!("{report}\nreplay: {size}ATOMIX_SEEDS={seed}..={seed}");
+        panic!("{report}\nreplay: {}", test_sizes::replay(seed));
     }
 }
 

@@ -53,7 +53,9 @@ proptest! {
 
     // Rule: L12
     #[test]
-    fn a_multimap_is_a_set_of_pairs(steps in proptest::collection::vec((0u8..6, 0usize..4, 0u16..3), 1..40)) {
+    fn a_multimap_is_a_set_of_pairs(
+        steps in proptest::collection::vec((0u8..6, 0usize..4, 0u16..3), 1..test_sizes::pick(20_usize, 40)),
+    ) {
         let keys = ["", "a", "a\0", "ab"];
         let loopback = loopback();
         let map: DistributedMultiMap<String, u16> =

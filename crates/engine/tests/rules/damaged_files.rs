@@ -152,6 +152,8 @@ fn d11_a_disk_that_damages_everything_gets_few_repairs_and_does_not_lead() {
     let mut cluster = Cluster::new(|options| {
         reads_snapshot(options);
         scrubs(options);
+        // The pauses between repairs grow to five minutes, and their heartbeats take most of the test's time.
+        options.raft.heartbeat *= test_sizes::pick(3, 1);
     });
     let Cluster { client, leader, other, .. } = cluster;
     let disk = &mut cluster.world.servers[leader].disk;

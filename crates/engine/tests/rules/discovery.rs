@@ -123,7 +123,7 @@ fn u1_a_server_that_dies_before_the_start_counts_until_it_leaves_the_seeds() {
 /// Two groups have only their highest server in common, and links come and go.
 #[test]
 fn u1_lists_that_overlap_lead_to_one_cluster_under_partitions() {
-    for seed in test_sizes::seeds(0..200) {
+    for seed in test_sizes::seeds(0..test_sizes::pick(100, 200)) {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut world = World::new(0).seeded(seed);
         for seeds in [&[0, 1, 4][..], &[0, 1, 4], &[2, 3, 4], &[2, 3, 4], &[4]] {

@@ -177,6 +177,9 @@ const FIXED: usize = 9;
 /// gives another valid frame.
 #[test]
 fn broken_frames_never_panic() {
+    // At the small size, the broken copies take turns at the states.
+    let mut states = (0..STATES).cycle();
+    let states_per_copy = usize::from(test_sizes::pick(3, STATES));
     for frame in frames(2, 1) {
         let bytes = frame.encode(GroupId::DEFAULT);
         let mut decoded = 0;
@@ -184,7 +187,7 @@ fn broken_frames_never_panic() {
             let mut broken = bytes.to_vec();
             broken[at] ^= flip;
             decoded += usize::from(Frame::decode(&broken.clone().into()).is_ok());
-            for (mut rig, link) in (0..STATES).map(solo_in) {
+            for (mut rig, link) in states.by_ref().take(states_per_copy).map(solo_in) {
                 rig.hear_bytes(link, &broken);
                 rig.write();
                 rig.wait(Duration::from_secs(2));

@@ -95,7 +95,7 @@ fn r6_sessions_and_kept_replies_come_with_a_snapshot() {
 #[test]
 fn s3_a_retry_is_answered_with_a_reply_that_came_in_a_snapshot() {
     let mut answered = 0;
-    for micros in (500..3_000).step_by(100) {
+    for micros in (500..3_000).step_by(test_sizes::pick(300, 100)) {
         let mut world = world_with_small_log();
         let (client, other) = (world.client(None), world.client(None));
         world.session(client);

@@ -85,6 +85,8 @@ fn mix(hash: u64, word: u64) -> u64 {
 /// - every combination of kept and dropped of the last [`WINDOW`], with the others all kept or all dropped;
 /// - every way to tear each one before the last [`COMBINED`], with the others all kept or all dropped.
 ///
+/// The small size combines fewer operations.
+///
 /// Returns the number of combinations, including those with equal images.
 pub(crate) fn each_image(
     point: &CrashPoint,
@@ -92,6 +94,8 @@ pub(crate) fn each_image(
     seen: &mut Seen,
     mut check: impl FnMut(u64, Image, &dyn Fn() -> String),
 ) -> usize {
+    let combined = test_sizes::pick(1, COMBINED);
+    let window = test_sizes::pick(5, WINDOW);
     let pending = point.pending.len();
     let fates: Vec<Vec<Fate>> = (0..pending).map(|place| fates(point, place, salt(seed + place))).collect();
     let fingerprints = Fingerprints::new(point);
@@ -104,7 +108,7 @@ pub(crate) fn each_image(
         }
     };
     for others in [Fate::Kept, Fate::Dropped] {
-        for (last, of) in [(COMBINED, usize::MAX), (WINDOW, 2)] {
+        for (last, of) in [(combined, usize::MAX), (window, 2)] {
             if others == Fate::Dropped && pending <= last {
                 // There are no other operations.
                 continue;
@@ -123,7 +127,7 @@ pub(crate) fn each_image(
                 draw(&chosen);
             }
         }
-        for (place, fates) in fates[..pending.saturating_sub(COMBINED)].iter().enumerate() {
+        for (place, fates) in fates[..pending.saturating_sub(combined)].iter().enumerate() {
             for fate in &fates[2..] {
                 let mut chosen = vec![others; pending];
                 chosen[place] = *fate;

@@ -171,7 +171,10 @@ fn write(file: &mut Arc<Vec<u8>>, offset: usize, bytes: &[u8]) {
     if !bytes.is_empty() {
         let file = Arc::make_mut(file);
         let end = offset + bytes.len();
-        file.resize(file.len().max(end), 0);
+        if end > file.len() {
+            // Without optimisation, `resize` writes byte by byte.
+            file.append(&mut vec![0; end - file.len()]);
+        }
         file[offset..end].copy_from_slice(bytes);
     }
 }

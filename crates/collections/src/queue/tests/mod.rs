@@ -20,7 +20,7 @@ use atomix_resource::stream::StreamEnd;
 use atomix_resource::{Index, Registry, Resource, ResourceError, Sequence, Session};
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
-use proptest::{collection::vec, prelude::*};
+use proptest::{collection::vec, prelude::*, test_runner::TestRunner};
 
 use super::op::*;
 use super::*;
@@ -287,14 +287,15 @@ fn outlive(loopback: &Loopback, clients: &mut Clients, model: &mut Model, client
     }
 }
 
-proptest! {
-    // Rule: L15
-    #[test]
-    fn a_queue_does_what_its_model_does(
-        attempts in 1..=ATTEMPTS,
-        capacity in 1..=CAPACITY as u64,
-        steps in vec((0usize..3, step()), 1..test_sizes::pick(20_usize, 60)),
-    ) {
+// Rule: L15
+#[test]
+fn a_queue_does_what_its_model_does() {
+    // `proptest!` would replace this number of cases by `PROPTEST_CASES`.
+    let mut config = ProptestConfig::with_source_file(file!());
+    config.cases = config.cases.div_ceil(test_sizes::pick(4, 1));
+    let steps = vec((0usize..3, step()), 1..test_sizes::pick(20_usize, 60));
+    let histories = (1..=ATTEMPTS, 1..=CAPACITY as u64, steps);
+    let result = TestRunner::new(config).run(&histories, |(attempts, capacity, steps)| {
         let settings = settings().attempts(attempts).capacity(capacity);
         let loopback = loopback();
         let watcher = loopback.session();
@@ -324,7 +325,9 @@ proptest! {
         loopback.settle();
         remove_all(&watched);
         loopback.assert_undone();
-    }
+        Ok(())
+    });
+    result.unwrap();
 }
 
 #[test]

@@ -63,6 +63,14 @@ pub(crate) struct Server {
     /// The levels of its program (M3).
     pub(crate) kinds: &'static [(&'static str, u16)],
     starts: u64,
+    /// The engine's next deadline, as of its last turn. Asking all engines before each event is slow.
+    deadline: Option<LocalTime>,
+}
+
+impl Server {
+    fn next_deadline(&self) -> Option<LocalTime> {
+        self.engine.as_ref().and(self.deadline)
+    }
 }
 
 pub(crate) struct Client {
@@ -121,6 +129,7 @@ impl World {
             stopped: None,
             kinds: &[],
             starts: 0,
+            deadline: None,
         });
         World {
             now: LocalTime::from_millis(1),
@@ -343,8 +352,8 @@ impl World {
 
     pub(crate) fn run(&mut self, duration: Duration) {
         let end = self.now + duration;
-        while self.next_time().is_some_and(|at| at <= end) {
-            self.turn();
+        while let Some(at) = self.next_time().filter(|at| *at <= end) {
+            self.turn(at);
         }
         self.now = end;
     }
@@ -353,12 +362,10 @@ impl World {
     pub(crate) fn until(&mut self, what: &str, done: impl Fn(&World) -> bool) {
         let limit = self.now + Duration::from_secs(60);
         while !done(self) {
-            assert!(
-                self.now < limit && self.next_time().is_some(),
-                "no {what} in time:\n{}",
-                self.describe()
-            );
-            self.turn();
+            let Some(at) = self.next_time().filter(|_| self.now < limit) else {
+                panic!("no {what} in time:\n{}", self.describe());
+            };
+            self.turn(at);
         }
     }
 
@@ -372,13 +379,12 @@ impl World {
 
     fn next_time(&self) -> Option<LocalTime> {
         let event = self.events.keys().next().map(|(at, _)| *at);
-        let servers = self.servers.iter().filter_map(|server| server.engine.as_ref()?.next_deadline());
+        let servers = self.servers.iter().filter_map(Server::next_deadline);
         let clients = self.clients.iter().filter_map(|client| client.core.next_deadline());
         servers.chain(clients).chain(event).min()
     }
 
-    fn turn(&mut self) {
-        let Some(at) = self.next_time() else { return };
+    fn turn(&mut self, at: LocalTime) {
         self.now = self.now.max(at);
         let due = |deadline: Option<LocalTime>| deadline.is_some_and(|at| at <= self.now);
         if due(self.events.keys().next().map(|(at, _)| *at)) {
@@ -390,7 +396,7 @@ impl World {
             return;
         }
         let servers = self.servers.iter().enumerate();
-        let ticks = servers.filter(|(_, server)| due(server.engine.as_ref().and_then(Engine::next_deadline)));
+        let ticks = servers.filter(|(_, server)| due(server.next_deadline()));
         let ticks: Vec<usize> = ticks.map(|(index, _)| index).collect();
         let clients = self.clients.iter().enumerate();
         let clients = clients.filter(|(_, client)| due(client.core.next_deadline()));
@@ -510,8 +516,9 @@ impl World {
             for output in self.clients[node - CLIENTS].core.drain(self.now) {
                 self.carry_out_client(node, output);
             }
-        } else if let Server { engine: Some(engine), calls_hang, .. } = &mut self.servers[node] {
+        } else if let Server { engine: Some(engine), calls_hang, deadline, .. } = &mut self.servers[node] {
             let (outputs, slow) = finish_turn_until_slow(engine, self.now, *calls_hang);
+            *deadline = engine.next_deadline();
             if let Some((time, returned)) = slow {
                 self.schedule(time, Event::Returned { server: node, start: self.start_of(node), returned });
             }

@@ -117,7 +117,7 @@ fn m9_a_transaction_that_commits_clones_no_more_than_its_commands() {
 
 #[test]
 fn m9_a_panic_changes_nothing_wherever_it_hits_the_journal() {
-    for sold in (0..1_000).step_by(37) {
+    for sold in (0..1_000).step_by(test_sizes::pick(89, 37)) {
         let (cluster, session, seats) = hall(sold);
         ready(seats.buy(u32::MAX, "Bob".into())).unwrap_err();
         let reason = stopped(ready(seats.sold()));

@@ -308,7 +308,8 @@ fn a_task_queue_does_what_its_model_does() {
         ("Pause", 3),
         ("Pass", 16),
     ];
-    test_histories::check(QueueOperations::LIST, &weights, |limits, steps| {
+    // These histories have a rate limit, the smallest capacity, large values, and a single attempt.
+    test_histories::check_costly(&[0, 1, 3, 14], QueueOperations::LIST, &weights, |limits, steps| {
         // The audit of a large state takes too long.
         let is_large = limits.one_in(4);
         let loopback = if is_large { Loopback::new(register(Registry::new())) } else { loopback() };

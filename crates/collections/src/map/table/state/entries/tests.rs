@@ -58,6 +58,8 @@ fn entries_and_their_clones_behave_like_a_plain_map() {
         [(1, 30, 2_000), (2, 400, 8), (3, 4_000, 0), (4, 6_000, 1_100), (5, 2_000, 300)]
     {
         println!("seed {seed}");
+        // With 1,200 keys, inner nodes still split and merge.
+        let keys = test_sizes::pick(u32::min(keys, 1_200), keys);
         let random = &mut TestRng::from_seed(RngAlgorithm::ChaCha, &[seed; 32]);
         let mut entries = Entries::default();
         let mut model = Model::new();
