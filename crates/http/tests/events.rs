@@ -3,8 +3,9 @@
 use atomix::DistributedMap;
 use atomix_http::Limits;
 use serde_json::json;
+use tokio::net::TcpSocket;
 
-use crate::support::World;
+use crate::support::{World, serve_at};
 
 #[tokio::test]
 async fn the_changes_of_a_map_arrive_in_order_across_a_failover() {
@@ -64,13 +65,19 @@ async fn a_reader_that_stands_still_gets_a_gap_and_holds_up_no_other() {
     limits.event_bytes = 1 << 20;
     let world = World::with(1, |gateway| gateway.limits(limits)).await;
     let topic = world.atomix.topic::<(u32, String)>("/t").await.unwrap();
-    let mut slow = world.http.events("/v1/topics/events/t").await;
+    let socket = TcpSocket::new_v4().unwrap();
+    if !test_sizes::is_full() {
+        socket.set_send_buffer_size(128 << 10).unwrap();
+    }
+    socket.bind(([127, 0, 0, 1], 0).into()).unwrap();
+    let http = serve_at(socket.listen(1).unwrap(), world.gateway.router());
+    let mut slow = http.events("/v1/topics/events/t").await;
     let mut fast = world.http.events("/v1/topics/events/t").await;
     slow.expect("ready").await;
     fast.expect("ready").await;
-    // The buffers of the two sockets take several megabytes.
+    // The buffers of the two sockets take several megabytes, or less than one with the small send buffer.
     let text = "x".repeat(7_000);
-    for number in 0..3_000 {
+    for number in 0..test_sizes::pick(600, 3_000) {
         topic.publish(&(number, text.clone())).await.unwrap();
         assert_eq!(fast.expect("message").await[0], number);
     }

@@ -1,5 +1,6 @@
 //! Each option that several routes share, on all of them. The description of the API lists the routes, so a
-//! new route is tested as soon as it exists. Each is tried with all combinations of its other options.
+//! new route is tested as soon as it exists. At the full size, each is tried with all combinations of its other
+//! options.
 
 use atomix::collections::queue::TaskOptions;
 use atomix::{Atomix, Fencing as _, FencingToken, QueueSettings};
@@ -179,8 +180,11 @@ async fn each_write_with_a_key_takes_effect_once() {
     for route in routes_with(http, "Idempotency-Key").await {
         let mut successes = 0;
         // A repeat has the headers of its first request, and the present `ETag` changes.
-        for request in route.iter().filter(|request| request.header.is_none_or(|(_, value)| value != CURRENT))
-        {
+        let requests =
+            route.iter().filter(|request| request.header.is_none_or(|(_, value)| value != CURRENT));
+        // The small size samples a route with many combinations. A step of 5 still varies each option.
+        let step = if route.len() > 16 { test_sizes::pick(5, 1) } else { 1 };
+        for request in requests.step_by(step) {
             prepare(http, true).await;
             let request = Request { uri: with_task(&world.atomix, &request.uri).await, ..request.clone() };
             let key = keys.next().unwrap().to_string();

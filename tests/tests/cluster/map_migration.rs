@@ -38,7 +38,9 @@ async fn no_write_is_lost_when_a_map_of_the_first_release_moves() {
     let session = client.session().await.expect("open");
     let old = Handle::<MapState>::open(&session, "/old", &(), Sharing::Shared).await.expect("created");
     let old = Numbers::from_handle(old);
-    for write in Vec::from_iter((1_000..5_000).map(|key| old.put(&key, &key))) {
+    // More than a copy keeps in flight.
+    let entries = test_sizes::pick(1_200, 4_000);
+    for write in Vec::from_iter((1_000..1_000 + entries).map(|key| old.put(&key, &key))) {
         write.await.expect("written");
     }
     let place = Arc::new(RwLock::new(old.clone()));
@@ -67,10 +69,10 @@ async fn no_write_is_lost_when_a_map_of_the_first_release_moves() {
         let before: Vec<u64> = counts.iter().map(|count| count.load(Ordering::Relaxed)).collect();
         (before, new.entries().await.expect("read"))
     };
-    assert_eq!(copied.len() as u64, 4_000 + WRITERS);
+    assert_eq!(copied.len() as u64, entries + WRITERS);
     let numbers = copied.iter().filter(|(key, _)| *key < WRITERS).map(|(_, number)| *number);
     assert!(numbers.eq(before.iter().copied()), "{before:?}");
-    println!("{} writes to the old map, none lost", before.iter().sum::<u64>() + 4_000);
+    println!("{} writes to the old map, none lost", before.iter().sum::<u64>() + entries);
 
     sleep(Duration::from_millis(200)).await;
     writers.iter().for_each(|writer| writer.abort());

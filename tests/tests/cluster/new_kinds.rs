@@ -60,7 +60,11 @@ impl Service {
     }
 
     async fn client(&self) -> Atomix {
-        let builder = self.cluster.client_builder().operation_timeout(TIME_LIMIT);
+        self.client_with(TIME_LIMIT).await
+    }
+
+    async fn client_with(&self, time_limit: Duration) -> Atomix {
+        let builder = self.cluster.client_builder().operation_timeout(time_limit);
         builder.connect(self.cluster.addresses()).await.expect("it connects")
     }
 }
@@ -108,14 +112,15 @@ async fn m15_calls_events_and_transactions_wait_in_their_order() {
 #[tokio::test(start_paused = true)]
 async fn m15_a_call_says_what_it_has_waited_for_and_has_no_later_effect() {
     let mut service = Service::start().await;
-    let atomix = service.client().await;
+    let time_limit = test_sizes::pick(Duration::from_secs(12), TIME_LIMIT);
+    let atomix = service.client_with(time_limit).await;
     atomix.upgrade(UpgradeAction::Hold(Hold::UntilFinished)).await.unwrap();
     service.deploy(0..3, true).await;
     let tickets = open(&atomix).await.unwrap();
     let begun = Instant::now();
     let error = tickets.draw().await.unwrap_err();
     assert!(error == NOT_YET && error.is_not_done() && error.to_string().contains("upgrade status"));
-    assert!(begun.elapsed() >= TIME_LIMIT, "the clock of this test is simulated");
+    assert!(begun.elapsed() >= time_limit, "the clock of this test is simulated");
 
     // The handle outlasts a rollback.
     service.deploy(0..3, false).await;

@@ -8,7 +8,8 @@ async fn check(mut cluster: Cluster) {
     assert!(id.is_some());
     let client = cluster.client().await.expect("connected");
     let map: DistributedMap<u64, String> = client.map("/words").await.expect("the map opens");
-    for number in 0..100 {
+    let words = test_sizes::pick(20, 100);
+    for number in 0..words {
         map.put(&number, &format!("word {number}")).await.expect("done");
     }
     // A second time around, so that what the first recovery wrote is recovered too.
@@ -21,7 +22,7 @@ async fn check(mut cluster: Cluster) {
         for server in 0..3 {
             let map: DistributedMap<u64, String> =
                 cluster.running(server).atomix().map("/words").await.expect("the map opens");
-            for number in 0..100 {
+            for number in 0..words {
                 let word = map.get(&number).await.expect("answered");
                 assert_eq!(word, Some(format!("word {number}")), "round {round}, through server {server}");
             }

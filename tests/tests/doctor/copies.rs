@@ -7,6 +7,7 @@ use atomix::doctor::Severity::{Critical, Warning};
 use atomix::doctor::Subject;
 use atomix::{Consistency, DistributedMap};
 use atomix_tests::ClusterExt as _;
+use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use tokio::time::sleep;
 
 use super::Test;
@@ -83,7 +84,7 @@ async fn m14_an_outvoted_copy_is_named_with_all_sides_and_stays() -> Test {
 async fn m14_without_a_majority_nothing_is_replaced_and_the_map_goes_on() -> Test {
     let mut servers = start().await;
     write_altered(&mut servers, &[(1, b'x'), (2, b'y')]).await?;
-    sleep(20 * INTERVAL).await;
+    sleep(test_sizes::pick(4, 20) * INTERVAL).await;
     let found = finding(&servers.doctor(), Critical, Subject::DifferingCopy).await;
     says(&found, "no majority agrees", "first back up each copy");
     assert_eq!(letters(&servers).await?, "axy");
@@ -103,8 +104,10 @@ async fn m14_the_comparison_reaches_the_last_of_many_resources() -> Test {
     let client = servers.cluster.running(0).atomix();
     let mut writes = Vec::new();
     // More than one round compares.
-    for number in 0..4_200 {
-        let long = client.long(&format!("/many/{number}")).await?;
+    let paths = Vec::from_iter((0..4_200).map(|number| format!("/many/{number}")));
+    // Openings that travel together share the work of replication.
+    let mut longs = stream::iter(&paths).map(|path| client.long(path)).buffered(test_sizes::pick(200, 1));
+    while let Some(long) = longs.try_next().await? {
         writes.push((long.set(1), long));
     }
     for (write, _long) in writes {
@@ -120,7 +123,7 @@ async fn m14_the_comparison_reaches_the_last_of_many_resources() -> Test {
 async fn m14_equal_copies_under_writes_and_restarts_give_no_finding() -> Test {
     let mut servers = start().await;
     let map = servers.client("writer").await.map::<u32, u32>("/prices").await?;
-    for round in 0..6 {
+    for round in 0..test_sizes::pick(2, 6) {
         for key in 0..200 {
             map.with_ttl(INTERVAL).put(&key, &round).await?;
         }

@@ -19,7 +19,7 @@ use crate::support::run::{WAIT, run};
 
 /// Beyond the highest operation of a map.
 const NUMBERS: u16 = 64;
-/// Random bodies per operation, besides those thought up.
+/// Random bodies per operation at the full size, besides those thought up.
 const RANDOM_BODIES: usize = 40;
 
 pub(crate) async fn hostile_bodies_of_every_operation() -> Vec<Row> {
@@ -83,10 +83,10 @@ fn bodies(random: &mut Xoshiro256PlusPlus) -> Vec<Bytes> {
         &[0x80; 64],
         &[0xff, 0xff, 0xff, 0xff, 0x0f],
         &[2, 0xff, 0xfe],
-        &[7; 100_000],
+        &[7; 100_000][..test_sizes::count(100_000)],
     ];
     let mut bodies: Vec<_> = thought_up.iter().map(|body| Bytes::copy_from_slice(body)).collect();
-    for _ in 0..RANDOM_BODIES {
+    for _ in 0..test_sizes::count(RANDOM_BODIES) {
         let mut body = vec![0; random.random_range(0..200)];
         random.fill_bytes(&mut body);
         // Lengths come first: small ones get further into the decoder.

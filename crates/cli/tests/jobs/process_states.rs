@@ -7,6 +7,7 @@ use atomix_cli::cluster::until;
 use rustix::process::{Pid, Resource, Rlimit, Signal, prlimit};
 use tokio::process::Command;
 
+use crate::support::cases::overlap;
 use crate::support::jobs::lock_run;
 use crate::support::namespace;
 use crate::support::process::{Process, spawn};
@@ -78,16 +79,16 @@ fn is_held(shell: &Shell) -> bool {
 }
 
 /// Takes the lock, and checks as its holder that no process of the job is left.
-async fn next_holder_is_alone(shell: &Shell, all: &str, what: &str) {
+async fn next_holder_is_alone(shell: &Shell, all: &str, lock: &str, what: &str) {
     let held = shell.path("held");
     let ended =
-        run(&lock_run(all, "/l", &[], &["flock", "--nonblock", held.to_str().expect("a name"), "true"]))
+        run(&lock_run(all, lock, &[], &["flock", "--nonblock", held.to_str().expect("a name"), "true"]))
             .await;
     assert_eq!(ended.code, Some(0), "{what}: the job runs beside the next holder: {ended:?}");
 }
 
-fn holding<'a>(all: &'a str, state: &'a str) -> Vec<&'a str> {
-    lock_run(all, "/l", &["--session-timeout", "3s", "--grace", "1s"], &["./job", state])
+fn holding<'a>(all: &'a str, lock: &'a str, state: &'a str) -> Vec<&'a str> {
+    lock_run(all, lock, &["--session-timeout", "3s", "--grace", "1s"], &["./job", state])
 }
 
 fn supervisor_of(holder: &Process) -> Pid {
@@ -99,21 +100,25 @@ fn supervisor_of(holder: &Process) -> Pid {
 
 #[tokio::test]
 async fn a_job_in_any_state_ends_with_its_killed_holder() {
-    let ((cluster, all), shell) = (cluster(1).await, with_program());
-    for state in STATES {
-        let holder = begin(&shell, command(&holding(&all, state))).await;
+    let ((cluster, all), compiled) = (cluster(1).await, with_program());
+    overlap(3, STATES, async |state| {
+        let shell = Shell::new();
+        fs::hard_link(compiled.path("job"), shell.path("job")).expect("a link");
+        let lock = format!("/{state}");
+        let holder = begin(&shell, command(&holding(&all, &lock, state))).await;
         holder.signal(Signal::KILL);
-        next_holder_is_alone(&shell, &all, state).await;
-    }
+        next_holder_is_alone(&shell, &all, &lock, state).await;
+    })
+    .await;
     cluster.stop().await.expect("stopped");
 }
 
 #[tokio::test]
 async fn a_job_that_has_stopped_its_supervisor_ends_although_the_holder_is_stopped_too() {
     let ((cluster, all), shell) = (cluster(1).await, with_program());
-    let holder = begin(&shell, command(&holding(&all, "stopped"))).await;
+    let holder = begin(&shell, command(&holding(&all, "/l", "stopped"))).await;
     holder.signal(Signal::STOP);
-    next_holder_is_alone(&shell, &all, "stopped").await;
+    next_holder_is_alone(&shell, &all, "/l", "stopped").await;
     cluster.stop().await.expect("stopped");
 }
 
@@ -125,7 +130,7 @@ async fn a_job_ends_without_proc() {
         [("deep", "holder"), ("hopping", "holder"), ("traced", "supervisor"), ("zombie", "lock")]
     {
         let holder =
-            begin(&shell, namespace::after("mount -t tmpfs none /proc", &holding(&all, state))).await;
+            begin(&shell, namespace::after("mount -t tmpfs none /proc", &holding(&all, "/l", state))).await;
         match end {
             "holder" => holder.signal(Signal::KILL),
             "supervisor" => {
@@ -133,7 +138,7 @@ async fn a_job_ends_without_proc() {
             }
             _ => run(&["delete", "/l", "--force", "--cluster", &all]).await.check(0, &[]),
         }
-        next_holder_is_alone(&shell, &all, state).await;
+        next_holder_is_alone(&shell, &all, "/l", state).await;
     }
     cluster.stop().await.expect("stopped");
 }
@@ -145,10 +150,10 @@ async fn a_job_ends_with_the_proc_of_another_namespace() {
     // The first process of the namespace stays, because its end would kill all others.
     let mut holder =
         program(Path::new("unshare"), &["-rpf", "--kill-child", "sh", "-c", "\"$0\" \"$@\"; echo $?; cat"]);
-    holder.arg(executable()).args(holding(&all, "deep"));
+    holder.arg(executable()).args(holding(&all, "/l", "deep"));
     let mut holder = begin(&shell, holder).await;
     run(&["delete", "/l", "--force", "--cluster", &all]).await.check(0, &[]);
-    next_holder_is_alone(&shell, &all, "another namespace").await;
+    next_holder_is_alone(&shell, &all, "/l", "another namespace").await;
     assert_eq!(holder.line().await, "5");
     cluster.stop().await.expect("stopped");
 }
@@ -156,11 +161,11 @@ async fn a_job_ends_with_the_proc_of_another_namespace() {
 #[tokio::test]
 async fn a_job_ends_although_no_file_can_be_opened() {
     let ((cluster, all), shell) = (cluster(1).await, with_program());
-    let holder = begin(&shell, command(&holding(&all, "deep"))).await;
+    let holder = begin(&shell, command(&holding(&all, "/l", "deep"))).await;
     let none = Rlimit { current: Some(0), maximum: Some(0) };
     prlimit(Some(supervisor_of(&holder)), Resource::Nofile, none).expect("a limit");
     holder.signal(Signal::KILL);
-    next_holder_is_alone(&shell, &all, "no descriptor").await;
+    next_holder_is_alone(&shell, &all, "/l", "no descriptor").await;
     cluster.stop().await.expect("stopped");
 }
 

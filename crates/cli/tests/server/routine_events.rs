@@ -5,6 +5,7 @@ use std::process::Stdio;
 use atomix_cli::cluster::{Cluster, free_addresses};
 use tokio::process::{Child, Command};
 
+use crate::support::cases::overlap;
 use crate::support::run::{WAIT, executable, run};
 
 /// A server of its own at this address, started by a shell with these words in front.
@@ -12,7 +13,8 @@ fn serve(shell: &str, address: &str, more: &[&str], directory: &std::path::Path)
     let mut server = Command::new("sh");
     server.args(["-c", shell]).arg(executable()).args(["serve", "--exit-with-stdin"]).args(more);
     server.args(["--bootstrap", address, "--data-dir"]).arg(directory);
-    server.stdin(Stdio::piped()).stdout(Stdio::null()).kill_on_drop(true).spawn().expect("the shell starts")
+    server.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::piped());
+    server.kill_on_drop(true).spawn().expect("the shell starts")
 }
 
 async fn put(address: &str) {
@@ -23,13 +25,14 @@ async fn put(address: &str) {
 async fn a_log_that_can_not_be_written_holds_up_no_server() {
     let closed = "exec \"$0\" \"$@\" 2>&-";
     let full = "exec \"$0\" \"$@\" 2>/dev/full";
-    // `sleep` never reads, and a pipe holds 64 KiB.
-    let stuck = "{ ATOMIX_LOG=trace \"$0\" \"$@\" 2>&1 >&3 | sleep 10; } 3>&1";
-    for shell in [closed, full, stuck] {
+    // This test never reads the server's standard error, and a pipe holds 64 KiB.
+    let stuck = "export ATOMIX_LOG=trace; exec \"$0\" \"$@\"";
+    let few = test_sizes::pick(3, 20);
+    for (shell, puts) in [(closed, few), (full, few), (stuck, 20)] {
         let place = tempfile::tempdir().expect("a directory");
         let address = free_addresses(1).expect("a port").remove(0);
         let mut server = serve(shell, &address, &["--listen", &address], &place.path().join("data"));
-        for _ in 0..20 {
+        for _ in 0..puts {
             put(&address).await;
         }
         drop(server.stdin.take());
@@ -70,7 +73,7 @@ async fn a_server_listens_at_one_address_and_tells_another() {
 
 #[tokio::test]
 async fn clients_take_no_descriptor_that_the_log_needs() {
-    for (limit, connections) in [(64, 80), (128, 160)] {
+    overlap(2, [(64, 80), (128, 160)], async |(limit, connections)| {
         let place = tempfile::tempdir().expect("a directory");
         let address = free_addresses(1).expect("a port").remove(0);
         let more = ["--listen", &address, "--segment-bytes", "4096"];
@@ -89,5 +92,6 @@ async fn clients_take_no_descriptor_that_the_log_needs() {
         }
         drop(idle);
         put(&address).await;
-    }
+    })
+    .await;
 }

@@ -1,5 +1,6 @@
 //! Fixtures that several tests share. This folder has no tests.
 
+pub(crate) mod cases;
 pub(crate) mod curl;
 pub(crate) mod data_directory;
 pub(crate) mod http;

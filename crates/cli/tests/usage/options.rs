@@ -4,12 +4,14 @@
 use std::time::Duration;
 
 use atomix_cli::cluster::free_addresses;
+use futures_util::{StreamExt as _, stream};
 use rustix::process::Signal;
 use serde_json::Value;
 use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
 use super::numbers::{assert_exact, restored};
+use crate::support::cases::overlap;
 use crate::support::run::{Output, WAIT, run};
 use crate::support::servers::served;
 use crate::support::shell::Shell;
@@ -48,9 +50,8 @@ async fn commands_with(option: &str) -> Vec<&'static Command> {
 
 async fn all_commands() -> Vec<Command> {
     let mut commands = Vec::new();
-    let mut unread = vec![String::new()];
-    while let Some(name) = unread.pop() {
-        let help = run(&Vec::from_iter(name.split_whitespace().chain(["--help"]))).await.out;
+    let mut unread = vec![with_help(String::new()).await];
+    while let Some((name, help)) = unread.pop() {
         let usage = help.lines().find_map(|line| line.strip_prefix("Usage: ")).expect("a usage");
         if usage.ends_with(" <COMMAND>") {
             let rows = help.lines().filter_map(|line| line.strip_prefix("  ")?.split_once("  "));
@@ -59,12 +60,19 @@ async fn all_commands() -> Vec<Command> {
                     && !name.contains(' ')
                     && *name != "help"
             });
-            unread.extend(names.rev().map(|sub| format!("{name} {sub}").trim().to_owned()));
+            let helps = names.rev().map(|sub| with_help(format!("{name} {sub}").trim().to_owned()));
+            // Several tests wait for this list, and leave their cores idle.
+            unread.extend(stream::iter(helps).buffered(2).collect::<Vec<_>>().await);
         } else {
             commands.push(Command { arguments: arguments(&name, usage), name, help });
         }
     }
     commands
+}
+
+async fn with_help(name: String) -> (String, String) {
+    let help = run(&Vec::from_iter(name.split_whitespace().chain(["--help"]))).await.out;
+    (name, help)
 }
 
 /// Returns values for the arguments in a line of usage.
@@ -111,12 +119,15 @@ async fn each_command_reports_an_unreachable_cluster_and_unreadable_credentials(
     let address = free_addresses(1).expect("a port").remove(0);
     let shell = Shell::new();
     shell.write("export.jsonl", EXPORT);
-    for command in commands_with("--cluster").await {
+    overlap(2, commands_with("--cluster").await, async |command| {
         let with = async |options: &str| {
             let line = command.line(&format!("--cluster {address} --timeout 20ms {options}"));
             (shell.run(&line).await, line)
         };
         let (ended, line) = with("").await;
+        if command.name == "etcd import" && !cfg!(feature = "etcd") {
+            return ended.check(2, &["--features etcd"]);
+        }
         // An import reads from etcd first.
         if command.name != "etcd import" {
             assert!(ended.code == Some(3) && ended.err.contains(&address), "{line}: {ended:?}");
@@ -125,7 +136,8 @@ async fn each_command_reports_an_unreachable_cluster_and_unreadable_credentials(
             let (ended, line) = with(&format!("{option} missing")).await;
             assert!(ended.code == Some(2) && ended.err.contains(words), "{line}: {ended:?}");
         }
-    }
+    })
+    .await;
 }
 
 /// Runs a command. One that may wait is interrupted as soon as its session exists.

@@ -8,6 +8,7 @@ use atomix_cli::cluster::{free_addresses, until};
 use rustix::fs::{OFlags, fcntl_setfl};
 use rustix::process::Signal;
 
+use crate::support::cases::overlap;
 use crate::support::jobs::lock_run;
 use crate::support::process::{Process, spawn};
 use crate::support::run::{WAIT, command, run};
@@ -45,14 +46,16 @@ fn start(fault: Fault, arguments: &[&str]) -> (Process, Option<PipeReader>) {
 #[tokio::test]
 async fn a_job_outlasts_a_message_that_is_lost() {
     let (cluster, all) = cluster(1).await;
-    for fault in FAULTS {
+    overlap(FAULTS.len(), FAULTS, async |fault| {
+        let lock = format!("/{fault:?}");
         // The holder names the process that is left. That process then works for longer than the session
         // timeout.
         let job = ["sh", "-c", "(sleep 4; echo done) & exit 7"];
-        let (holder, _pipe) = start(fault, &lock_run(&all, "/l", &["--session-timeout", "3s"], &job));
+        let (holder, _pipe) = start(fault, &lock_run(&all, &lock, &["--session-timeout", "3s"], &job));
         let ended = holder.ended().await;
         assert_eq!((ended.code, &*ended.out), (Some(7), "done\n"), "{fault:?}");
-    }
+    })
+    .await;
     cluster.stop().await.expect("stopped");
 }
 

@@ -51,7 +51,11 @@ impl World {
 
 /// Serves a router until the test ends.
 pub(crate) async fn serve(router: Router) -> Http {
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    serve_at(TcpListener::bind("127.0.0.1:0").await.unwrap(), router)
+}
+
+/// Does the same with a given listener.
+pub(crate) fn serve_at(listener: TcpListener, router: Router) -> Http {
     let address: SocketAddr = listener.local_addr().unwrap();
     tokio::spawn(axum::serve(listener, router).into_future());
     Http::new(address)

@@ -27,6 +27,10 @@ async fn an_inspection_shows_time_version_and_resources() {
 
     let released = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/released/3bd96e7/atomix.backup");
     fs::copy(released, shell.path("old")).expect("a copy");
+    // That backup has etcd's key space.
+    if !cfg!(feature = "etcd") {
+        return shell.run("backup inspect old").await.check(6, &["etcd", "--allow-unknown-kinds"]);
+    }
     let text = shell.out("backup inspect old").await;
     assert!(text.contains("not recorded; the file was last modified at") && text.contains("0.1.2"), "{text}");
 }

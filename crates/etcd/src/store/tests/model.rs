@@ -1,6 +1,7 @@
 //! All operations of the store against a reference model of its keys, leases and imports.
 
 use std::collections::BTreeSet;
+use std::sync::LazyLock;
 
 use test_histories::Step as Drawn;
 
@@ -172,6 +173,8 @@ fn smallest_quota(it: &Clocked) -> u64 {
     Vec::from_iter(0..4_096).partition_point(is_refused) as u64
 }
 
+static QUOTA_OF_NEW_STORE: LazyLock<u64> = LazyLock::new(|| smallest_quota(&Clocked::new()));
+
 #[test]
 fn a_random_history_does_what_its_model_does_and_can_be_undone() {
     let weights = [
@@ -197,7 +200,7 @@ fn a_random_history_does_what_its_model_does_and_can_be_undone() {
         assert!(model.leases.is_empty(), "a lease outlasts its time");
         model.compare(&it);
         it.write(delete(all()), NO_QUOTA).unwrap();
-        let new = smallest_quota(&Clocked::new());
+        let new = *QUOTA_OF_NEW_STORE;
         assert!((1..4_096).contains(&new));
         assert_eq!(smallest_quota(&it), new);
     });
