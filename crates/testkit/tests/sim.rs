@@ -6,6 +6,12 @@ use std::path::Path;
 
 use atomix_testkit::sim::{self, Options, Plan, Profile, Verbosity};
 
+/// Returns the options of a run that has a fifth of the usual events at the small size.
+fn sized_options(profile: Profile) -> Options {
+    let usual = Options::new(profile);
+    Options { events: test_sizes::per_seed(usual.events / 5, usual.events), ..usual }
+}
+
 #[track_caller]
 fn check(profile: Profile, seeds: std::ops::Range<u64>) {
     for seed in seeds {
@@ -54,12 +60,14 @@ fn d6_ordinary_seeds_have_slow_and_hung_disks() {
 
 #[test]
 fn a_seed_is_replayed_exactly() {
-    for (profile, seed) in [(Profile::Full, 1), (Profile::Core, 2), (Profile::Core, 3)] {
-        let options = Options { trace: Verbosity::All, ..Options::new(profile) };
+    // Seed 1 is slow even with few events.
+    let full_seed = test_sizes::pick(0, 1);
+    for (profile, seed) in [(Profile::Full, full_seed), (Profile::Core, 2), (Profile::Core, 3)] {
+        let options = Options { trace: Verbosity::All, ..sized_options(profile) };
         let (first, second) = (sim::run(seed, &options), sim::run(seed, &options));
         let apart = first.trace.iter().zip(&second.trace).find(|(a, b)| a != b);
         assert_eq!(apart, None, "seed {seed}");
-        assert_eq!(first.hash, sim::run(seed, &Options::new(profile)).hash, "a trace changes seed {seed}");
+        assert_eq!(first.hash, sim::run(seed, &sized_options(profile)).hash, "a trace changes seed {seed}");
         assert_eq!((first.hash, first.events), (second.hash, second.events), "seed {seed}");
     }
 }
@@ -70,7 +78,7 @@ fn the_plan_of_a_run_repeats_the_run() {
         [(Profile::Full, test_sizes::seeds(0..6)), (Profile::Core, test_sizes::seeds(0..30))]
     {
         for seed in seeds {
-            let drawn = sim::run(seed, &Options::new(profile));
+            let drawn = sim::run(seed, &sized_options(profile));
             let plan: Plan = drawn.plan.to_string().parse().unwrap();
             let given = sim::run_plan(&plan, Verbosity::Silent);
             assert_eq!((given.hash, given.events), (drawn.hash, drawn.events), "seed {seed} of {profile:?}");
@@ -179,7 +187,8 @@ fn a_resource_that_is_not_deterministic_is_found_and_its_violation_explained() {
 
 #[test]
 fn m6_right_copies_survive_and_wrong_ones_are_reported() {
-    let found = sim::check_divergence(test_sizes::seeds(0..40));
+    // In seed 62, each server makes its own error.
+    let found = sim::check_divergence(test_sizes::seeds(test_sizes::pick(62..63, 0..40)));
     let found = found.unwrap_or_else(|violation| panic!("{violation}"));
     println!("{found:?}");
     if test_sizes::is_full() {
@@ -189,7 +198,8 @@ fn m6_right_copies_survive_and_wrong_ones_are_reported() {
 
 #[test]
 fn m14_right_copies_survive_in_a_built_in_kind_and_nothing_stops() {
-    let found = sim::check_built_in_divergence(test_sizes::seeds(60..90));
+    // In seed 62, each server makes its own error.
+    let found = sim::check_built_in_divergence(test_sizes::seeds(test_sizes::pick(62..63, 60..90)));
     let found = found.unwrap_or_else(|violation| panic!("{violation}"));
     println!("{found:?}");
     assert_eq!(found.stopped, 0, "{found:?}");

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use atomix::{HasEffect, SessionId};
 use atomix_sim::{Fault, Simulation, World, now};
+use test_sizes::{per_seed, pick};
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{SECOND, counters};
@@ -30,13 +31,14 @@ fn drawn_faults_reach_all_kinds_and_the_hard_situations() {
         "snapshot installed",
     ];
     let marks = test_sizes::rare(kinds.chain(situations.map(String::from)));
-    Simulation::seeds(test_sizes::seeds(0..30)).must_reach(marks).check(|world| {
+    // Seed 5 draws four kinds within ten seconds.
+    Simulation::seeds(pick(5..6, 0..30)).must_reach(marks).check(|world| {
         world.cluster(3);
         counters(world, &["alice", "bob"]);
-        world.run_with_faults(20 * SECOND);
+        world.run_with_faults(per_seed(10, 20) * SECOND);
         // All faults are over, so the programs go on.
         let before = count(world);
-        world.run_for(15 * SECOND);
+        world.run_for(per_seed(3, 15) * SECOND);
         assert!(count(world) > before);
     });
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use atomix::{Atomix, ClusterId, MemberKind, Replica, Status};
 use atomix_sim::{Fault, Process, Result, Simulation, World};
 use parking_lot::Mutex;
+use test_sizes::{per_seed, pick};
 use tokio::time::sleep;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -129,12 +130,13 @@ pub(crate) fn lost_writes(
 #[test]
 fn a_service_scales_is_replaced_and_loses_machines() {
     Simulation::seeds(test_sizes::seeds(0..2)).check(|world| {
-        start(world, 3, 3 * SECOND);
+        start(world, 3, per_seed(1, 3) * SECOND);
         world.coarse_timers();
         settle(world);
-        (0..6).for_each(|_| drop(world.add_instance()));
+        let added = per_seed(3, 6);
+        (0..added).for_each(|_| drop(world.add_instance()));
         settle(world);
-        world.instance_names()[..6].iter().for_each(|name| world.stop_instance(name));
+        world.instance_names()[..added].iter().for_each(|name| world.stop_instance(name));
         settle(world);
         for name in world.instance_names() {
             world.add_instance();
@@ -142,7 +144,7 @@ fn a_service_scales_is_replaced_and_loses_machines() {
             world.stop_instance(&name);
             settle(world);
         }
-        for _ in 0..3 {
+        for _ in 0..per_seed(2, 3) {
             let leader = world.leader();
             world.kill_instance(&leader);
             world.add_instance();
@@ -157,15 +159,18 @@ fn a_service_scales_is_replaced_and_loses_machines() {
 
 #[test]
 fn an_instance_that_was_removed_sets_its_data_aside_and_joins_again() {
-    Simulation::seeds(0..test_sizes::pick(2, 4)).check(|world| {
-        start(world, 4, SECOND);
+    Simulation::seeds(0..pick(2, 4)).check(|world| {
+        // A leader removes a member that is absent for ten times `replace_after`.
+        let replace_after = per_seed(SECOND * 6 / 10, SECOND);
+        let absence = per_seed(9, 20) * SECOND;
+        start(world, 4, replace_after);
         world.coarse_timers();
         settle(world);
         let victim = world.leader();
         let id = RECORD.lock().statuses[&victim].server;
         let fault = [Fault::Isolate, Fault::Crash][world.seed() as usize % 2];
-        world.inject(&victim, fault, 20 * SECOND);
-        world.run_for(20 * SECOND);
+        world.inject(&victim, fault, absence);
+        world.run_for(absence);
         settle(world);
         assert!(RECORD.lock().statuses[&victim].server > id);
         check_writes(world);
@@ -176,11 +181,12 @@ fn an_instance_that_was_removed_sets_its_data_aside_and_joins_again() {
 #[test]
 fn one_cluster_keeps_its_writes_and_its_voters_under_all_faults() {
     let kinds = Fault::OF_INSTANCES.iter().map(|fault| format!("fault: {fault:?}"));
-    Simulation::seeds(test_sizes::seeds(0..24)).must_reach(test_sizes::rare(kinds)).check(|world| {
+    // Seed 4 loses a voter early.
+    Simulation::seeds(pick(4..5, 0..24)).must_reach(test_sizes::rare(kinds)).check(|world| {
         let count = world.random(3..7) as usize;
         let replace_after = [SECOND * 6 / 10, SECOND, 4 * SECOND][world.random(0..3) as usize];
         start(world, count, replace_after);
-        world.run_with_faults(20 * SECOND);
+        world.run_with_faults(per_seed(10, 20) * SECOND);
         world.coarse_timers();
         settle(world);
         check_writes(world);

@@ -27,7 +27,7 @@ fn a_cluster_under_faults_replays() {
     assert_replays(|world| {
         world.cluster(3);
         counters(world, &["alice", "bob"]);
-        world.run_with_faults(20 * SECOND);
+        world.run_with_faults(test_sizes::pick(9, 20) * SECOND);
     });
 }
 

@@ -18,13 +18,14 @@ fn fragile(world: &mut World) {
     });
     world.run_with(
         &[Fault::Crash, Fault::Pause, Fault::Drift, Fault::Isolate],
-        test_sizes::pick(20, 120) * SECOND,
+        test_sizes::pick(5, 120) * SECOND,
     );
 }
 
 #[test]
 fn a_failure_is_shrunk_and_short_and_its_command_replays_it() {
-    let text = report(Simulation::seeds(0..50), fragile);
+    // The second fault of seed 124 is a short crash of `alice`.
+    let text = report(Simulation::seeds(test_sizes::pick(124..125, 0..50)), fragile);
     // The replay below runs this test again, and gets no report.
     if !text.contains("replay: ") {
         return;

@@ -45,7 +45,8 @@ impl Database for Fake {
 #[test]
 fn with_fencing_no_invoice_is_issued_twice() {
     // `test_sizes` shortens the everyday tests of this repository. Your test can pass seeds and marks directly.
-    let seeds = test_sizes::seeds(0..100);
+    // Seed 4,500 soon pauses a holder before a request.
+    let seeds = test_sizes::pick(4_500..4_501, 0..100);
     let marks = test_sizes::rare(["an old token is refused"]);
     let summary = Simulation::seeds(seeds).must_reach(marks).check(|world| {
         world.cluster(3);
@@ -58,7 +59,7 @@ fn with_fencing_no_invoice_is_issued_twice() {
                 sleep(Duration::from_secs(2)).await;
             }
         });
-        world.run_with_faults(Duration::from_secs(30));
+        world.run_with_faults(Duration::from_secs(test_sizes::per_seed(10, 30)));
         // After the faults, the job must go on.
         let issued = || table.inspect(|table| table.numbers.len());
         let before = issued();

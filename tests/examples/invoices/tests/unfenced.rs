@@ -7,7 +7,8 @@ use std::{collections::HashSet, time::Duration};
 #[test]
 #[should_panic = "was issued twice"]
 fn a_lock_alone_is_not_enough() {
-    Simulation::seeds(0..1_000).check(|world| {
+    // The everyday tests of this repository skip the search: seed 4,500 soon pauses a holder before its insert.
+    Simulation::seeds(test_sizes::pick(4_500..4_501, 0..1_000)).check(|world| {
         world.cluster(3);
         let database = world.service("database", HashSet::new());
         world.processes(["alice", "bob"], async move |process| {
@@ -20,6 +21,6 @@ fn a_lock_alone_is_not_enough() {
                 database.call(move |rows| assert!(rows.insert(next), "{next} was issued twice")).await;
             }
         });
-        world.run_with_faults(Duration::from_secs(30));
+        world.run_with_faults(Duration::from_secs(test_sizes::per_seed(10, 30)));
     });
 }

@@ -28,7 +28,7 @@ async fn what_two_clients_bought_is_there_after_a_restart() {
         assert_eq!(ada.buy(7, "Ada".into()).await, Ok(true));
         let bought = cluster.statuses().await.into_iter().flatten().map(|status| status.applied_index).max();
         // Others fill the log until each server has a snapshot with that seat.
-        for seat in 100..400 {
+        for seat in 100..test_sizes::pick(200, 400) {
             assert_eq!(bob.hold(seat).await, Ok(true));
         }
         let snapshots = async || {

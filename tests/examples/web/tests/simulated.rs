@@ -54,7 +54,8 @@ fn the_service_obeys_pauses_and_partitions() {
 
 #[test]
 fn no_ticket_is_handed_out_twice() {
-    Simulation::seeds(test_sizes::seeds(0..20)).check(|world| {
+    // Seed 5 draws several kinds of faults early.
+    Simulation::seeds(test_sizes::pick(5..6, 0..20)).check(|world| {
         start(world);
         let tickets = Rc::new(RefCell::new(BTreeSet::new()));
         let seen = tickets.clone();
@@ -67,7 +68,7 @@ fn no_ticket_is_handed_out_twice() {
                 }
             }
         });
-        world.run_with_faults(20 * SECOND);
+        world.run_with_faults(test_sizes::per_seed(10, 20) * SECOND);
         let before = tickets.borrow().len();
         world.run_until(30 * SECOND, || tickets.borrow().len() > before);
     });

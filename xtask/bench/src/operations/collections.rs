@@ -3,7 +3,7 @@
 use atomix_protocol::Index;
 
 use super::Build;
-use super::scene::{CLIENTS, FIRST, FOREVER, ITEMS, NONE, SOME, Scene, WAITING, key, middle, value};
+use super::scene::{CLIENTS, FIRST, FOREVER, ITEMS, NONE, SOME, Scene, USUAL, WAITING, key, middle, value};
 use super::stage::Stage;
 
 pub(super) const SCENES: &[Build] = &[
@@ -110,11 +110,12 @@ fn queue(stage: Stage, size: u32) -> Scene {
         let claim = scene.send(me, 21, (FOREVER, 0_u32));
         scene.send(me, 23, (claim.sequence, "failed", NEVER));
     }
-    for number in 0..90 * size {
+    // The cases below name the tenth schedule.
+    for number in 0..(9 * size).max(10) {
         scene.send(me, 25, (key(number), "* * * * *", 0_u64, 1_u64, NONE));
     }
     let workers = scene.crowd(CLIENTS * size, 21, |_| (FOREVER, 0_u32));
-    let watchers = scene.crowd(size, 11, |_| ());
+    let watchers = scene.crowd(size.div_ceil(USUAL), 11, |_| ());
     let ((worker, claim), (watcher, watch)) = (middle(&workers), middle(&watchers));
     let (_, dead): (u64, Index) = scene.ask(16, Index::ZERO).begins();
     let (it, new) = (count * 3 / 4, value(count));

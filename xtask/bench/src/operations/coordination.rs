@@ -4,7 +4,7 @@ use atomix_protocol::codec::from_bytes;
 use atomix_protocol::{Index, Sequence};
 
 use super::Build;
-use super::scene::{CLIENTS, FIRST, FOREVER, ITEMS, NONE, SOME, Scene, WAITING, key, middle, value};
+use super::scene::{CLIENTS, FIRST, FOREVER, ITEMS, NONE, SOME, Scene, USUAL, WAITING, key, middle, value};
 use super::stage::Stage;
 
 pub(super) const SCENES: &[Build] =
@@ -93,7 +93,7 @@ fn election(stage: Stage, size: u32) -> Scene {
 
 /// One party is missing.
 fn barrier(stage: Stage, size: u32) -> Scene {
-    let parties = 100 * size;
+    let parties = 10 * size;
     let mut scene = Scene::new(stage, "std/barrier", Some(parties));
     let waiters = scene.crowd(parties - 1, 1, |_| FOREVER);
     let (me, (waiter, wait)) = (scene.me, middle(&waiters));
@@ -127,7 +127,7 @@ fn group(stage: Stage, size: u32) -> Scene {
     let serves: Vec<_> = members.iter().map(|(member, _)| scene.send(*member, 7, vec!["task"])).collect();
     let execute = |number| (key(number % count), "task", value(number), 0_u64);
     let callers = scene.crowd(3 * count, 9, execute);
-    let watchers = scene.crowd(size, 5, |_| ());
+    let watchers = scene.crowd(size.div_ceil(USUAL), 5, |_| ());
     let (me, member, serve) = (scene.me, middle(&members).0, middle(&serves).sequence);
     let ((caller, task), (watcher, watch)) = (&callers[count as usize / 2], middle(&watchers));
     scene.command(1, "Join", me, (FIRST, value(0))).gives(FIRST);

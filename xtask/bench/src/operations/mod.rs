@@ -17,7 +17,7 @@ use atomix_protocol::envelope::OperationStatus;
 use atomix_session::StateMachine as _;
 use harness::task::Result;
 
-use self::scene::{Case, Scene};
+use self::scene::{Case, Scene, USUAL};
 use self::stage::{Request, Stage};
 use crate::standalone::table::{Row, print_table};
 
@@ -27,7 +27,7 @@ const RUNS: usize = 25;
 /// more often, which stays below it.
 const FASTER: f64 = 3.0;
 
-/// Builds a scene in this multiple of the usual size.
+/// Builds a scene of this size.
 type Build = fn(Stage, u32) -> Scene;
 
 fn registry() -> Registry {
@@ -54,7 +54,7 @@ pub(crate) fn run() -> Result<bool> {
     let mut is_explained = true;
     let mut uncovered = Uncovered::all();
     for build in builds() {
-        let [usual, large] = [1, 10].map(|size| build(Stage::new(registry()), size));
+        let [usual, large] = [USUAL, 10 * USUAL].map(|size| build(Stage::new(registry()), size));
         uncovered.remove(&usual);
         for (case, large_case) in usual.cases.iter().zip(&large.cases) {
             let (took, bytes) = measure(&usual, case, RUNS)?;
@@ -136,7 +136,7 @@ mod tests {
         let mut uncovered = Uncovered::all();
         assert!(uncovered.0.contains(&("std/queue".into(), 14)));
         for build in builds() {
-            let scene = build(Stage::new(registry()), 1);
+            let scene = build(Stage::new(registry()), test_sizes::pick(1, USUAL));
             uncovered.remove(&scene);
             let problems = scene.cases.iter().filter_map(|case| measure(&scene, case, 1).err());
             assert_eq!(problems.map(|problem| problem.to_string()).collect::<Vec<_>>(), [""; 0]);

@@ -106,7 +106,7 @@ fn permissions(stage: Stage, size: u32) -> Scene {
     /// `Right::Manage`.
     const MANAGE: u8 = 3;
     let mut scene = Scene::at(stage, atomix::resource::permissions::PATH, "std/permissions", ());
-    let (me, count) = (scene.me, 400 * size);
+    let (me, count) = (scene.me, 40 * size);
     let rule = |number| (key(number), "/jobs", FIRST);
     let token = |number: u32| (key(number), [number.to_le_bytes(); 8]);
     scene.send(me, 1, vec![("root", "/", MANAGE)]);

@@ -12,10 +12,12 @@ use serde::Serialize;
 
 use super::stage::{Done, Request, Stage, User, opening};
 
-/// Number of entries or items in a state of the usual size.
-pub(super) const ITEMS: u32 = 10_000;
+/// The usual size of a state. The smallest is 1.
+pub(super) const USUAL: u32 = 10;
+/// Number of entries or items in a state of size 1.
+pub(super) const ITEMS: u32 = 1_000;
 /// Number of clients that watch, hold or wait in such a state.
-pub(super) const CLIENTS: u32 = 300;
+pub(super) const CLIENTS: u32 = 30;
 
 /// `Wait::Forever`.
 pub(super) const FOREVER: u8 = 2;

@@ -223,7 +223,7 @@ fn crowd_size() -> u32 {
 #[test]
 fn s7_a_slow_crowd_keeps_its_sessions_and_dead_clients_lose_their_locks() {
     let clients = crowd_size();
-    let simulation = Simulation::seeds(test_sizes::seeds(0..40))
+    let simulation = Simulation::seeds(0..test_sizes::pick(1, 40))
         .must_reach([OUTLASTS_TIMEOUT])
         .must_reach(test_sizes::rare([OUTLASTS_TWO_TIMEOUTS, "a listener refuses a dial"]));
     let summary = simulation.check(|world| {

@@ -226,7 +226,7 @@ fn named_services_stay_apart_and_keep_their_writes() {
         "empty pods see only each other",
         "a copy has another name",
     ]);
-    Simulation::seeds(test_sizes::seeds(0..60)).must_reach(situations).check(|world| {
+    Simulation::seeds(0..test_sizes::pick(1, 60)).must_reach(situations).check(|world| {
         let platform = &mut Platform::draw(world);
         first_start(platform);
         platform.settle();

@@ -44,14 +44,14 @@ impl Sales {
                     ticket: ticket.parse().unwrap(),
                 });
             }
-            sleep(Duration::from_millis(2)).await;
+            sleep(Duration::from_millis(test_sizes::pick(40, 2))).await;
         }
     }
 
     /// Waits for further sales. Returns the number of all.
     async fn more(&self) -> usize {
         let count = || self.0.lock().unwrap().len();
-        let wanted = count() + 20;
+        let wanted = count() + test_sizes::pick(5, 20);
         until("more sales", LIMIT, async || (count() >= wanted).then(count)).await.unwrap()
     }
 
