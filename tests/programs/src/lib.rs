@@ -12,6 +12,7 @@ use std::time::Duration;
 use atomix::resource::Registry;
 use atomix::{Atomix, ReplicaBuilder, Session};
 use atomix_sim::{Process, Result, Run, Simulation, World, mark};
+use test_sizes::has_chosen_seeds;
 
 /// The machines on which [`deploy`] starts the program.
 pub const PROGRAMS: [&str; 3] = ["alice", "bob", "carol"];
@@ -23,26 +24,34 @@ const STEP: Duration = Duration::from_millis(250);
 /// on a busy machine it can outlast the default.
 const STALL_TIMEOUT: Duration = Duration::from_secs(180);
 
+/// A scenario without its type. Otherwise the simulator's code for threads would be compiled once for each test.
+pub type Scenario<'a> = Box<dyn FnOnce(&mut World) + Send + 'a>;
+
 /// Runs a scenario for the seeds below `seeds`, or for a few of them at the small [size](test_sizes).
 ///
 /// # Panics
 /// If a seed fails, or no seed reaches one of the marks. If seeds are left out, any one mark is enough.
 #[track_caller]
 pub fn simulate(marks: &[&str], seeds: u64, scenario: impl FnOnce(&mut World) + Send) {
-    simulate_variants(marks, seeds, 1, scenario);
+    // With the first seeds, all tests would draw the same deployment.
+    let last = Vec::from_iter(seeds - test_sizes::count(seeds as usize) as u64..seeds);
+    run_seeds(marks, seeds, &last, Box::new(scenario));
 }
 
-/// As [`simulate`], for a scenario that chooses its variant by `seed % variants`. Each variant runs at both sizes.
+/// As [`simulate`], with the `known` seeds at the small size.
+///
+/// Choose a seed for each variant of the scenario, with early faults of several kinds. The cost of a seed depends
+/// mostly on the number of servers that it draws, and on how often they take snapshots.
 #[track_caller]
-pub fn simulate_variants(
-    marks: &[&str],
-    seeds: u64,
-    variants: u64,
-    scenario: impl FnOnce(&mut World) + Send,
-) {
-    let count = variants.max(test_sizes::count(seeds as usize) as u64);
-    // With the first seeds, all tests would draw the same deployment.
-    let simulation = Simulation::seeds(seeds - count..seeds).patience(STALL_TIMEOUT);
+pub fn simulate_known(marks: &[&str], seeds: u64, known: &[u64], scenario: impl FnOnce(&mut World) + Send) {
+    run_seeds(marks, seeds, known, Box::new(scenario));
+}
+
+#[track_caller]
+fn run_seeds(marks: &[&str], seeds: u64, small: &[u64], scenario: Scenario<'_>) {
+    let all = Vec::from_iter(0..seeds);
+    let simulation =
+        Simulation::seeds(test_sizes::pick(small, all.as_slice()).to_vec()).patience(STALL_TIMEOUT);
     let reached: BTreeSet<String> = if test_sizes::is_full() || has_chosen_seeds() {
         let summary = simulation.check(scenario);
         println!("{summary}");
@@ -51,16 +60,10 @@ pub fn simulate_variants(
         run_once(simulation, scenario).into_iter().flat_map(|run| run.marks.into_keys()).collect()
     };
     let missed = Vec::from_iter(marks.iter().filter(|mark| !reached.contains(**mark)));
-    let needs_all = test_sizes::is_full() || (count == seeds && !has_chosen_seeds());
+    let needs_all = test_sizes::is_full() || (all == small && !has_chosen_seeds());
     let is_enough = missed.is_empty() || (!needs_all && missed.len() < marks.len());
     // The replay of one seed need not reach any mark.
     assert!(is_enough || is_set("ATOMIX_SEED"), "no seed reaches {missed:?}");
-}
-
-/// Returns whether the environment chooses the seeds. Only [`Simulation::check`] obeys that choice.
-#[must_use]
-pub fn has_chosen_seeds() -> bool {
-    is_set("ATOMIX_SEED") || is_set("ATOMIX_SEEDS")
 }
 
 fn is_set(variable: &str) -> bool {
@@ -72,17 +75,32 @@ fn is_set(variable: &str) -> bool {
 /// # Panics
 /// If a seed fails, with the command that shrinks it and prints its timeline.
 #[track_caller]
-pub fn run_once(simulation: Simulation, scenario: impl FnOnce(&mut World) + Send) -> Vec<Run> {
+pub fn run_once(simulation: Simulation, scenario: Scenario<'_>) -> Vec<Run> {
     let runs = simulation.run(scenario);
-    for Run { seed, failure, .. } in &runs {
+    for Run { seed, failure, time, faults, marks, .. } in &runs {
+        println!("seed {seed}: {time:.0?}, {faults} drawn faults, {marks:?}");
         if let Some(failure) = failure {
             let test = std::thread::current().name().unwrap_or_default().to_owned();
-            let size = test_sizes::pick("", "TEST_SIZE=full ");
+            let variables = test_sizes::replay(*seed);
             let command = format!("cargo test -p atomix-programs -- {test} --include-ignored");
-            panic!("seed {seed} fails: {failure}\nreplay: {size}ATOMIX_SEEDS={seed}..={seed} {command}");
+            panic!("seed {seed} fails: {failure}\nreplay: {variables} {command}");
         }
     }
     runs
+}
+
+/// Uses [coarse timers](World::coarse_timers) at the small size. Exact ones wake each program every millisecond,
+/// which is most of the cost of a scenario that waits.
+pub fn coarse_if_small(world: &mut World) {
+    if test_sizes::per_seed(true, false) {
+        world.coarse_timers();
+    }
+}
+
+/// Returns the usual duration of drawn faults. At the small size, a session can still expire in it.
+#[must_use]
+pub fn fault_time() -> Duration {
+    SESSION_TIMEOUT * test_sizes::per_seed(2, 4)
 }
 
 /// Runs `work` under a grant, beside steps that go on while the runtime's tasks and timers stand still.

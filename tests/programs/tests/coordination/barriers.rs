@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix::coordination::barrier::Passage;
 use atomix::{Atomix, DistributedBarrier, DistributedCountDownLatch, Index, LockError};
-use atomix_programs::simulate;
+use atomix_programs::simulate_known;
 use atomix_sim::{Result, mark};
 use tokio::time::timeout;
 use tracing::info;
@@ -25,7 +25,7 @@ const PATIENCE: Duration = Duration::from_secs(8);
 
 #[test]
 fn barriers_and_latches_release_no_waiter_early() {
-    simulate(MARKS, 10, |world| exercise(world, Model::default(), program, audit));
+    simulate_known(MARKS, 10, &[7], |world| exercise(world, Model::default(), program, audit));
 }
 
 #[derive(Default)]

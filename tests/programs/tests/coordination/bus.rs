@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix::messaging::bus::Consumer;
 use atomix::{Atomix, BusError, DistributedMessageBus, Session};
-use atomix_programs::simulate;
+use atomix_programs::simulate_known;
 use atomix_sim::{Result, mark, now};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -23,7 +23,7 @@ const SHARED: &str = "shared";
 
 #[test]
 fn bus_requests_are_handled_at_most_once() {
-    simulate(MARKS, 10, |world| exercise(world, Model::default(), program, audit));
+    simulate_known(MARKS, 10, &[27], |world| exercise(world, Model::default(), program, audit));
 }
 
 #[derive(Default)]

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use atomix::{Atomix, ClientState, Session};
-use atomix_programs::deploy;
+use atomix_programs::{coarse_if_small, deploy, fault_time};
 use atomix_sim::{Process, Result, World, now};
 use tokio::task::coop::unconstrained;
 use tokio::time::{sleep, timeout};
@@ -67,7 +67,8 @@ pub(crate) fn exercise<M: 'static>(
         let recovers = all_sessions.client().is_some();
         program(&Client { process, atomix, all_sessions, recovers, run: shared.0.clone() }, &shared.1).await
     });
-    world.run_with_faults(Duration::from_secs(20));
+    coarse_if_small(world);
+    world.run_with_faults(fault_time());
 
     run.phase.set(Phase::Calm);
     let deadline = now() + Duration::from_secs(90);

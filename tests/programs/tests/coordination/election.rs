@@ -2,7 +2,7 @@
 
 use atomix::coordination::election::Elections;
 use atomix::{Atomix, DistributedLeaderElection, LockError, NotDone, ResourceError, StreamEnd};
-use atomix_programs::simulate;
+use atomix_programs::simulate_known;
 use atomix_sim::{Result, mark};
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -18,7 +18,7 @@ const MARKS: &[&str] = &[
 
 #[test]
 fn elections_have_one_leader() {
-    simulate(MARKS, 10, |world| {
+    simulate_known(MARKS, 10, &[10], |world| {
         let model = Model { leaderships: Grants::new("election", 1), epochs: Succession::default() };
         exercise(world, model, program, audit);
     });

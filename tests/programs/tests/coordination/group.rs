@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix::coordination::group::{MemberChange, MemberStream, Status, Task, Tasks};
 use atomix::{Atomix, DistributedMembershipGroup, GroupError, GroupMember, Session};
-use atomix_programs::{in_steps, is_confirmed, simulate};
+use atomix_programs::{in_steps, is_confirmed, simulate_known};
 use atomix_sim::{Result, mark, now};
 use serde::{Deserialize, Serialize};
 use tokio::time::{sleep, timeout};
@@ -26,7 +26,7 @@ const FORGET_AFTER: Duration = Duration::from_secs(1);
 
 #[test]
 fn members_agree_and_run_tasks_at_most_once() {
-    simulate(MARKS, 10, |world| exercise(world, Model::default(), program, audit));
+    simulate_known(MARKS, 10, &[10], |world| exercise(world, Model::default(), program, audit));
 }
 
 /// The data of a member is a version, which grows with each change.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use atomix::coordination::{Fence, FenceError, Token};
 use atomix::{Atomix, DistributedLock, DistributedReadWriteLock, DistributedSemaphore, LockError};
-use atomix_programs::simulate;
+use atomix_programs::simulate_known;
 use atomix_sim::{Fault, Result, Service, mark};
 
 use crate::coordination::client::{Client, exercise, expect};
@@ -25,7 +25,7 @@ const PERMITS: u32 = 3;
 
 #[test]
 fn locks_and_semaphores_exclude() {
-    simulate(MARKS, 10, |world| {
+    simulate_known(MARKS, 10, &[10], |world| {
         let model = Model {
             lock: Grants::new("lock", 1),
             deleted: Grants::new("deleted lock", 1),

@@ -3,7 +3,7 @@
 use std::cell::Cell;
 
 use atomix::{Atomix, DistributedSemaphore, LockError};
-use atomix_programs::simulate;
+use atomix_programs::simulate_known;
 use atomix_sim::{Result, mark};
 
 use crate::coordination::client::{Client, exercise, expect};
@@ -23,7 +23,7 @@ const MOST: u32 = 4;
 
 #[test]
 fn permits_change_while_they_are_held() {
-    simulate(MARKS, 10, |world| {
+    simulate_known(MARKS, 10, &[22], |world| {
         let model = Model { grants: Grants::new("semaphore", INITIAL), was_set: Cell::new(false) };
         exercise(world, model, program, audit);
     });

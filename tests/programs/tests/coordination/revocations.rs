@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::time::Duration;
 
 use atomix::{Atomix, Loss, Revocation, Revoked, SessionEnd, Token};
-use atomix_programs::simulate;
+use atomix_programs::simulate_known;
 use atomix_sim::{Result, mark, now};
 use tokio::time::{sleep, timeout};
 
@@ -21,7 +21,7 @@ const MARKS: &[&str] = &[
 
 #[test]
 fn l19_holders_do_not_overlap_when_operators_intervene() {
-    simulate(MARKS, 8, |world| exercise(world, Model::default(), program, audit));
+    simulate_known(MARKS, 8, &[10], |world| exercise(world, Model::default(), program, audit));
 }
 
 #[derive(Default)]

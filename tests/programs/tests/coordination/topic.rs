@@ -4,7 +4,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use atomix::{Atomix, Delivery, DistributedTopic, MessageError, Session, SessionState, StreamEnd};
-use atomix_programs::simulate;
+use atomix_programs::simulate_known;
 use atomix_sim::{Result, mark, now};
 use tokio::time::sleep;
 
@@ -17,7 +17,7 @@ const MARKS: &[&str] =
 
 #[test]
 fn subscribers_get_all_messages_in_one_order() {
-    simulate(MARKS, 10, |world| exercise(world, Model::default(), program, audit));
+    simulate_known(MARKS, 10, &[49], |world| exercise(world, Model::default(), program, audit));
 }
 
 type Topic = DistributedTopic<Message>;

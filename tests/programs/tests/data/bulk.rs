@@ -9,7 +9,7 @@ use atomix::{DistributedMap, DistributedSet, MapChange, WatchEnd};
 use atomix_sim::mark;
 
 use crate::data::item::Item;
-use crate::data::program::{Program, Step, check, run};
+use crate::data::program::{Program, Step, check, run_during};
 
 const MARKS: &str = "map.pages map.starting_with map.current_first map.watch_key.current_first map.copy_from \
     map.catch_up map.finish map.with_queue map.remove_range.steps set.current_first";
@@ -19,7 +19,11 @@ const KEYS: i64 = 60;
 
 #[test]
 fn calls_of_several_steps_miss_nothing() {
-    check(MARKS, 6, |world| run(world, async |program| program.repeat(async || round(program).await).await));
+    check(MARKS, 6, |world| {
+        // A round is long, so a shorter run would reach few of the calls.
+        let faults = std::time::Duration::from_secs(20);
+        run_during(world, faults, async |program| program.repeat(async || round(program).await).await);
+    });
 }
 
 /// Now and then fills a map, and runs one check on it.

@@ -10,7 +10,7 @@ use atomix::{Atomix, DistributedMap, DistributedMultiMap, DistributedSet, Distri
 use atomix_sim::{mark, now};
 
 use crate::data::item::Item;
-use crate::data::program::{PATIENCE, Program, Step, check, run};
+use crate::data::program::{PATIENCE, Program, Step, check_known, run};
 use crate::data::subjects::own::DistributedShelf;
 
 const MARKS: &str = "map.with_ttl map.put_for set.with_ttl multimap.with_ttl value.set_for own.timer \
@@ -32,7 +32,7 @@ struct Entry {
 
 #[test]
 fn entries_live_for_their_time() {
-    check(MARKS, 6, |world| {
+    check_known(MARKS, 6, &[38], |world| {
         let entries = Rc::new(Entries::default());
         let shared = entries.clone();
         run(world, async move |program| {

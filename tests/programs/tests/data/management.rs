@@ -11,7 +11,7 @@ use atomix::{
 };
 use atomix_sim::mark;
 
-use crate::data::program::{Program, Step, check, ends, run};
+use crate::data::program::{Program, Step, check_known, ends, run};
 
 const MARKS: &str = "atomix.create atomix.exists atomix.keys atomix.keys_of atomix.delete atomix.delete_forced \
     atomix.resume atomix.close atomix.states taken.lost ids.next_id ids.next_block";
@@ -20,7 +20,7 @@ type Set = DistributedSet<i64>;
 
 #[test]
 fn resources_and_clients_begin_and_end() {
-    check(MARKS, 6, |world| {
+    check_known(MARKS, 6, &[10], |world| {
         let all_ids = Rc::new(RefCell::new(BTreeSet::new()));
         run(world, async move |program| {
             let ids = program.atomix.ids("/ids").await?;

@@ -7,7 +7,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use atomix::{Atomix, ClientState, Error, NotDone, ResourceError, TransactionError};
-use atomix_programs::{PROGRAMS, deploy_with, simulate_variants};
+use atomix_programs::{PROGRAMS, coarse_if_small, deploy_with, fault_time, simulate, simulate_known};
 use atomix_sim::{Process, World, now};
 use tokio::time::{sleep, timeout};
 
@@ -107,7 +107,7 @@ async fn impatient_client(process: &Process) -> Step<Atomix> {
 
 /// Runs `program` on each machine under faults. Then waits until each has completed some steps in a row.
 pub(crate) fn run(world: &mut World, program: impl AsyncFn(&Program) -> Step + 'static) {
-    run_during(world, Duration::from_secs(20), program);
+    run_during(world, fault_time(), program);
 }
 
 /// As [`run`], with faults during this time.
@@ -129,6 +129,7 @@ pub(crate) fn run_during(
             Ok(program(&started).await.inspect_err(excuse)?)
         },
     );
+    coarse_if_small(world);
     world.run_with_faults(faults);
     // A server notices only after a while that its disk has room again.
     world.complete("writer", PATIENCE, async |process| {
@@ -145,10 +146,10 @@ pub(crate) fn run_during(
 
 /// Runs a scenario for some seeds. Each of the `marks`, which white space separates, must occur.
 pub(crate) fn check(marks: &str, seeds: u64, scenario: fn(&mut World)) {
-    check_variants(marks, seeds, 1, scenario);
+    simulate(&Vec::from_iter(marks.split_whitespace()), seeds, scenario);
 }
 
-/// As [`check`], for a scenario that chooses its variant by `seed % variants`.
-pub(crate) fn check_variants(marks: &str, seeds: u64, variants: u64, scenario: fn(&mut World)) {
-    simulate_variants(&marks.split_whitespace().collect::<Vec<_>>(), seeds, variants, scenario);
+/// As [`check`], with the `known` seeds at the small size.
+pub(crate) fn check_known(marks: &str, seeds: u64, known: &[u64], scenario: fn(&mut World)) {
+    simulate_known(&Vec::from_iter(marks.split_whitespace()), seeds, known, scenario);
 }

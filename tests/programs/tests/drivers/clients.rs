@@ -70,6 +70,7 @@ fn the_next_session_waits_for_all_guards_of_the_last() {
 #[test]
 fn recovery_stays_prompt_after_many_short_sessions() {
     script(|world| {
+        atomix_programs::coarse_if_small(world);
         world.cluster(1);
         let atomix = start(world, recovering);
         for _ in 0..8 {

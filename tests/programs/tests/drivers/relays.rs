@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use atomix::admin::{ManageAction, ManageOutcome, manage_over};
 use atomix::{Atomix, ClientState, MemberKind, cluster_counters_over, cluster_status_over, with_relays};
-use atomix_programs::{simulate, simulate_variants};
+use atomix_programs::{coarse_if_small, simulate, simulate_known};
 use atomix_sim::{Fault, Process, Result, World, mark};
 use tokio::time::{sleep, timeout};
 
@@ -71,7 +71,7 @@ fn counter(world: &mut World, server: &str, name: &'static str) -> u64 {
 
 #[test]
 fn s17_a_command_and_each_request_of_an_operator_work_from_outside() {
-    simulate_variants(&[], 4, 2, |world| {
+    simulate_known(&[], 4, &[2, 3], |world| {
         world.cluster(3);
         let follower = follower(world);
         let has_balancer = world.seed() % 2 == 0;
@@ -142,7 +142,8 @@ fn s17_a_reserve_member_serves_clients_and_operators() {
 
 #[test]
 fn s17_a_session_and_its_events_outlast_each_loss_of_a_leader() {
-    simulate_variants(&[], 4, 2, |world| {
+    simulate_known(&[], 4, &[2, 3], |world| {
+        coarse_if_small(world);
         world.cluster(3);
         let follower = follower(world);
         let has_balancer = world.seed() % 2 == 0;
@@ -176,6 +177,7 @@ fn s17_a_session_and_its_events_outlast_each_loss_of_a_leader() {
 #[test]
 fn s17_commands_from_outside_count_once_under_drawn_faults() {
     simulate(&["added from outside"], 2, |world| {
+        coarse_if_small(world);
         world.cluster(3);
         door(world, &SERVERS);
         let begun = Rc::new(Cell::new(0));
@@ -194,7 +196,7 @@ fn s17_commands_from_outside_count_once_under_drawn_faults() {
             }
         });
         world.partition(&["alice", "bob"], &SERVERS, ALWAYS);
-        world.run_with_faults(30 * SECOND);
+        world.run_with_faults(test_sizes::per_seed(15, 30) * SECOND);
         let before = done.get();
         world.run_until(60 * SECOND, || done.get() > before + 10);
     });
@@ -203,6 +205,7 @@ fn s17_commands_from_outside_count_once_under_drawn_faults() {
 #[test]
 fn s17_a_relayed_client_moves_to_the_leader_without_a_suspension() {
     script(|world| {
+        coarse_if_small(world);
         world.cluster(3);
         let follower = follower(world);
         door(world, &[follower]);

@@ -24,7 +24,7 @@ use std::time::Duration;
 use atomix::guests::Reception;
 use atomix::{Atomix, ReplicaBuilder};
 use atomix_http::Gateway;
-use atomix_programs::simulate;
+use atomix_programs::{coarse_if_small, fault_time, simulate_known};
 use atomix_sim::{Process, Result, World, mark, now};
 use tokio::time::sleep;
 
@@ -51,14 +51,15 @@ const MARKS: &[&str] = &[
 
 #[test]
 fn l31_no_two_holders_overlap_within_their_validity() {
-    simulate(MARKS, 12, |world| {
+    simulate_known(MARKS, 12, &[38], |world| {
+        coarse_if_small(world);
         let model = Rc::new(Model::default());
         deploy(world);
         let shared = model.clone();
         world.processes(CALLERS, async move |process| caller::run(&process, &shared).await);
         let shared = model.clone();
         world.processes(["rival"], async move |process| rival::run(&process, &shared).await);
-        world.run_with_faults(Duration::from_secs(20));
+        world.run_with_faults(fault_time());
 
         model.begin(Phase::Calm);
         let deadline = now() + Duration::from_secs(120);

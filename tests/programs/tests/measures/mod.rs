@@ -22,7 +22,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 #[test]
 fn measures_cost_little_and_help_against_a_sick_instance() {
-    let seeds = test_sizes::seeds(0..test_sizes::pick(40, 320));
+    // The small size runs seeds 2 and 3, in which a worker and a member of shards stay sick.
+    let seeds = test_sizes::seeds(test_sizes::pick(2..42, 0..320));
     let comparisons = compare(Rules::Present, seeds, Situation::draw);
     if let [only] = &comparisons[..] {
         only.print_timelines();
@@ -37,7 +38,8 @@ fn measures_cost_little_and_help_against_a_sick_instance() {
     print_ratios(&comparisons);
     if let Some(first) = failed.first() {
         let command = "cargo test -p atomix-programs --test programs measures_cost_little";
-        panic!("{} seeds fail: {failed:?}\nreplay: ATOMIX_SEEDS={first}..={first} {command}", failed.len());
+        let variables = test_sizes::replay(*first);
+        panic!("{} seeds fail: {failed:?}\nreplay: {variables} {command}", failed.len());
     }
 }
 

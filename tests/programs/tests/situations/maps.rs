@@ -248,7 +248,8 @@ fn updates_that_wait_for_their_turn_end_in_an_outage() {
             shared.set(shared.get() + 1);
             Ok(())
         });
-        world.run_for(SECOND / 2);
+        world.run_for(SECOND / test_sizes::per_seed(4, 2));
+        atomix_programs::coarse_if_small(world);
         world.inject("server-1", atomix_sim::Fault::Pause, 200 * SECOND);
         world.run_until(100 * SECOND, || ended.get() == 4);
     });

@@ -124,12 +124,14 @@ async fn the_largest_items_reach_many_waiting_takes_of_one_client() -> Result {
     let own = first.queue::<String>("/items").await?;
     let other = second.queue::<String>("/items").await?;
     let large = "x".repeat((1 << 20) - 100);
-    let takes: JoinSet<_> = (0..100).map(|_| own.take()).collect();
-    let pushes: JoinSet<_> = (0..100).map(|_| other.push(&large)).collect();
-    assert_eq!(pushes.join_all().await, vec![Ok(()); 100]);
+    // Together, the items exceed the 64 MiB that a server queues for one connection.
+    let count: usize = test_sizes::pick(70, 100);
+    let takes: JoinSet<_> = (0..count).map(|_| own.take()).collect();
+    let pushes: JoinSet<_> = (0..count).map(|_| other.push(&large)).collect();
+    assert_eq!(pushes.join_all().await, vec![Ok(()); count]);
     let taken: Vec<_> = takes.join_all().await.into_iter().collect::<Result<_, _>>()?;
     // All items return at once, and go to the other client.
-    let takes: JoinSet<_> = (0..100).map(|_| other.take()).collect();
+    let takes: JoinSet<_> = (0..count).map(|_| other.take()).collect();
     other.len().await?;
     first.close().await?;
     drop(taken);

@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use atomix::queue::TaskOptions;
 use atomix::{Atomix, Consistency};
-use atomix_sim::{Result, Simulation};
+use atomix_programs::{coarse_if_small, simulate_known};
+use atomix_sim::Result;
 use tokio::task::unconstrained;
 use tokio::time::sleep;
 
@@ -14,7 +15,8 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a program three times, with a client that reads from another server each time.
 fn at_each_server(program: impl AsyncFn(&Atomix, &str) -> Result + Send + 'static) {
-    Simulation::seeds(test_sizes::seeds(0..2)).check(|world| {
+    simulate_known(&[], 2, &[0], |world| {
+        coarse_if_small(world);
         world.cluster(3);
         world.complete("service", 600 * SECOND, async move |process| {
             for (number, server) in process.servers().into_iter().enumerate() {

@@ -9,7 +9,8 @@ use atomix::collections::MapChange;
 use atomix::messaging::MessageError;
 use atomix::resource::StreamItem;
 use atomix::resource::stream::StreamEnd;
-use atomix_sim::{Result, Simulation, mark};
+use atomix_programs::{coarse_if_small, simulate, simulate_known};
+use atomix_sim::{Result, mark};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
 
@@ -108,7 +109,8 @@ async fn read(process: atomix_sim::Process, beliefs: Beliefs) -> Result {
 
 #[test]
 fn readers_outlast_lost_sessions() {
-    Simulation::seeds(test_sizes::seeds(0..4)).must_reach(test_sizes::rare(["gap"])).check(|world| {
+    simulate_known(&test_sizes::rare(["gap"]), 4, &[0], |world| {
+        coarse_if_small(world);
         world.cluster(3);
         let beliefs = Beliefs::default();
         let noted = beliefs.clone();
@@ -133,7 +135,7 @@ fn readers_outlast_lost_sessions() {
 
 #[test]
 fn a_view_of_a_map_with_rising_keys_completes() {
-    atomix_programs::simulate(&[], 1, |world| {
+    simulate(&[], 1, |world| {
         world.cluster(1);
         world.processes(["writer"], async |process| {
             let map = process.atomix().await?.map::<u32, u32>("/log").await?;

@@ -8,7 +8,8 @@ use std::time::{Duration, SystemTime};
 use atomix::QueueSettings;
 use atomix::collections::queue::Outcome;
 use atomix::queue::{Missed, Schedule, TaskOptions, TaskState};
-use atomix_sim::{Fault, Result, Simulation};
+use atomix_programs::{coarse_if_small, simulate};
+use atomix_sim::{Fault, Result};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -129,7 +130,8 @@ async fn a_delayed_task_wakes_a_worker_that_waits() -> Result {
 
 #[test]
 fn a_clock_that_was_a_year_ahead_does_not_stop_a_schedule() {
-    Simulation::seeds(0..1).check(|world| {
+    simulate(&[], 1, |world| {
+        coarse_if_small(world);
         world.cluster(1);
         let ticks = Rc::new(RefCell::new(Vec::new()));
         let seen = ticks.clone();
@@ -155,7 +157,8 @@ fn a_clock_that_was_a_year_ahead_does_not_stop_a_schedule() {
 
 #[test]
 fn missed_ticks_follow_their_policy_after_an_outage_and_after_a_change() {
-    Simulation::seeds(0..1).must_reach(["checked"]).check(|world| {
+    simulate(&["checked"], 1, |world| {
+        coarse_if_small(world);
         world.cluster(1);
         world.processes(["service"], async |process| {
             let atomix = process.client().wait_for_recovery().connect(process.servers()).await?;

@@ -5,18 +5,19 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use atomix::{Atomix, Consistency, Delivery};
-use atomix_programs::{PROGRAMS, deploy_with_timeout, simulate};
+use atomix_programs::{PROGRAMS, coarse_if_small, deploy_with_timeout, simulate};
 use atomix_sim::{Result, mark};
 use tokio::time::sleep;
 
 const TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the programs stay busy.
-const BUSY: Duration = Duration::from_secs(8);
 
 /// Each program holds a lock of its own while it runs the workload. The seed chooses the pause between two
 /// steps of the workload.
 fn holders_stay_valid(workload: impl AsyncFn(&Atomix, Duration) -> Result + Send + 'static) {
     simulate(&["held throughout"], 3, |world| {
+        coarse_if_small(world);
+        // The programs stay busy for more than two session timeouts.
+        let busy = Duration::from_secs(test_sizes::per_seed(5, 8));
         let pause = Duration::from_millis(world.random(20..150));
         let done = Rc::new(Cell::new(0));
         let count = done.clone();
@@ -30,14 +31,14 @@ fn holders_stay_valid(workload: impl AsyncFn(&Atomix, Duration) -> Result + Send
                     biased;
                     loss = guard.lost() => panic!("a healthy client has lost its lock: {loss:?}"),
                     ended = workload(&atomix, pause) => panic!("the workload has ended: {ended:?}"),
-                    () = sleep(BUSY) => {}
+                    () = sleep(busy) => {}
                 }
                 mark("held throughout");
                 count.set(count.get() + 1);
                 std::future::pending().await
             },
         );
-        world.run_until(BUSY * 3, || done.get() == PROGRAMS.len());
+        world.run_until(busy * 3, || done.get() == PROGRAMS.len());
     });
 }
 

@@ -8,7 +8,7 @@ use std::{env, panic};
 
 use atomix::{Address, Atomix, AtomixBuilder};
 use atomix_client::Backup;
-use atomix_programs::{has_chosen_seeds, run_once};
+use atomix_programs::{Scenario, run_once};
 use atomix_sim::{Process, Simulation, World};
 use atomix_storage::MemoryStorage;
 use tokio::time::sleep;
@@ -140,19 +140,41 @@ fn record(row: &str, verdict: Verdict) {
 /// At the small size of the tests, the line gets only a few rows of each table, unless `ROWS` names some.
 #[track_caller]
 pub(crate) fn run_line(line: &'static str, program: impl AsyncFn(&Stage) + Send + 'static) {
-    let choose = |rows| if env::var_os("ROWS").is_some() { rows } else { test_sizes::cases(rows) };
+    run_line_on(line, few_rows, program);
+}
+
+/// As [`run_line`], for a costly line. At the small size, it gets every third of those few rows, from the one with
+/// the index `first`. Lines differ in that index, so that together they run all of them.
+#[track_caller]
+pub(crate) fn run_costly_line(
+    line: &'static str,
+    first: usize,
+    program: impl AsyncFn(&Stage) + Send + 'static,
+) {
+    let mut turns = (0..3).cycle();
+    let choose = move |rows: Vec<Row>| {
+        let mut rows = few_rows(rows);
+        if env::var_os("ROWS").is_none() && test_sizes::per_seed(true, false) {
+            rows.retain(|_| turns.next() == Some(first));
+        }
+        rows
+    };
     run_line_on(line, choose, program);
+}
+
+fn few_rows(rows: Vec<Row>) -> Vec<Row> {
+    if env::var_os("ROWS").is_some() { rows } else { test_sizes::cases(rows) }
 }
 
 /// As [`run_line`], for a line that chooses its rows of each table itself.
 #[track_caller]
 pub(crate) fn run_line_on(
     line: &'static str,
-    choose: fn(Vec<Row>) -> Vec<Row>,
+    mut choose: impl FnMut(Vec<Row>) -> Vec<Row> + Send,
     program: impl AsyncFn(&Stage) + Send + 'static,
 ) {
-    let scenario = move |world: &mut World| {
-        let tables = selected_tables(choose);
+    let scenario: Scenario<'_> = Box::new(move |world: &mut World| {
+        let tables = selected_tables(&mut choose);
         let usual_hook = panic::take_hook();
         panic::set_hook(Box::new(|panic| {
             if !IS_CAUGHT.get() && panic.payload_as_str() != Some(Trap::MESSAGE) {
@@ -169,9 +191,9 @@ pub(crate) fn run_line_on(
             findings.join("\n")
         );
         assert!(has_ended, "the line has not reached its end");
-    };
+    });
     let simulation = Simulation::seeds(0..1).patience(Duration::from_secs(120));
-    if has_chosen_seeds() {
+    if test_sizes::has_chosen_seeds() {
         simulation.check(scenario);
     } else {
         run_once(simulation, scenario);
@@ -215,7 +237,7 @@ fn play(world: &mut World, tables: Vec<Rc<Table>>, program: impl AsyncFn(&Stage)
     }
 }
 
-fn selected_tables(choose: fn(Vec<Row>) -> Vec<Row>) -> Vec<Rc<Table>> {
+fn selected_tables(choose: &mut dyn FnMut(Vec<Row>) -> Vec<Row>) -> Vec<Rc<Table>> {
     let wanted = env::var("ROWS").unwrap_or_default();
     let mut tables = tables::all();
     for table in &mut tables {
@@ -226,7 +248,7 @@ fn selected_tables(choose: fn(Vec<Row>) -> Vec<Row>) -> Vec<Rc<Table>> {
     for table in &mut tables {
         table.rows = choose(std::mem::take(&mut table.rows));
     }
-    tables.into_iter().map(Rc::new).collect()
+    tables.into_iter().filter(|table| !table.rows.is_empty()).map(Rc::new).collect()
 }
 
 fn findings(line: &str) -> Vec<String> {

@@ -15,16 +15,18 @@ pub(crate) type Step<T = ()> = Result<T, atomix::Error>;
 pub(crate) type Pending<T = ()> = Pin<Box<dyn Future<Output = Step<T>>>>;
 /// Code of a table, without the type of its handle.
 pub(super) type Hook<T = ()> = Rc<dyn Fn(Vec<Rc<dyn Any>>, Input) -> Pending<T>>;
+/// Code of a row. All rows of a table have this one type, so the code around them is compiled only once.
+type RowCode<H> = for<'a> fn(&'a Handles<H>, &'a Input) -> Pin<Box<dyn Future<Output = Step> + 'a>>;
 
 /// Adds the rows to a [`TableOf`], and returns the [`Table`]. A row has a [`Kind`], the name of a method, and
 /// code that calls the method.
 macro_rules! rows {
     ($table:expr, |$handle:ident, $input:ident| { $($type:ident { $($kind:ident $method:ident: $code:expr;)* })* }) => {
-        $table$($(.$kind(concat!(stringify!($type), "::", stringify!($method)), async |$handle, $input| {
+        $table$($(.$kind(concat!(stringify!($type), "::", stringify!($method)), |$handle, $input| Box::pin(async move {
             let _ = ($handle, $input);
             let _result = $code;
             Ok(())
-        }))*)*.into_table()
+        })))*)*.into_table()
     };
 }
 
@@ -87,6 +89,16 @@ impl Table {
 pub(crate) struct Handles<H> {
     all: Vec<Rc<H>>,
     uses: Cell<usize>,
+}
+
+impl<H: 'static> Handles<H> {
+    fn new(handles: Vec<Rc<dyn Any>>) -> Self {
+        let mut all = Vec::with_capacity(handles.len());
+        for handle in handles {
+            all.push(handle.downcast().expect("the table has opened it"));
+        }
+        Handles { all, uses: Cell::new(0) }
+    }
 }
 
 impl<H> Deref for Handles<H> {
@@ -187,32 +199,21 @@ impl<H: 'static> TableOf<H> {
         self
     }
 
-    pub(crate) fn calls(
-        self,
-        method: &'static str,
-        code: impl AsyncFn(&Handles<H>, &Input) -> Step + 'static,
-    ) -> Self {
-        self.row(Row { method, kind: Kind::Calls, code: hook(code, drop) })
+    pub(crate) fn calls(self, method: &'static str, code: RowCode<H>) -> Self {
+        self.row(method, Kind::Calls, code)
     }
 
-    pub(crate) fn writes(
-        self,
-        method: &'static str,
-        code: impl AsyncFn(&Handles<H>, &Input) -> Step + 'static,
-    ) -> Self {
-        self.row(Row { method, kind: Kind::Writes, code: hook(code, drop) })
+    pub(crate) fn writes(self, method: &'static str, code: RowCode<H>) -> Self {
+        self.row(method, Kind::Writes, code)
     }
 
-    pub(crate) fn waits(
-        self,
-        method: &'static str,
-        code: impl AsyncFn(&Handles<H>, &Input) -> Step + 'static,
-    ) -> Self {
-        self.row(Row { method, kind: Kind::Waits, code: hook(code, drop) })
+    pub(crate) fn waits(self, method: &'static str, code: RowCode<H>) -> Self {
+        self.row(method, Kind::Waits, code)
     }
 
-    fn row(mut self, row: Row) -> Self {
-        self.0.rows.push(row);
+    fn row(mut self, method: &'static str, kind: Kind, code: RowCode<H>) -> Self {
+        let code = hook(async move |handles: &Handles<H>, input: &Input| code(handles, input).await, drop);
+        self.0.rows.push(Row { method, kind, code });
         self
     }
 
@@ -227,9 +228,8 @@ fn hook<H: 'static, T: 'static, U: 'static>(
 ) -> Hook<U> {
     let code = Rc::new(code);
     Rc::new(move |handles, input| {
-        let all =
-            handles.into_iter().map(|handle| handle.downcast().expect("the table has opened it")).collect();
+        let handles = Handles::<H>::new(handles);
         let code = code.clone();
-        Box::pin(async move { code(&Handles { all, uses: Cell::new(0) }, &input).await.map(convert) })
+        Box::pin(async move { code(&handles, &input).await.map(convert) })
     })
 }

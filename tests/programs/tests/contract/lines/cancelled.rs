@@ -2,7 +2,7 @@
 
 use tokio::runtime::Handle;
 
-use crate::contract::frame::{Stage, Trial, Verdict, run_line};
+use crate::contract::frame::{Stage, Trial, Verdict, run_costly_line};
 
 /// Sweeps of the first round. A leak must show in each round, and each has twice the sweeps of the one
 /// before.
@@ -11,7 +11,7 @@ const ROUNDS: u32 = 5;
 
 #[test]
 fn cancelled_at_each_await_point() {
-    run_line("cancelled", async |stage| {
+    run_costly_line("cancelled", 1, async |stage| {
         let check = async |trial: &mut Trial| {
             let steps = leaves_no_claim(trial).await?;
             leaks_nothing(stage, trial, steps).await?;

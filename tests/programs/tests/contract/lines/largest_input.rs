@@ -1,14 +1,14 @@
 //! What was accepted can be delivered. The largest input ends no watch and no session, and one byte more is
 //! *not done*.
 
-use crate::contract::frame::{Argument, Background, Outcome, Stage, Trial, Verdict, run_line};
+use crate::contract::frame::{Argument, Background, Outcome, Stage, Trial, Verdict, run_costly_line};
 
 /// Maximum bytes by which the largest input may lie below the documented limit, which includes its encoding.
 const OVERHEAD: usize = 128;
 
 #[test]
 fn largest_input() {
-    run_line("largest_input", async |stage| {
+    run_costly_line("largest_input", 0, async |stage| {
         let check = async |trial: &mut Trial| {
             // Only the arguments of the reset count, not those of the table's other code.
             trial.input.taken();

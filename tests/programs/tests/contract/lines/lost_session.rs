@@ -12,7 +12,7 @@ use tokio::sync::OnceCell;
 use tokio::time::{sleep, timeout};
 
 use crate::contract::frame::{
-    Background, Call, Kind, OUTAGE, Outcome, PATIENCE, Row, Stage, Table, Trial, Verdict, run_line,
+    Background, Call, Kind, OUTAGE, Outcome, PATIENCE, Row, Stage, Table, Trial, Verdict, run_costly_line,
 };
 
 /// Time for which a guard keeps a client between two sessions.
@@ -51,7 +51,7 @@ struct Case {
 
 #[test]
 fn lost_session() {
-    run_line("lost_session", async |stage| {
+    run_costly_line("lost_session", 0, async |stage| {
         for group in stage.groups() {
             let mut preparing = Vec::new();
             for table in group {

@@ -1,10 +1,10 @@
 //! Two handles of one resource in one client agree, and dropping one does not harm the other.
 
-use crate::contract::frame::{Trial, Verdict, run_line};
+use crate::contract::frame::{Trial, Verdict, run_costly_line};
 
 #[test]
 fn second_handle() {
-    run_line("second_handle", async |stage| {
+    run_costly_line("second_handle", 2, async |stage| {
         let check = async |first: &mut Trial| {
             agree(first).await?;
             survives_the_drop_of_another(first).await?;

@@ -7,6 +7,7 @@ mod panics;
 use atomix::admin::{Change, ManageAction, manage_over};
 use atomix::{ReplicaBuilder, ResourceError, Resumed};
 use atomix_sim::{Fault, Simulation, World, mark};
+use test_sizes::per_seed;
 use tokio::time::sleep;
 
 use self::fleet::{Fleet, Release, SERVERS};
@@ -30,14 +31,17 @@ fn no_snapshots(replica: ReplicaBuilder) -> ReplicaBuilder {
 /// Starts clients of the first release.
 fn load(world: &mut World) {
     world.coarse_timers();
-    world.processes(["alice", "bob"], async |process| {
+    // At both sizes, a user exceeds the limit of two calls in a second.
+    let users: u64 = per_seed(1, 3);
+    let pause = per_seed(SECOND / 3, SECOND / 20);
+    world.processes(["alice", "bob"], async move |process| {
         let limiter: first::DistributedLimiter = process.atomix().await?.get("/limiter").await?;
         loop {
-            match limiter.take(process.random(0..3) as u32).await {
+            match limiter.take(process.random(0..users) as u32).await {
                 Err(ResourceError::Stopped(reason)) => panic!("{reason}"),
                 taken => taken?,
             };
-            sleep(SECOND / 20).await;
+            sleep(pause).await;
         }
     });
     world.run_for(3 * SECOND);
@@ -92,7 +96,7 @@ fn m10_a_limiter_gains_a_counter_under_load_and_faults_and_no_copy_differs() {
                 fleet.replace(world, name, SECOND_RELEASE);
             }
         }
-        world.run_for(20 * SECOND);
+        world.run_for(per_seed(5, 20) * SECOND);
         fleet.assert_all_run();
         assert_counts(world);
     });
@@ -208,6 +212,7 @@ fn m10_removing_a_dead_old_server_completes_the_upgrade() {
 #[test]
 fn m10_after_an_unguarded_change_the_error_names_the_upgrade() {
     let runs = Simulation::seeds(0..test_sizes::count(3) as u64).run(|world| {
+        atomix_programs::coarse_if_small(world);
         // Each server begins to count at a snapshot of its own. So no majority has equal copies.
         let fleet = Fleet::start(world, FIRST, |replica| many_snapshots(replica).log_tail_bytes(1 << 20));
         let stopped = std::rc::Rc::new(std::cell::OnceCell::new());
@@ -219,7 +224,7 @@ fn m10_after_an_unguarded_change_the_error_names_the_upgrade() {
                     seen.get_or_init(|| reason);
                     return Ok(());
                 }
-                sleep(SECOND / 20).await;
+                sleep(SECOND / per_seed(10, 20)).await;
             }
         });
         world.run_for(3 * SECOND);

@@ -7,13 +7,16 @@ use atomix::resource::prelude::*;
 use atomix::resource::{Transaction, TransactionError};
 use atomix::{ResourceError, Resumed};
 use atomix_sim::mark;
+use test_sizes::per_seed;
 use tokio::time::sleep;
 
 use super::fleet::{Fleet, SERVERS};
 use crate::drivers::SECOND;
 
-/// Number of receipts at which the first release panics.
-const FULL: usize = 150;
+/// Returns the number of receipts at which the first release panics.
+fn capacity() -> usize {
+    per_seed(90, 150)
+}
 
 macro_rules! release {
     ($name:ident, $revision:literal) => {
@@ -35,7 +38,10 @@ macro_rules! release {
                     let sum = self.receipts.iter().map(|(number, _)| number).sum();
                     let state = [self.receipts.len() as u64, sum, 0];
                     super::super::limiter::witness(cx.index(), cx.revision(), state);
-                    assert!(cx.revision() >= 2 || self.receipts.len() < super::FULL, "the till is full");
+                    assert!(
+                        cx.revision() >= 2 || self.receipts.len() < super::capacity(),
+                        "the till is full"
+                    );
                 }
 
                 #[command(2, repeatable)]
@@ -85,9 +91,9 @@ fn m9_refused_transactions_and_a_panic_change_nothing_under_faults() {
             }
             Ok(())
         });
-        world.run_with_faults(15 * SECOND);
+        world.run_with_faults(per_seed(10, 15) * SECOND);
         world.run_until(120 * SECOND, || has_stopped.get());
-        world.run_for(15 * SECOND);
+        world.run_for(per_seed(5, 15) * SECOND);
         for name in SERVERS {
             fleet.replace(world, name, |registry| registry.with::<mended::Till>());
         }
@@ -95,7 +101,7 @@ fn m9_refused_transactions_and_a_panic_change_nothing_under_faults() {
             let atomix = process.atomix().await?;
             assert_eq!(atomix.resume("/till").await?, Resumed::Resumed);
             let till: mended::DistributedTill = atomix.get("/till").await?;
-            assert_eq!(till.receipts().await?, FULL - 1);
+            assert_eq!(till.receipts().await?, capacity() - 1);
             Ok(till.sell().await?)
         });
         world.run_for(SECOND);

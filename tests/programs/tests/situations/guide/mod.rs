@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use atomix::DistributedTaskQueue;
 use atomix::queue::Outcome;
-use atomix_sim::Simulation;
+use atomix_programs::{coarse_if_small, simulate};
 
 use self::mailer::Job;
 
@@ -33,7 +33,8 @@ fn the_guide_has_these_programs() {
 
 #[test]
 fn the_mail_sender_retries_and_sends_one_digest_each_night() {
-    Simulation::seeds(0..1).check(|world| {
+    simulate(&[], 1, |world| {
+        coarse_if_small(world);
         world.cluster(1);
         let tried = Arc::new(Mutex::new(Vec::new()));
         let outbox = tried.clone();

@@ -7,14 +7,17 @@ use atomix_sim::Result;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
-const TASKS: usize = 5_000;
+/// Returns the number of tasks. It exceeds a client's window of 1,024 commands, and fills whole rounds of the barrier.
+fn task_count() -> usize {
+    test_sizes::pick(2_000, 5_000)
+}
 
 /// Makes all calls, and then awaits each in a task of its own.
 async fn burst<F>(call: impl FnMut(usize) -> F) -> Result
 where
     F: Future<Output = std::result::Result<(), Error>> + Send + 'static,
 {
-    let tasks: JoinSet<_> = (0..TASKS).map(call).collect();
+    let tasks: JoinSet<_> = (0..task_count()).map(call).collect();
     for ended in timeout(Duration::from_secs(600), tasks.join_all()).await? {
         ended?;
     }
@@ -37,7 +40,7 @@ async fn all_tasks_get_a_permit_through_handles_of_their_own() -> Result {
 #[tokio::test]
 async fn all_tasks_pass_a_latch_and_a_barrier() -> Result {
     let atomix = atomix_sim::atomix().await;
-    let latch = atomix.latch("/ready", TASKS as u64).await?;
+    let latch = atomix.latch("/ready", task_count() as u64).await?;
     let barrier = atomix.barrier("/step", 1_000).await?;
     let waiting = burst(|_| {
         let open = latch.wait();
@@ -65,7 +68,7 @@ async fn a_candidate_stands_again_behind_a_burst() -> Result {
     let election = atomix.election("/scheduler").await?;
     let mut elections = election.on_election().await?;
     let first = elections.next().await?;
-    let _calls: Vec<_> = (0..TASKS).map(|_| latch.count_down(0)).collect();
+    let _calls: Vec<_> = (0..task_count()).map(|_| latch.count_down(0)).collect();
     let epoch = first.epoch();
     drop(first);
     assert!(elections.next().await?.epoch() > epoch);

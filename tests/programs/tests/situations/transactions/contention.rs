@@ -93,6 +93,8 @@ async fn book(
 
 #[tokio::test]
 async fn m17_a_slow_closure_gets_a_turn_that_delays_only_closures_at_its_keys() -> Result {
+    // The closure hangs for well over the three seconds for which it may delay others.
+    let limit = Duration::from_secs(test_sizes::pick(6, 15));
     for hangs in [false, true] {
         let cluster = atomix_sim::cluster(1).await?;
         let (_, own, other) = two_handles(&cluster).await?;
@@ -106,7 +108,7 @@ async fn m17_a_slow_closure_gets_a_turn_that_delays_only_closures_at_its_keys() 
         });
         let (at_hot, elsewhere) = Default::default();
         tokio::select! {
-            ended = timeout(15 * SECOND, slow) => assert_eq!(ended.ok(), (!hangs).then_some(Ok(()))),
+            ended = timeout(limit, slow) => assert_eq!(ended.ok(), (!hangs).then_some(Ok(()))),
             Err(error) = book(&other, "hot", &at_hot) => return Err(error.into()),
             Err(error) = book(&other, "cold", &elsewhere) => return Err(error.into()),
         }
