@@ -10,6 +10,9 @@ until_it_prints() {
     kill $!; wait $! || true; rm printed
 }
 
+# Prints a field of the JSON in the standard input.
+field() { sed -E 's/.*"'$1'":"?([^",}]*).*/\1/'; }
+
 rules() {
     if [ $HALF = early ]; then
         atomix permit token add operator >"$RELEASE/operator.token" 2>/dev/null
@@ -81,6 +84,11 @@ tasks() {
     atomix tasks run $at/ordered -- false 2>/dev/null || [ $? = 1 ]
     atomix tasks pause $at/ordered
 
+    # A stop uses up a single attempt, and a rerun replaces the value of a waiting task.
+    atomix tasks configure $at/once --attempts 1; atomix tasks submit $at/once interrupted
+    until_it_prints tasks work $at/once --stop-timeout 100ms -- sh -c 'echo; sleep 600'
+    for task in outdated latest; do atomix tasks submit $at/once $task --key report --rerun 2>/dev/null; done
+
     has_task() { atomix tasks show $at/jobs --key $1; }
     command atomix tasks schedule $at/jobs often digest --every 1s --key often >/dev/null 2>&1 & local often=$!
     command atomix tasks schedule $at/jobs cron report --cron '* * * * * *' --time-zone Europe/Berlin --key cron >/dev/null 2>&1 &
@@ -102,16 +110,38 @@ END
 http_session() {
     local under=/over-http$at id task
     id=$(http POST sessions --fail -d '{"ttl_ms": 3600000, "label": "report", "program": "report.py", "host": "web-1", "pid": 7}')
-    sed -E 's/.*"session":"([^"]*)".*/\1/' <<<"$id" >"$OWN_DATA/$HALF.session"
+    field session <<<"$id" >"$OWN_DATA/$HALF.session"
     in_session $HALF PUT "locks/holder$under/lock?wait_ms=30000" --fail
     in_session $HALF PUT "semaphores/holder$under/semaphore?permits=3&count=2" --fail
     in_session $HALF PUT elections/leader$under/election --fail -d '{"data": "10.0.0.7:80"}'
     in_session $HALF PUT groups/members$under/group --fail -d '{"data": {"cores": 4}}'
     for task in ended running; do atomix tasks submit $under/tasks $task --key $task; done
     task=$(in_session $HALF POST tasks/take$under/tasks --fail -H "Idempotency-Key: ended")
-    in_session $HALF POST "tasks/done$under/tasks?grant=$(sed -E 's/.*"grant":([0-9]+).*/\1/' <<<"$task")" --fail
+    in_session $HALF POST "tasks/done$under/tasks?grant=$(field grant <<<"$task")" --fail
     in_session $HALF POST tasks/take$under/tasks --fail -H "Idempotency-Key: running"
     atomix tasks submit $under/tasks again --key running --rerun
+}
+
+# That caller completes one task in a transaction, and fails another. The queue remembers the failures of a live worker.
+http_worker() {
+    local queue=$at/invoices task
+    take() { atomix tasks submit $queue $1 >/dev/null; in_session $HALF POST tasks/take$queue --fail -H "Idempotency-Key: $1"; }
+    atomix tasks configure $queue --backoff 7d
+    task=$(take billed)
+    http POST transactions --fail -d '{"then": [{"op": "long add", "path": "'$at'/billed", "value": 3},
+        {"op": "tasks done", "path": "'$queue'", "token": "'$(field token_text <<<"$task")'"}]}'
+    task=$(take failed)
+    in_session $HALF POST "tasks/fail$queue?grant=$(field grant <<<"$task")" --fail -d '{"error": "no such account"}'
+}
+
+# That caller takes its lock again, and passes a waiter that has stopped asking. An absence lasts 2 s, so only the log has one.
+absent_caller() {
+    local lock=locks/holder/over-http$at/lock grant
+    http POST sessions --fail | field session >"$OWN_DATA/absent.session"
+    grant=$(in_session $HALF PUT $lock --fail | field grant)
+    in_session absent PUT "$lock?wait_ms=200" | grep '"status":409'
+    in_session $HALF DELETE "$lock?grant=$grant" --fail; in_session $HALF PUT $lock --fail
+    in_session absent DELETE sessions/current --fail; rm "$OWN_DATA/absent.session"
 }
 
 # The cluster keeps an ended hold, and the time of the last backup. A backup takes a snapshot, so only the early half has one.
@@ -120,7 +150,7 @@ records() {
     if [ $HALF = early ]; then atomix backup early.backup 2>/dev/null; fi
 }
 
-# A member of shards fails until the cluster suspends it. Both members run on after this script.
+# A member of shards fails until its shard has passed a trial at the other member. Both members run on after this script.
 sick_member() {
     local run=(command atomix shards run /sick$at --shards 2 --restart-grace 7d --session-timeout 30s)
     shows() { atomix shards status /sick$at --json | grep "$1"; }
@@ -161,6 +191,9 @@ etcd_store() {
     etcd kv/deleterange '{"key": "'$(key deleted)'"}' --fail
     etcd kv/txn '{"compare": [{"key": "'$(key plain)'", "target": "VERSION", "version": 3}], "success": [
         {"request_put": {"key": "'$(key one)'", "value": "AP8="}}, {"request_put": {"key": "'$(key two)'"}}]}' --fail
+    # This branch has more than 128 steps.
+    etcd kv/txn '{"success": ['"$(printf '{"request_range": {"key": "AA=="}},%.0s' {1..128})"'
+        {"request_put": {"key": "'$(key last-step)'"}}]}' --fail
     etcd lease/grant '{"ID": '$lease', "TTL": 3000000000}' --fail; put leased lasting $lease
     etcd lock/lock '{"name": "'$(key lock)'", "lease": '$lease'}' --fail
     etcd lease/grant '{"ID": '$((lease + 1))', "TTL": 3600}' --fail; put revoked gone $((lease + 1))
@@ -186,7 +219,8 @@ passing_state() {
 }
 
 await_gateways
-rules; members; collections; coordination; tasks; imported_tasks; transactions; etcd_store; ended_session; http_session; records
+rules; members; collections; coordination; tasks; imported_tasks; transactions; etcd_store; ended_session
+http_session; http_worker; absent_caller; records
 compat-fleet write-stored "$OWN_DATA/fleet" $at
 compat-orders write-stored "$OWN_DATA/halls" $at
 if [ $HALF = late ]; then

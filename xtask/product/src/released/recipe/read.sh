@@ -32,7 +32,7 @@ collections() {
     for set in set roles; do show set list $at/$set; done
     for multimap in multimap grants; do show multimap list $at/$multimap; done
     for value in value user cleared last-order; do show value get $at/$value; done
-    for long in long sold; do show long get $at/$long; done
+    for long in long sold billed; do show long get $at/$long; done
     show txn --json '{"read": [{"op": "map get", "path": "'$at'/orders", "key": 7}, {"op": "value get", "path": "'$at'/last-order"}]}'
     for key in lasting empty; do
         echo "time to live of $key:"; http GET "maps/ttl$at/text?key=$key" | sed -E 's/[0-9]{13}/"a century"/' | stable
@@ -49,7 +49,7 @@ coordination() {
 queues() {
     # The queue has these tasks already.
     atomix import "$OWN_DATA$at.jsonl" --append >/dev/null 2>&1
-    for queue in mails ordered imported jobs to-ship tasks; do
+    for queue in mails ordered once invoices imported jobs to-ship tasks; do
         show tasks status $at/$queue --json | stable
         show tasks list $at/$queue --json | stable
     done
@@ -85,7 +85,7 @@ http_session_goes_on() {
     await in_session ${at#/} DELETE sessions/current --fail
 }
 
-# A suspension ends after 30 s, so only the names of the members are certain.
+# A suspension ends by itself, so only the names of the members are certain.
 sick_member() { echo "members of /sick$at:"; atomix shards status /sick$at --json | grep -oE '"(sick|sound)"' | sort -u; }
 
 # Prints a call of etcd's API and its answer, without the header.
@@ -133,7 +133,7 @@ done
 etcd_store early 10
 etcd_store late 20
 show permit list --json
-show map list /private/map
+show map list /private/map --cluster-name released
 echo "without a token:"; ATOMIX_TOKEN_FILE= show map list /private/map
 if ! is_restored; then
     echo "members:"; atomix member list --json | grep -E '"(server|kind|address|priority|configuration)"'
