@@ -17,7 +17,8 @@ pub(crate) fn run() -> Result<End> {
         return Ok(missing("ruff and mypy"));
     };
     let mut files = Vec::from_iter(copy::read_some(root(), &FOLDERS)?.into_keys());
-    files.retain(|path| path.ends_with(".py"));
+    // Released programs never change, so they can't follow new rules.
+    files.retain(|path| path.ends_with(".py") && !path.starts_with("tests/released/"));
     ensure!(!files.is_empty(), "no file ends with .py");
     pass(
         Command::new(ruff)

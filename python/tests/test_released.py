@@ -1,0 +1,37 @@
+"""Runs the Python programs of all releases, unchanged, against the present server."""
+
+import os
+import shutil
+import subprocess
+import sys
+from pathlib import Path
+
+import pytest
+
+from tests.support.servers import ROOT, Dev
+
+PROGRAMS = sorted(ROOT.glob("tests/released/*/programs/*.py"))
+SOURCE = "python/src"
+
+
+def released_source(release: Path, folder: Path) -> Path:
+    """Unpacks the package of a release from git history, or skips the test."""
+    commit = (release / "commit").read_text().strip()
+    if not shutil.which("git") or subprocess.call(["git", "cat-file", "-e", commit], cwd=ROOT) != 0:
+        pytest.skip(f"needs git history, for {release.name}")
+    archive = folder / "package.zip"
+    subprocess.run(["git", "archive", "--output", archive, commit, SOURCE], cwd=ROOT, check=True)
+    shutil.unpack_archive(archive, folder)
+    return folder / SOURCE
+
+
+def test_the_programs_are_found() -> None:
+    assert PROGRAMS
+
+
+@pytest.mark.parametrize("package", ["present", "released"])
+@pytest.mark.parametrize("program", PROGRAMS, ids=lambda file: f"{file.parents[1].name}-{file.stem}")
+def test_a_released_program_passes(program: Path, package: str, dev: Dev, path: str, tmp_path: Path) -> None:
+    source = ROOT / SOURCE if package == "present" else released_source(program.parents[1], tmp_path)
+    variables = os.environ | {"PYTHONPATH": str(source), "ATOMIX_URL": dev.url}
+    subprocess.run([sys.executable, program, path], cwd=tmp_path, env=variables, check=True)
