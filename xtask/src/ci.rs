@@ -11,12 +11,13 @@ use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 use std::{fs, thread};
 
+use crate::metadata::Metadata;
 use crate::steps::{Lane, Step, report, run_lane};
 use crate::task::{Context as _, End, Result};
 
 #[derive(clap::Args)]
 pub(crate) struct Arguments {
-    /// Leave out `cargo test --workspace`, which the caller has run
+    /// Leave out plain `cargo test`, which the caller has run
     #[arg(long)]
     after_tests: bool,
     /// Fail if a check is skipped, unless its reason begins with a line of this file
@@ -34,7 +35,7 @@ const FIRST: &[(&str, &str)] = &[
 ];
 
 /// The README's second command.
-const TESTS: (&str, &str) = ("tests", "test --workspace --locked");
+const TESTS: (&str, &str) = ("tests", "test --locked");
 
 /// The steps with real servers, which must get a core when they need one.
 const FOREGROUND: &[(&str, &str)] = &[
@@ -81,10 +82,12 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
         Vec::from_iter(table.iter().map(|(name, line)| Step::new(name, line)))
     };
     let tests: &[_] = if arguments.after_tests { &[] } else { &[TESTS] };
+    let mut first = steps(&[FIRST, tests].concat());
+    first.push(Step::new("other tests", TESTS.1).with(other_packages(&Metadata::load()?)));
 
     let begin = Instant::now();
     let has_failed = AtomicBool::new(false);
-    let mut outcomes = run_lane(&steps(&[FIRST, tests].concat()), Lane::Foreground, &has_failed);
+    let mut outcomes = run_lane(&first, Lane::Foreground, &has_failed);
     thread::scope(|scope| {
         let background = scope.spawn(|| run_lane(&steps(BACKGROUND), Lane::Background, &has_failed));
         outcomes.extend(run_lane(&steps(FOREGROUND), Lane::Foreground, &has_failed));
@@ -92,6 +95,14 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     });
     let may_skip = |why: &str| allowed.as_ref().is_none_or(|list| is_listed(list, why));
     Ok(report("ci", &outcomes, begin, &may_skip).into())
+}
+
+/// Returns the arguments that select the packages that plain `cargo test` leaves out. The package of the shared
+/// features has no test, and lets the others reuse the build.
+pub(crate) fn other_packages(metadata: &Metadata) -> Vec<String> {
+    let others = metadata.ours().filter(|package| !metadata.workspace_default_members.contains(&package.id));
+    let names = others.map(|package| package.name.as_str()).chain(["shared-features"]);
+    names.map(|name| format!("--package={name}")).collect()
 }
 
 /// Returns whether a reason begins with a line of a list. `#` begins a comment.
@@ -112,10 +123,30 @@ mod tests {
         assert!(!is_listed(list, "needs curl"));
     }
 
+    /// `test = false` saves building an empty executable, but cargo would also leave out a later test silently.
+    #[test]
+    fn a_package_builds_unit_tests_exactly_if_it_has_some() {
+        for package in Metadata::load().expect("cargo runs").ours() {
+            let sources = crate::copy::read(&package.folder().join("src")).expect("readable");
+            let is_test = |line: &str| line.trim() == "#[test]" || line.trim().starts_with("#[tokio::test");
+            let has_tests = sources.values().any(|bytes| String::from_utf8_lossy(bytes).lines().any(is_test));
+            let builds_tests = package.targets.iter().any(|target| target.test && target.kind != ["test"]);
+            assert_eq!(
+                builds_tests,
+                has_tests,
+                "correct `test = false` in {}",
+                package.manifest_path.display()
+            );
+        }
+    }
+
     #[test]
     fn the_readme_and_the_script_of_ci_have_the_same_test_command() {
         let read = |file| fs::read_to_string(crate::task::root().join(file)).expect("readable");
         assert!(read(".ci/run").contains(&format!(" cargo {}\n", TESTS.1)));
-        assert!(read("README.md").contains(&format!("\ncargo {}", TESTS.1.trim_end_matches("--locked"))));
+        let command = format!("cargo {}", TESTS.1.trim_end_matches(" --locked"));
+        assert!(
+            read("README.md").lines().any(|line| line.split('#').next().map(str::trim) == Some(&command))
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! `cargo xtask instructions`: builds the package in `xtask/instructions` for release, and runs it. For
-//! `--check`, it also builds that package of the last release, as the baseline.
+//! `cargo xtask instructions`: builds the package in `xtask/instructions` with optimisation, and runs it. For
+//! `--check`, it also builds that package of the last release with the same settings, as the baseline.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -7,9 +7,9 @@ use std::fs;
 use std::path::Path;
 use std::process::Command;
 
-use harness::history::check_out;
+use harness::history::{check_out, copy_profiles};
 
-use crate::command::{cargo, pass, words};
+use crate::command::{cargo, pass};
 use crate::metadata::Metadata;
 use crate::task::{Context as _, End, Result, root};
 
@@ -17,7 +17,8 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<End> {
     if Command::new("valgrind").arg("--version").output().is_err() {
         return Ok(End::Skipped("needs valgrind".into()));
     }
-    let mut count = cargo(&words("run --release --locked --package instructions --"));
+    let mut count = optimised("run");
+    count.arg("--");
     if arguments.iter().any(|argument| argument == "--check") {
         let commit = last_release()?;
         // In a shared folder, cargo would confuse the crates of both trees while they have the same version.
@@ -27,13 +28,22 @@ pub(crate) fn run(arguments: &[OsString]) -> Result<End> {
             return Ok(End::Skipped(problem.to_string()));
         }
         println!("instructions: building the last release, {commit}");
-        let mut build = cargo(&words("build --release --locked --package instructions"));
+        copy_profiles(root(), &source)?;
+        let mut build = optimised("build");
         build.envs([("CARGO_BUILD_BUILD_DIR", &target), ("CARGO_TARGET_DIR", &target)]);
         pass(build.current_dir(source))?;
-        count.arg("--baseline").arg(target.join("release/instructions"));
+        count.arg("--baseline").arg(target.join("dist/instructions"));
     }
     pass(count.args(arguments))?;
     Ok(End::Passed)
+}
+
+/// Returns a call of cargo for the package.
+fn optimised(action: &str) -> Command {
+    let mut command = cargo(&[action, "--profile", "dist", "--locked", "--package", "instructions"]);
+    // Callgrind finds the functions that it leaves out by their names, and fat LTO may inline them.
+    command.env("CARGO_PROFILE_DIST_LTO", "thin");
+    command
 }
 
 /// Returns the commit of the recorded release with the highest version.

@@ -14,6 +14,8 @@ mod ci;
 pub mod copy;
 mod dashboard;
 mod dist;
+#[cfg(test)]
+mod features;
 mod fuzz;
 mod ignored;
 mod instructions;
@@ -88,8 +90,11 @@ enum Task {
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
-    /// Measure the release build, mostly with real server processes
+    /// Measure an optimised build, mostly with real server processes
     Bench {
+        /// Cargo's profile; published figures use `dist`, and `release` builds in a third of the time
+        #[arg(long, default_value = "dist", value_parser = ["dist", "release"])]
+        profile: String,
         benchmark: bench::Benchmark,
         /// Options of peers, scaling, consensus, http or http-readers; `-- --help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
@@ -136,7 +141,7 @@ fn run(task: Task) -> Result<End> {
         Task::Fuzz(arguments) => fuzz::run(&arguments),
         Task::BadInput => bad_input(),
         Task::Instructions { arguments } => instructions::run(&arguments),
-        Task::Bench { benchmark, arguments } => bench::run(benchmark, &arguments),
+        Task::Bench { profile, benchmark, arguments } => bench::run(&profile, benchmark, &arguments),
     }
 }
 

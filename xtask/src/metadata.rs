@@ -15,6 +15,8 @@ pub struct Metadata {
     pub packages: Vec<Package>,
     /// Package ids of the workspace's members.
     pub workspace_members: BTreeSet<String>,
+    /// Package ids of the members that cargo selects by default.
+    pub workspace_default_members: BTreeSet<String>,
     /// Folder of the workspace.
     pub workspace_root: PathBuf,
     /// Folder in which cargo builds.

@@ -64,10 +64,9 @@ pub(crate) fn launch(arguments: &[OsString]) -> Result<End> {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
-    use crate::command::{output, words};
+    use crate::command::words;
+    use crate::features::{WITHOUT_TESTS, assert_shared};
 
     #[test]
     fn only_its_own_tasks_go_to_the_product() {
@@ -85,13 +84,6 @@ mod tests {
     /// A dependency with other features is compiled twice, with all crates that use it. That costs minutes.
     #[test]
     fn the_package_gives_its_dependencies_the_features_that_tests_give_them() {
-        let tree = |selection: &str| -> BTreeSet<String> {
-            let line = format!("tree --locked --prefix none --format {{p}}[{{f}}] {selection}");
-            let printed = output(&mut cargo(&words(&line))).expect("cargo runs");
-            printed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
-        };
-        let (tool, tests) = (tree(&format!("--package {PACKAGE} --edges normal,build")), tree("--workspace"));
-        let others: Vec<_> = tool.difference(&tests).collect();
-        assert!(others.is_empty(), "{others:?} lack features; add them in xtask/product/Cargo.toml");
+        assert_shared(&format!("--package {PACKAGE} {WITHOUT_TESTS}"), &[]);
     }
 }

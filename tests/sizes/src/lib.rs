@@ -61,6 +61,26 @@ pub fn pick<T>(small: T, full: T) -> T {
     if is_full() { full } else { small }
 }
 
+/// Chooses the size of one seed's run, such as its simulated time. A seed that the environment chooses gets the
+/// full size, because the campaign searches for bugs with such seeds. `TEST_SIZE=small` overrides that.
+pub fn per_seed<T>(small: T, full: T) -> T {
+    let is_search = has_chosen_seeds() && variable("TEST_SIZE").is_none();
+    if is_full() || is_search { full } else { small }
+}
+
+/// Returns whether the environment chooses the seeds.
+#[must_use]
+pub fn has_chosen_seeds() -> bool {
+    variable("ATOMIX_SEED").is_some() || variable("ATOMIX_SEEDS").is_some()
+}
+
+/// Returns the variables that replay one seed at the present size.
+#[must_use]
+pub fn replay(seed: u64) -> String {
+    let size = pick(per_seed("TEST_SIZE=small ", ""), "TEST_SIZE=full ");
+    format!("{size}ATOMIX_SEEDS={seed}..={seed}")
+}
+
 fn spread<T>(count: usize, all: Vec<T>) -> Vec<T> {
     let last = all.len().saturating_sub(1);
     let mut chosen = (0..count).map(|number| number * last / (count - 1).max(1)).peekable();

@@ -20,6 +20,16 @@ pub fn check_out(clone: &Path, commit: &str, folder: &Path) -> Result<()> {
     git(folder, &["checkout", "--quiet", "--force", "--detach", "FETCH_HEAD"]).map(drop)
 }
 
+/// Gives the workspace in `folder` the compile profiles of that in `clone`. Both manifests end with their profiles.
+pub fn copy_profiles(clone: &Path, folder: &Path) -> Result<()> {
+    const PROFILES: &str = "\n[profile.";
+    let ours = fs::read_to_string(clone.join("Cargo.toml"))?;
+    let theirs = fs::read_to_string(folder.join("Cargo.toml"))?;
+    let (_, profiles) = ours.split_once(PROFILES).ok_or("Cargo.toml has no profile")?;
+    let rest = theirs.split_once(PROFILES).map_or(theirs.as_str(), |(rest, _)| rest);
+    Ok(fs::write(folder.join("Cargo.toml"), format!("{rest}{PROFILES}{profiles}"))?)
+}
+
 /// Runs git in a folder, and returns its output.
 pub fn git(folder: &Path, arguments: &[&str]) -> Result<String> {
     let mut git = Command::new("git");

@@ -34,10 +34,14 @@ impl Options {
 
 /// Builds the server, and returns its path.
 pub(crate) fn build() -> Result<PathBuf> {
-    // Together with this tool: alone, the server's dependencies would have fewer features and be compiled
-    // again.
-    let packages = ["--package", "atomix-cli", "--package", xtask::product::PACKAGE, "--bin", "atomix"];
-    pass(cargo(&["build", "--quiet", "--locked", "--profile", PROFILE]).args(packages))?;
+    let mut build = cargo(&["build", "--quiet", "--locked", "--profile", PROFILE]);
+    build.args(["--package", "atomix-cli", "--features", "atomix-cli/etcd", "--bin", "atomix"]);
+    // Together with this tool, the server reuses the build of the tests. A release build is for measuring, so it
+    // must not get their clock.
+    if cfg!(debug_assertions) {
+        build.args(["--package", xtask::product::PACKAGE]);
+    }
+    pass(&mut build)?;
     Ok(Metadata::load()?.target_directory.join(PROFILE_FOLDER).join("atomix"))
 }
 

@@ -158,6 +158,7 @@ mod tests {
                 })
                 .collect(),
             workspace_members: packages.iter().map(|(name, _)| id(name)).collect(),
+            workspace_default_members: [].into(),
             workspace_root: "/w".into(),
             target_directory: "/w/target".into(),
         }

@@ -51,7 +51,7 @@ const ETCD: &str = "axum base64 bytes futures-util http-body http-body-util metr
 const SERVICE: &str =
     "axum clap metrics-exporter-prometheus strsim thiserror tokio toml tower-service tracing";
 const TASKS: &str =
-    "atomix cli etcd harness macros protocol server storage storage-file testkit transport xtask";
+    "atomix cli etcd harness protocol server shared-features storage storage-file testkit transport xtask";
 
 /// The crate table, bottom up. Rows may share a list of outside crates. Blanks separate names. Names of our
 /// crates lack the prefix `atomix-`.

@@ -100,7 +100,7 @@ impl System {
         let advice = match self.kind {
             Kind::Floor => return Ok("three durable copies without consensus".into()),
             Kind::Atomix | Kind::Secure | Kind::Threads | Kind::Gateway => {
-                "run `cargo build --release`, or pass --atomix"
+                "run the benchmark through `cargo xtask bench`, or pass --atomix"
             }
             Kind::Hiqlite => "run `cargo install --locked --path xtask/hiqlite`, or pass --hiqlite",
             Kind::Etcd => {

@@ -35,7 +35,7 @@ pub(crate) fn run(arguments: &Arguments) -> Result<End> {
     match line[..] {
         ["new", _] => pass(&mut cargo(&line))?,
         // In the repository, this builds `atomix`, which is on the `PATH` already.
-        ["build"] if std::env::current_dir()? == root().canonicalize()? => {}
+        ["build", "--bin", "atomix"] if std::env::current_dir()? == root().canonicalize()? => {}
         ["build"] => _ = Project::read(&arguments.target)?.build()?,
         ["run"] => pass(&mut Command::new(Project::read(&arguments.target)?.build()?))?,
         ["test"] => Project::read(&arguments.target)?.cargo("test")?,

@@ -3,7 +3,7 @@
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use harness::history::check_out;
+use harness::history::{check_out, copy_profiles};
 
 use super::release::{COMMIT, Release};
 use crate::command::{cargo, pass, words};
@@ -36,7 +36,9 @@ pub(super) fn build(release: &Release) -> Result<PathBuf> {
         let version = manifest.lines().find(|line| line.starts_with("version = ")).ok_or("no version")?;
         let own = format!("\n{}+{}\"", version.trim_end_matches('"'), release.name);
         manifest = manifest.replace(&format!("\n{version}"), &own);
-        fs::write(source.join("Cargo.toml"), with_our_profiles(&manifest)?)?;
+        fs::write(source.join("Cargo.toml"), manifest)?;
+        // With other profiles, cargo would compile the dependencies again.
+        copy_profiles(root(), &source)?;
         println!("released: building the server of {}", release.name);
         share_dependencies(&source)?;
         let shared = Metadata::load()?.target_directory;
@@ -70,14 +72,4 @@ fn share_dependencies(source: &Path) -> Result<()> {
 /// Returns the folder in which the server of a release is built.
 fn target(release: &Release) -> Result<PathBuf> {
     Ok(Metadata::load()?.target_directory.join("released").join(&release.name))
-}
-
-/// Returns a workspace's manifest with the compile profiles of this tree. So cargo does not compile
-/// dependencies again.
-fn with_our_profiles(manifest: &str) -> Result<String> {
-    const PROFILES: &str = "\n[profile.";
-    let ours = fs::read_to_string(root().join("Cargo.toml"))?;
-    let ours = ours.split_once(PROFILES).map_or("", |(_, profiles)| profiles);
-    let rest = manifest.split_once(PROFILES).map_or(manifest, |(rest, _)| rest);
-    Ok(format!("{rest}{PROFILES}{ours}"))
 }

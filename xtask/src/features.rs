@@ -1,0 +1,49 @@
+//! Checks the features that cargo gives to dependencies. `tests/features` explains why they matter.
+
+use std::collections::BTreeSet;
+
+use crate::command::{cargo, output, words};
+use crate::metadata::Metadata;
+use crate::task::root;
+
+/// Leaves out the dependencies of tests, as `cargo build` and `cargo run` do.
+pub(crate) const WITHOUT_TESTS: &str = "--edges normal,build";
+
+/// Returns each package of a build, with its features.
+fn tree(selection: &str) -> BTreeSet<String> {
+    let line = format!("tree --locked --prefix none --format {{p}}[{{f}}] {selection}");
+    let printed = output(cargo(&words(&line)).current_dir(root())).expect("cargo runs");
+    printed.lines().map(|line| line.trim_end_matches(" (*)").to_owned()).collect()
+}
+
+/// Asserts that only the named packages have other features than in `cargo test --workspace`.
+#[track_caller]
+pub(crate) fn assert_shared(selection: &str, exceptions: &[&str]) {
+    let others = &tree(selection) - &tree("--workspace");
+    let names = Vec::from_iter(others.iter().filter_map(|line| line.split(' ').next()));
+    assert_eq!(names, exceptions, "{others:?} lack features; add them in tests/features/Cargo.toml");
+}
+
+#[test]
+fn the_tests_compile_only_the_command_line_again_after_the_demo() {
+    assert_shared(WITHOUT_TESTS, &["atomix-cli"]);
+}
+
+#[test]
+fn both_test_commands_of_ci_share_the_build_of_the_workspace() {
+    assert_shared("", &[]);
+    let metadata = Metadata::load().expect("cargo runs");
+    assert_shared(&crate::ci::other_packages(&metadata).join(" "), &[]);
+}
+
+#[test]
+fn binaries_benchmarks_and_users_programs_lack_the_clock_for_tests() {
+    let has_clock = |selection: &str| {
+        let packages = tree(&format!("{WITHOUT_TESTS} --all-features {selection}"));
+        packages.iter().any(|line| line.starts_with("tokio ") && line.contains("test-util"))
+    };
+    assert!(has_clock("--package atomix-sim"), "the check can't see the feature");
+    // The command line links each other crate that a program uses outside its tests.
+    assert!(!has_clock("--package atomix-cli --package atomix --package atomix-storage-redb"));
+    assert!(!has_clock("--package bench --package instructions"));
+}
