@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use atomix::{HasEffect, SessionId};
 use atomix_sim::{Fault, Simulation, World, now};
-use test_sizes::{per_seed, pick};
+use test_sizes::pick;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{SECOND, counters};
@@ -35,10 +35,10 @@ fn drawn_faults_reach_all_kinds_and_the_hard_situations() {
     Simulation::seeds(pick(5..6, 0..30)).must_reach(marks).check(|world| {
         world.cluster(3);
         counters(world, &["alice", "bob"]);
-        world.run_with_faults(per_seed(10, 20) * SECOND);
+        world.run_with_faults(pick(10, 20) * SECOND);
         // All faults are over, so the programs go on.
         let before = count(world);
-        world.run_for(per_seed(3, 15) * SECOND);
+        world.run_for(pick(3, 15) * SECOND);
         assert!(count(world) > before);
     });
 }

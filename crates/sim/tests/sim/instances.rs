@@ -127,9 +127,15 @@ pub(crate) fn lost_writes(
     acknowledged.difference(&stored).count()
 }
 
+/// Returns a simulation whose runs use [`per_seed`]. The simulator's replay command does not know their size.
+fn sized_seeds(seeds: std::ops::Range<u64>) -> Simulation {
+    print!("{}", per_seed("put TEST_SIZE=small before a replay command\n", ""));
+    Simulation::seeds(seeds)
+}
+
 #[test]
 fn a_service_scales_is_replaced_and_loses_machines() {
-    Simulation::seeds(test_sizes::seeds(0..2)).check(|world| {
+    sized_seeds(test_sizes::seeds(0..2)).check(|world| {
         start(world, 3, per_seed(1, 3) * SECOND);
         world.coarse_timers();
         settle(world);
@@ -159,7 +165,7 @@ fn a_service_scales_is_replaced_and_loses_machines() {
 
 #[test]
 fn an_instance_that_was_removed_sets_its_data_aside_and_joins_again() {
-    Simulation::seeds(0..pick(2, 4)).check(|world| {
+    sized_seeds(0..pick(2, 4)).check(|world| {
         // A leader removes a member that is absent for ten times `replace_after`.
         let replace_after = per_seed(SECOND * 6 / 10, SECOND);
         let absence = per_seed(9, 20) * SECOND;
@@ -182,7 +188,7 @@ fn an_instance_that_was_removed_sets_its_data_aside_and_joins_again() {
 fn one_cluster_keeps_its_writes_and_its_voters_under_all_faults() {
     let kinds = Fault::OF_INSTANCES.iter().map(|fault| format!("fault: {fault:?}"));
     // Seed 4 loses a voter early.
-    Simulation::seeds(pick(4..5, 0..24)).must_reach(test_sizes::rare(kinds)).check(|world| {
+    sized_seeds(pick(4..5, 0..24)).must_reach(test_sizes::rare(kinds)).check(|world| {
         let count = world.random(3..7) as usize;
         let replace_after = [SECOND * 6 / 10, SECOND, 4 * SECOND][world.random(0..3) as usize];
         start(world, count, replace_after);

@@ -59,7 +59,7 @@ fn with_fencing_no_invoice_is_issued_twice() {
                 sleep(Duration::from_secs(2)).await;
             }
         });
-        world.run_with_faults(Duration::from_secs(test_sizes::per_seed(10, 30)));
+        world.run_with_faults(Duration::from_secs(test_sizes::pick(10, 30)));
         // After the faults, the job must go on.
         let issued = || table.inspect(|table| table.numbers.len());
         let before = issued();

@@ -68,7 +68,7 @@ fn no_ticket_is_handed_out_twice() {
                 }
             }
         });
-        world.run_with_faults(test_sizes::per_seed(10, 20) * SECOND);
+        world.run_with_faults(test_sizes::pick(10, 20) * SECOND);
         let before = tickets.borrow().len();
         world.run_until(30 * SECOND, || tickets.borrow().len() > before);
     });

@@ -25,7 +25,7 @@ const PERMITS: u32 = 3;
 
 #[test]
 fn locks_and_semaphores_exclude() {
-    simulate_known(MARKS, 10, &[10], |world| {
+    simulate_known(MARKS, 10, &[9], |world| {
         let model = Model {
             lock: Grants::new("lock", 1),
             deleted: Grants::new("deleted lock", 1),

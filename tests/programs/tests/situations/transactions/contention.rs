@@ -80,12 +80,13 @@ async fn book(
 ) -> std::result::Result<Infallible, TransactionError> {
     loop {
         let begun = Instant::now();
-        Transaction::run(async |txn| {
+        let booking = Transaction::run(async |txn| {
             let held = map.within(&txn).get(key).await?.unwrap_or(0);
             map.within(&txn).put(key, &(held + 1));
             Ok(())
-        })
-        .await?;
+        });
+        // A delay that outlasts the test would never be noted.
+        timeout(3 * SECOND, booking).await.expect("a turn delays others for less than 3 s")?;
         longest.set(longest.get().max(begun.elapsed()));
         sleep(20 * MS).await;
     }
