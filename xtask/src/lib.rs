@@ -84,7 +84,7 @@ enum Task {
     Fuzz(fuzz::Arguments),
     /// Print exit codes and messages of the real binary for bad input
     BadInput,
-    /// Count the instructions of a write and a read, in a release build (needs Valgrind)
+    /// Count the instructions of a write and a read, in an optimised build (needs Valgrind)
     Instructions {
         /// Options, such as --check and --record; `-- --help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
