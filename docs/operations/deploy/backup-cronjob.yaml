@@ -35,7 +35,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: atomix:0.1.4
+              image: atomix:0.1.5
               # Writes a new file, verifies it, and only then removes the oldest.
               args: [backup, /backups, --keep, "14", --timeout, 5m]
               env:

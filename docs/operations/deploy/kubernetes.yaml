@@ -61,7 +61,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: atomix }
       containers:
         - name: atomix
-          image: atomix:0.1.4
+          image: atomix:0.1.5
           args: [serve]
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
