@@ -54,7 +54,7 @@ pub(crate) enum Part {
     Interfaces,
     /// Check only the upgrade of a running cluster
     Upgrade {
-        /// Build and check only the newest release, and the newest one that lacks a feature
+        /// Build and check only the newest release
         #[arg(long)]
         newest: bool,
     },
@@ -93,25 +93,24 @@ async fn check(parts: &[Part]) -> Result<End> {
                 }
             }
             Part::Upgrade { newest } => {
-                // If the newest release has all features, only an earlier one shows that a hold keeps them off.
-                let taken_back =
-                    [releases.last(), releases.iter().rfind(|release| release.lacks_a_feature())];
-                let is_taken_back =
-                    |release: &Release| taken_back.iter().flatten().any(|other| other.name == release.name);
+                let first = if *newest { releases.len().saturating_sub(1) } else { 0 };
                 let mut built = Vec::new();
-                for release in releases.iter().filter(|release| !*newest || is_taken_back(release)) {
+                for release in &releases[first..] {
                     match old::fetch(release) {
                         Ok(()) => built.push((release, old::build(release)?)),
                         Err(why) => skipped.push(format!("{why}, for {}", release.name)),
                     }
                 }
+                // If the newest release has all features, only an earlier one shows that a hold keeps them off.
+                let taken_back =
+                    [releases.last(), releases.iter().rfind(|release| release.lacks_a_feature())];
                 for (release, old) in &built {
                     let outdated = built.iter().filter(|(other, _)| other.lacks_a_feature());
                     let versions = Versions {
                         old,
                         new: &server::build()?,
                         outdated: outdated.map(|(_, binary)| binary.as_path()).collect(),
-                        is_taken_back: is_taken_back(release),
+                        is_taken_back: taken_back.iter().flatten().any(|other| other.name == release.name),
                     };
                     report(release, upgrade::check(release, &versions).await)?;
                 }
