@@ -92,7 +92,7 @@ enum Task {
     },
     /// Measure an optimised build, mostly with real server processes
     Bench {
-        /// Cargo's profile; published figures use `dist`, and `release` builds in a third of the time
+        /// Cargo's profile; published figures use `dist`, and `release` builds in about half the time
         #[arg(long, default_value = "dist", value_parser = ["dist", "release"])]
         profile: String,
         benchmark: bench::Benchmark,
