@@ -134,7 +134,10 @@ async fn an_export_names_what_it_leaves_out_and_an_import_keeps_ids_rising() {
     export.check(0, &["/team/lock (lock)"]);
     // The index of a cluster that was restored.
     second.write("far", export.out.replace(r#""index":"#, r#""index":220000000000"#));
-    second.run("import far").await.check(1, &["/team/lock", "atomix restore", "--allow-lower-tokens"]);
+    second
+        .run("import far")
+        .await
+        .check(1, &["/team/lock", "--allow-lower-tokens", "is safe if", "atomix restore"]);
     second.run("import far --to /other --allow-lower-tokens").await.check(0, &[]);
     second.run("import plain --to /other").await.check(0, &["empty entries"]);
     assert_eq!(second.out("list").await, "/other/count\tlong\n");

@@ -27,6 +27,8 @@ const NUMBERING_KINDS: [&str; 5] = ["lock", "std/lock", "std/election", "std/sha
 const ID_BITS: u32 = 12;
 /// A restore moves the index beyond this one.
 const RESTORED_INDEX: u64 = 1 << 47;
+/// The condition for `--allow-lower-tokens`.
+const WHEN_SAFE: &str = "is safe if neither the data nor any program or database keeps ids, fencing tokens or versions of the exported cluster";
 
 /// Signs that the exported folders use ids or fencing tokens.
 #[derive(Default)]
@@ -102,7 +104,9 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     if gap(session, goal) > MAX_NO_OPS {
         let Signs { resource, id } = &input.facts.signs;
         let danger = "the exported cluster has a far longer log, so this one may repeat its ids and hand out lower fencing tokens";
-        let remedy = "to raise them, replace this cluster by `atomix restore` of its own backup, or accept that with --allow-lower-tokens; nothing was imported";
+        let remedy = format!(
+            "--allow-lower-tokens accepts that, and {WHEN_SAFE}; otherwise raise them: replace this cluster by `atomix restore` of its own backup; nothing was imported"
+        );
         if let Some(path) = resource {
             bail!("{danger}, and {path} uses them; {remedy}");
         }
@@ -114,7 +118,7 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     }
     if let entries @ 1.. = gap(session, goal) {
         note(&format!(
-            "the import first logs up to {entries} empty entries, to raise this cluster's ids and fencing tokens; --allow-lower-tokens leaves that out"
+            "without --allow-lower-tokens, the import first logs up to {entries} empty entries, to raise this cluster's ids and fencing tokens; that flag {WHEN_SAFE}"
         ));
     }
     Ok(goal)
