@@ -312,6 +312,9 @@ pub enum DirectoryProblem {
     OtherCluster,
     /// The data is intact, but this program can't decode the state of one of the resources.
     Unreadable,
+    /// The data is intact, and has committed writes that a leader lacked. No server starts with it any more. Restore
+    /// the cluster from it, or give those writes up and start with an empty directory.
+    Sealed,
 }
 
 impl fmt::Display for DirectoryProblem {
@@ -322,6 +325,7 @@ impl fmt::Display for DirectoryProblem {
             DirectoryProblem::Failing => "failing",
             DirectoryProblem::Corrupt => "corrupt",
             DirectoryProblem::Irreparable => "corrupt beyond repair",
+            DirectoryProblem::Sealed => "sealed",
             DirectoryProblem::Foreign => "foreign",
             DirectoryProblem::OtherVersion => "of another version",
             DirectoryProblem::Unreadable => "unreadable for this program",
@@ -386,6 +390,9 @@ impl Error {
             ServerError::MustStop(StopReason::DuplicateIdentity(reason)) => Error::DuplicateIdentity(reason),
             ServerError::MustStop(StopReason::ForeignCluster(reason)) => {
                 Error::directory(path, DirectoryProblem::OtherCluster, reason)
+            }
+            ServerError::MustStop(reason @ StopReason::Contradicted(_)) => {
+                Error::directory(path, DirectoryProblem::Sealed, reason.to_string())
             }
             ServerError::MustStop(StopReason::Damaged(reason)) => {
                 Error::directory(path, DirectoryProblem::Irreparable, reason)

@@ -21,6 +21,7 @@
 //! | `commit`, `snapshot` | committed entries, and snapshots that replace them |
 //! | `log`, `durability` | the log in memory, and what the disk holds of it |
 //! | `repair` | repair of a corrupt log, during which the server does not vote |
+//! | `contradiction` | leaders that lack committed entries |
 //! | `membership`, `quorum` | what a change makes of a configuration, and majorities of its voters |
 //! | `progress`, `pipeline`, `chunks` | what a leader knows of one follower, and what is in flight to it |
 //! | `ack_timer`, `election_delay` | slow disks: the speed of followers, and how elections wait for them |
@@ -39,6 +40,7 @@ mod chunks;
 mod clock;
 mod commit;
 mod config;
+mod contradiction;
 mod durability;
 mod election_delay;
 mod input;

@@ -68,6 +68,7 @@ impl Raft {
     pub fn step(&mut self, now: LocalTime, input: Input) {
         match input {
             Input::Tick => self.on_tick(now),
+            Input::Received { .. } if self.server.contradicted_at.is_some() => {}
             Input::Received { from, message } => self.on_message(now, from, message),
             Input::LinkOpened { to } => self.on_link_opened(now, to),
             Input::LinkClosed { from } => self.on_link_closed(now, from),

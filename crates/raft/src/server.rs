@@ -71,6 +71,8 @@ pub(crate) struct Server {
     pub(crate) yield_full_at: LocalTime,
     /// Last entry known to be committed. Invariant: never decreases, and lies within the log.
     pub(crate) commit_index: Index,
+    /// A committed entry that a leader lacks. Invariant: once it is set, the log no longer changes.
+    pub(crate) contradicted_at: Option<Index>,
     /// Last entry given to the caller to apply. Invariant: applied <= handed <= committed.
     pub(crate) handed: Index,
     pub(crate) replay: Replay,
@@ -181,6 +183,7 @@ impl Server {
             machine_hangs: false,
             yield_full_at: now,
             commit_index: base.index,
+            contradicted_at: None,
             handed: base.index,
             replay: Replay::default(),
             leader_view: LeaderView::default(),
@@ -245,6 +248,7 @@ impl Server {
             && !self.snapshots.is_replacing()
             && !self.is_disk_stalled(now)
             && !self.machine_hangs
+            && self.contradicted_at.is_none()
     }
 
     /// Whether this server votes, or did until a configuration that may not be committed.

@@ -3,9 +3,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use atomix_engine::{LoadedState, Recovered, RecoveredLog, StateLoader};
+use atomix_engine::{LoadedState, Recovered, RecoveredLog, StateLoader, StopReason};
 use atomix_session::StateMachine;
-use atomix_storage::{SnapshotWriter, Storage, StorageError, StorageReader, stream};
+use atomix_storage::{SEAL, SnapshotWriter, Storage, StorageError, StorageReader, stream};
 use tokio::sync::oneshot;
 
 use crate::ServerError;
@@ -64,6 +64,10 @@ fn open(
         &mut |entry| log.push(entry),
     );
     let found = found.map_err(ServerError::Storage)?;
+    if found.hard_state == SEAL {
+        let finding = "before this start, a leader lacked entries that are committed here";
+        return Err(ServerError::MustStop(StopReason::Contradicted(finding.into())));
+    }
     let writer = storage.snapshot_writer().map_err(ServerError::Storage)?;
     let mut reader = storage.reader().map_err(ServerError::Storage)?;
     let early = early.filter(|(meta, _)| Some(meta) == found.snapshot.as_ref());

@@ -4,6 +4,7 @@ mod damage;
 mod ending;
 mod load;
 mod monitoring;
+mod sealing;
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -34,5 +34,5 @@ pub use error::StorageError;
 pub use load::{load, stream};
 pub use memory::MemoryStorage;
 pub use receive::{Received, receive};
-pub use storage::{Recovered, SnapshotWriter, Storage, StorageReader};
+pub use storage::{Recovered, SEAL, SnapshotWriter, Storage, StorageReader};
 pub use taken::Taken;

@@ -3,10 +3,17 @@
 use std::io::Read;
 
 use atomix_protocol::peer::SnapshotMeta;
-use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, WriteBatch};
+use atomix_protocol::{Configuration, Entry, EntryId, HardState, Identity, Index, Term, WriteBatch};
 use bytes::Bytes;
 
 use crate::{Space, StorageError};
+
+/// Term and vote of a server whose committed entries a leader has contradicted. No server starts with them.
+///
+/// Every storage keeps a term, also on a full disk or beside a corrupt log. No election or restore reaches this one,
+/// so a release that does not know the seal takes every leader for a deposed one, and keeps the log too.
+#[doc(hidden)]
+pub const SEAL: HardState = HardState { term: Term(3 << 61), voted_for: None };
 
 /// Result of [`Storage::recover`], apart from the entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

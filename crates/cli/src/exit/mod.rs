@@ -333,6 +333,7 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
             "nothing is lost: start the program that wrote it; or correct the type of the state, for example with `#[serde(default)]` at \
              a field that can be missing"
         }
+        DirectoryProblem::Sealed => "a restore drops the later writes of the others, so back those up first",
         DirectoryProblem::OtherCluster => "check --data-dir, and --seeds, --bootstrap or --join",
         _ => "choose another --data-dir",
     };

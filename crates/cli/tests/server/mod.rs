@@ -11,5 +11,6 @@ mod http;
 mod https;
 mod large_values;
 mod owners;
+mod rollback;
 mod routine_events;
 mod systemd;

@@ -31,6 +31,11 @@ impl Engine {
             }
             let outputs = raft.drain(self.node.now);
             if outputs.is_empty() {
+                // A follower commits entries before its own disk has them.
+                let is_written = raft.durable_index() >= raft.commit_index() || self.node.disk.full;
+                if is_written && let Some(reason) = self.contradiction() {
+                    return self.node.stop(reason);
+                }
                 return self.follow_members();
             }
             for output in outputs {
@@ -41,6 +46,14 @@ impl Engine {
             }
             self.follow_state();
         }
+    }
+
+    /// Returns the reason to stop, if a leader lacks entries that are committed here. However the server then ends,
+    /// its driver must seal the storage (R9).
+    #[must_use]
+    pub fn contradiction(&self) -> Option<StopReason> {
+        let index = self.node.raft.as_ref()?.contradicted_at()?;
+        Some(StopReason::Contradicted(format!("the leader lacks entry {index}, which is committed here")))
     }
 
     /// Continues what waits until the state reaches an entry.
@@ -93,6 +106,7 @@ impl Engine {
                 node.push(Output::ReadChunk { to, meta, offset, bytes })
             }
             Asked::WriteChunk { meta, offset, data, done } => {
+                self.snapshots.received.feed(offset, &data);
                 self.snapshots.write_chunk(node, Output::WriteChunk { meta, offset, data, done })
             }
             Asked::Install { meta } => self.snapshots.install(node, meta),

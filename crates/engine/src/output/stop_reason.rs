@@ -19,6 +19,13 @@ pub enum StopReason {
     #[error("{0}")]
     #[doc(alias = "Corrupt")]
     Damaged(String),
+    /// A leader lacks entries that are committed here. The driver seals the storage, so that they stay.
+    #[error(
+        "{0}; other servers have lost acknowledged writes, as after a rollback of their disks, and this may be the last \
+         copy. To keep these writes, stop all servers, and form a new cluster from this server's data with `atomix \
+         restore`. To give them up, check that the others have a leader, and start this server with an empty directory"
+    )]
+    Contradicted(String),
     /// The cluster uses a feature, a kind, an operation or a revision that this server's program lacks.
     #[error("{0}")]
     Outdated(String),

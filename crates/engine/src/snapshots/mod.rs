@@ -11,7 +11,7 @@ use core::time::Duration;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{EntryId, Index, LocalTime};
 use atomix_session::RestoreError;
-use atomix_session::table::Table;
+use atomix_session::table::{HistoryScan, Table};
 use bytes::Bytes;
 
 use self::backups::Backups;
@@ -36,6 +36,8 @@ enum Work {
     Taking(EntryId),
     /// An own snapshot is being published. Chunks of a received one wait until that is done.
     Publishing(SnapshotMeta),
+    /// A received snapshot waits for the end of a call, to be compared with the state.
+    Received(SnapshotMeta),
     /// A received snapshot is being published.
     Installing(SnapshotMeta),
     /// A received snapshot is published, and is being read into a state.
@@ -50,6 +52,8 @@ pub(crate) struct Snapshots {
     work: Work,
     /// Chunks that wait for a publication. Consensus limits their number.
     held: Vec<Output>,
+    /// The history of the snapshot that is being received.
+    pub(crate) received: HistoryScan,
     /// The newest published snapshot. The next one is due when the log has outgrown its size.
     newest: Option<SnapshotMeta>,
     /// Last index of a received snapshot that is published, but could not be read. A storage may refuse an
@@ -76,6 +80,9 @@ impl Snapshots {
 
     pub(crate) fn on_time(&mut self, node: &mut Node, leader: Option<&mut Leader>) {
         self.backups.expire(node.now);
+        if let Work::Received(meta) = &self.work {
+            self.install(node, meta.clone());
+        }
         if let Work::Unreadable(last, until) = self.work
             && until <= node.now
         {
@@ -219,13 +226,29 @@ impl Snapshots {
                 self.reclaiming.on_given_up(node);
                 self.work = Work::Nothing;
             }
-            Work::Nothing | Work::Installing(_) | Work::Loading(_) | Work::Unreadable(..) => {}
+            Work::Nothing
+            | Work::Received(_)
+            | Work::Installing(_)
+            | Work::Loading(_)
+            | Work::Unreadable(..) => {}
         }
         node.push(chunk);
     }
 
-    /// Publishes a received snapshot that is complete and verified.
+    /// Publishes a received snapshot that is complete and verified, unless it lacks entries that are applied here (R9).
     pub(crate) fn install(&mut self, node: &mut Node, meta: SnapshotMeta) {
+        if node.is_lent() {
+            self.work = Work::Received(meta);
+            return;
+        }
+        let (applied, _) = node.table.applied();
+        if let Some(theirs) = self.received.leadership_at(applied)
+            && node.table.leadership() != Some(theirs)
+            && let Some(raft) = &mut node.raft
+        {
+            self.work = Work::Nothing;
+            return raft.note_contradiction(node.now, applied);
+        }
         node.push(Output::Publish(meta.clone()));
         self.work = Work::Installing(meta);
     }

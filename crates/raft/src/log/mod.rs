@@ -95,7 +95,6 @@ impl Log {
         self.last
     }
 
-    #[cfg(test)]
     pub(crate) fn base(&self) -> EntryId {
         self.base
     }

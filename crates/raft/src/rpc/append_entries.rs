@@ -19,6 +19,9 @@ impl Raft {
         if message.term < self.server.hard_state.term {
             return self.server.reply_append(from, AppendOutcome::StaleTerm);
         }
+        if !self.admits_entries(now, from, &message) {
+            return;
+        }
         if self.hear_leader(now, from, message.term, message.time, message.round) {
             self.server.follow_log(now, from, message);
         }

@@ -22,6 +22,9 @@ impl Raft {
         if message.term < self.server.hard_state.term {
             return self.server.reply_install(from, message.term, last, InstallOutcome::StaleTerm);
         }
+        if !self.admits_snapshot(now, from, message.term, last) {
+            return;
+        }
         if !self.hear_leader(now, from, message.term, message.time, message.round) {
             return;
         }
@@ -38,14 +41,6 @@ impl Raft {
 impl Server {
     /// Declines a snapshot of entries that are committed here, and so are in this log already.
     fn decline_snapshot(&mut self, from: ServerId, term: Term, last: EntryId) {
-        assert!(
-            self.log.term(last.index).is_none_or(|term| term == last.term),
-            "server {} term {} index {}: the leader's snapshot ends with {last}, which conflicts with a committed entry (committed through {})",
-            self.id,
-            self.hard_state.term,
-            last.index,
-            self.commit_index
-        );
         self.snapshots.outrun(self.commit_index);
         // Without a reply the leader sends the chunk again. By then these entries may be durable.
         if last.index <= self.durability.index() {

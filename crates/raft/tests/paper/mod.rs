@@ -6,6 +6,7 @@
 mod append_entries;
 mod clients;
 mod compaction;
+mod contradiction;
 mod durability;
 mod elections;
 mod memory;

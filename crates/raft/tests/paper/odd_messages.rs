@@ -70,14 +70,6 @@ fn a_second_leader_of_one_term_is_ignored() {
 }
 
 #[test]
-#[should_panic(expected = "server 1 term 3 index 1: the leader's entry conflicts with a committed one")]
-fn committed_entries_are_never_truncated() {
-    let mut machine = Machine::follower(2, &[]);
-    machine.hear(2, append(2, EntryId::ZERO, vec![entry(2, 1)], 1));
-    machine.hear(3, append(3, EntryId::ZERO, vec![entry(3, 1)], 0));
-}
-
-#[test]
 fn timeout_now_of_the_leader_campaigns_without_a_pre_vote() {
     let mut machine = Machine::follower(3, &[]);
     let message = PeerMessage::TimeoutNow(TimeoutNow { term: Term(3), round: Round(4) });

@@ -457,7 +457,7 @@ fn fault_m10_a_candidate_that_is_sent_a_snapshot_follows_and_does_not_campaign_w
 }
 
 #[test]
-#[should_panic(expected = "the leader's snapshot ends with")]
+#[should_panic(expected = "a leader lacks a committed entry")]
 fn fault_m12_a_snapshot_that_contradicts_what_is_committed_stops_the_server() {
     let mut cluster = away(small());
     begin(&mut cluster, LEADER);

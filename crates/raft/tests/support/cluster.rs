@@ -434,6 +434,7 @@ impl Cluster {
             }
             outputs.into_iter().for_each(|output| self.carry_out(id, output));
         }
+        assert_eq!(self.raft(id).contradicted_at(), None, "server {id}: a leader lacks a committed entry");
         self.checker.check_new_configurations();
         self.checker.check_configuration_of(self.raft(id));
     }

@@ -13,7 +13,7 @@ use atomix_engine::{Input, Reading, SpaceTask};
 use atomix_host::Host;
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{Index, LocalTime, WriteBatch};
-use atomix_storage::{Storage, StorageError};
+use atomix_storage::{SEAL, Storage, StorageError};
 use metrics::Histogram;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
@@ -24,7 +24,7 @@ use crate::opening::Opening;
 use crate::worker::{Done, Due, Worker};
 
 /// Interval between two checks for free space, and between two attempts of an operation that found none.
-const SPACE_INTERVAL: Duration = Duration::from_secs(1);
+pub(crate) const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval between two reports of the space while it is tight, and the thread has jobs.
 const TIGHT_INTERVAL: Duration = Duration::from_millis(50);
 /// Interval between two looks for missing files.
@@ -43,6 +43,8 @@ pub(crate) enum Job {
     FindCorruption(oneshot::Sender<()>),
     /// Sets the data aside, and opens the empty storage.
     SetAside(Opening),
+    /// Writes the [`SEAL`]. No other write may follow.
+    Seal(oneshot::Sender<Result<(), StorageError>>),
     /// Tells a new engine whether there is space.
     ReportRoom,
     /// Sets the histogram of later writes. Its label is known only once the server listens.
@@ -190,6 +192,7 @@ impl StorageLoop {
                     ));
                 }
             }
+            Job::Seal(result) => self.seal(result)?,
             Job::ReportRoom => self.report(Input::Room(self.room)),
             Job::Publish(meta) => {
                 self.waiting.push_back(meta);
@@ -203,6 +206,12 @@ impl StorageLoop {
             }
         }
         Ok(())
+    }
+
+    fn seal(&mut self, result: oneshot::Sender<Result<(), StorageError>>) -> Result<(), StorageError> {
+        let written = self.storage.write(&WriteBatch { hard_state: Some(SEAL), ..WriteBatch::default() });
+        _ = result.send(written.clone());
+        if matches!(written, Err(StorageError::Full(_))) { Ok(()) } else { written }
     }
 
     fn compact(&mut self) -> Result<(), StorageError> {

@@ -1,6 +1,6 @@
 //! Checks files that recovery does not need, and describes its decisions in words.
 
-use atomix_storage::StorageError;
+use atomix_storage::{SEAL, StorageError};
 
 use super::report::{Part, Place, SegmentFile, SnapshotFile, SnapshotState};
 use crate::disk::failed;
@@ -57,6 +57,16 @@ pub(super) fn pending_repair(survey: &Survey) -> Option<Finding> {
     Some(Finding { file: None, offset: None, what, follows })
 }
 
+/// Reports that the server has sealed the directory.
+pub(super) fn seal(survey: &Survey) -> Option<Finding> {
+    (survey.manifest().hard_state == SEAL).then(|| Finding {
+        file: None,
+        offset: None,
+        what: "sealed, because a leader lacked entries that are committed here".into(),
+        follows: "keep those writes with `atomix restore` from this directory, or give them up and start with an empty one".into(),
+    })
+}
+
 /// Returns where a torn batch starts.
 pub(super) fn torn(survey: &Survey) -> Option<Place> {
     if survey.verdict != Verdict::Truncate {
@@ -87,6 +97,9 @@ pub(super) fn reason(survey: &Survey) -> String {
 
 /// Describes what a server does when it starts with the directory.
 pub(super) fn next_start(survey: &Survey) -> String {
+    if let Some(seal) = seal(survey) {
+        return format!("refused: {}", seal.what);
+    }
     let no_vote = |until| format!("has no vote until a leader has sent again {}", up_to(until));
     let mut does = match survey.verdict {
         Verdict::Foreign => {

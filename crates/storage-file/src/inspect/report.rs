@@ -212,7 +212,7 @@ impl Report {
         let mut findings = survey.findings.clone();
         findings.extend(checks::snapshots(survey, &snapshots));
         findings.extend(checks::mark(disk, survey)?);
-        findings.extend(checks::pending_repair(survey));
+        findings.extend(checks::seal(survey).or_else(|| checks::pending_repair(survey)));
         let member =
             manifest.identity.zip(manifest.configuration.as_ref()).and_then(|(own, configuration)| {
                 configuration.member_by_incarnation(own.incarnation).map(|member| member.id)

@@ -6,7 +6,7 @@ use atomix_protocol::{Entry, EntryKind, Index};
 use imbl::OrdMap;
 
 /// Maximum number of leaderships kept. A client that is further behind counts as one of another history.
-const MAX_KEPT: usize = 1_024;
+pub(super) const MAX_KEPT: usize = 1_024;
 
 /// Random numbers of the latest no-ops, by index.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

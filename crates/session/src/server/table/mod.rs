@@ -7,6 +7,7 @@ mod apply;
 mod clients;
 mod events;
 mod fan_out;
+mod history_scan;
 mod leaderships;
 mod outbox;
 mod parts;
@@ -28,6 +29,7 @@ use crate::server::state_machine::Published;
 use crate::server::timers::Timers;
 
 pub use crate::server::state_machine::Backlog;
+pub use history_scan::HistoryScan;
 pub use snapshot::Restored;
 pub(crate) use stored_event::StoredEvent;
 

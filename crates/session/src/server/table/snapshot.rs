@@ -38,10 +38,10 @@ use crate::server::levels::KindLevel;
 use crate::server::state_machine::{RestoreError, SnapshotSource, StateMachine};
 use crate::server::timers::Timers;
 
-const SESSIONS: (&str, u16) = ("sessions", 2);
+pub(super) const SESSIONS: (&str, u16) = ("sessions", 2);
 /// The same bytes, in a version that releases before 0.1.3 refuse.
 const MARKED_SESSIONS: (&str, u16) = ("sessions", 3);
-const LEADERSHIPS: (&str, u16) = ("leaderships", 1);
+pub(super) const LEADERSHIPS: (&str, u16) = ("leaderships", 1);
 const CLIENTS: (&str, u16) = ("clients", 1);
 const MACHINE: (&str, u16) = ("machine", 1);
 /// Length of the last part, which ends where the trailer begins.

@@ -135,6 +135,12 @@ impl RaftOnly {
     }
 
     pub(crate) fn drain(&mut self, now: LocalTime) -> Vec<ServerOutput> {
+        assert_eq!(
+            self.raft.contradicted_at(),
+            None,
+            "server {}: a leader lacks a committed entry",
+            self.raft.server()
+        );
         while let outputs = self.raft.drain(now)
             && !outputs.is_empty()
         {
