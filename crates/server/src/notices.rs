@@ -215,6 +215,18 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
         Notice::Voter { server: member, address, is_lost: false, tolerance } => {
             info!(server, term, member = member.0, address = %brief(address), failure_tolerance = tolerance, "a voter answers again")
         }
+        Notice::Outage { time, reason } => {
+            warn!(
+                server,
+                term, "this server has had no leader for {time:.0?} ({reason}); run `atomix doctor`"
+            )
+        }
+        Notice::OutageEnded { time, leader: Some(leader) } => {
+            info!(server, term, leader = leader.0, "this server has a leader again, after {time:.0?}")
+        }
+        Notice::OutageEnded { time, leader: None } => {
+            info!(server, term, "this server reaches another member again, after {time:.0?}")
+        }
         Notice::StopTakesMajority => warn!(
             server,
             term,

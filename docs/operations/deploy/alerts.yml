@@ -21,11 +21,17 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} knows no leader. Read its notice in `atomix status`."
       - alert: AtomixNextFailureStops
-        expr: atomix_failure_tolerance == 0 and atomix_voters_missing > 0 and atomix_is_leader == 1
+        expr: atomix_failure_tolerance == 0 and (atomix_voters_missing > 0 or atomix_voters_vacant > 0) and atomix_is_leader == 1
         for: 2m
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.job }} survives no further failure. Start the missing voter, or another instance."
+      - alert: AtomixClusterShrunk
+        expr: max by (job) (atomix_voters_vacant and atomix_is_leader == 1) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.job }} has lost {{ $value }} of its voters without a successor. Start more instances, or lower `voters`."
       - alert: AtomixDiskFailed
         expr: atomix_disk_failed == 1
         labels: {severity: critical}

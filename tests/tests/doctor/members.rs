@@ -124,3 +124,26 @@ async fn a_rolling_restart_leaves_no_finding() {
     }
     report_of(&servers.doctor(), &[]).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn o3_a_cluster_that_has_shrunk_is_a_finding_and_a_single_server_is_none() -> Test {
+    let single = Servers::start(1).await;
+    report_of(&single.doctor(), &[]).await;
+
+    let seeds = ["a", "b", "c", "d", "e"];
+    let mut replicas = Vec::new();
+    for address in seeds {
+        replicas.push(single.cluster.newcomer(address).voters(5).ephemeral_disk(true).start(seeds).await?);
+    }
+    for replica in &replicas {
+        replica.ready().await?;
+    }
+    let doctor = single.doctor_over(single.cluster.transport(), ["a"]);
+    report_of(&doctor, &[]).await;
+    for (left, severity) in [(4, Warning), (3, Warning), (2, Critical), (1, Critical)] {
+        replicas.remove(left).shutdown().await?;
+        let report = report_of(&doctor, &[(severity, Subject::Tolerance)]).await;
+        says(&report.findings[0], &format!("has shrunk to {left} of 5 voters"), "lower `voters`");
+    }
+    Ok(())
+}

@@ -10,6 +10,7 @@ use super::{Finding, ServerReport, Severity, Subject, disks};
 use crate::{MemberKind, Status};
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
+    findings.extend(shrunk(evidence));
     findings.extend(if evidence.leader().is_some() {
         tolerance(evidence)
     } else {
@@ -89,6 +90,25 @@ fn no_leader(evidence: &Evidence) -> Finding {
     Finding::new(Severity::Critical, Subject::NoLeader, &problem, remedy)
 }
 
+/// Returns the number of voters that have left without a successor, if the leader reports any.
+fn vacant_votes(evidence: &Evidence) -> Option<u64> {
+    evidence.leader()?.gauge("voters_vacant").filter(|vacant| *vacant > 0)
+}
+
+fn shrunk(evidence: &Evidence) -> Option<Finding> {
+    let all = evidence.voters().count() as u64;
+    let former = all.saturating_add(vacant_votes(evidence)?);
+    let (severity, outlook) = match survives(evidence) {
+        None | Some(0) => (Severity::Critical, "no further failure".into()),
+        Some(more) => (Severity::Warning, count(more as u64, "more failure")),
+    };
+    let problem = format!("the cluster has shrunk to {all} of {former} voters, and survives {outlook}");
+    let remedy = format!(
+        "start servers with the same seeds until {former} run; if the cluster is meant to be smaller, lower `voters` on all servers"
+    );
+    Some(Finding::new(severity, Subject::Tolerance, &problem, &remedy))
+}
+
 fn tolerance(evidence: &Evidence) -> Option<Finding> {
     let all = evidence.voters().count();
     let unready = evidence.voters().filter(|voter| !is_ready(voter));
@@ -98,7 +118,8 @@ fn tolerance(evidence: &Evidence) -> Option<Finding> {
         let problem = "the cluster has 2 voters, and stops if either fails";
         let remedy =
             "start a third server with the same seeds, or for fixed roles with `atomix serve --join`";
-        return (all == 2).then(|| Finding::new(Severity::Warning, Subject::Tolerance, problem, remedy));
+        let is_pair = all == 2 && vacant_votes(evidence).is_none();
+        return is_pair.then(|| Finding::new(Severity::Warning, Subject::Tolerance, problem, remedy));
     }
     let (severity, outlook) = match survives(evidence) {
         None => (Severity::Critical, "too few voters are ready for a majority".into()),

@@ -35,6 +35,7 @@ use crate::options::Options;
 use crate::output::Output;
 use crate::reads::Reads;
 use crate::reports::elections;
+use crate::reports::outage::Outage;
 use crate::snapshots::restore::{LoadedState, RetiredState};
 use crate::snapshots::{self, Snapshots, backups};
 
@@ -56,6 +57,7 @@ pub struct Engine {
     measuring: Measuring,
     digests: OwnDigests,
     checksums: Checksums,
+    outage: Outage,
     /// Named counters of the driver, which clients can request with those of the engine.
     driver_counters: Vec<(String, u64)>,
 }
@@ -97,6 +99,7 @@ impl Engine {
             measuring: Measuring::default(),
             digests,
             checksums: Checksums::default(),
+            outage: Outage::default(),
             driver_counters: Vec::new(),
         })
     }
@@ -217,6 +220,7 @@ impl Engine {
             self.node.lag.observe(self.node.now, self.node.raft.as_ref());
             crate::autopilot::arrival::observe(&mut self.node);
             crate::autopilot::interim::observe(&mut self.node);
+            self.outage.observe(&mut self.node, &self.forming);
             self.leader.iter_mut().for_each(Leader::end_turn);
         }
         self.node.take_outputs()

@@ -9,8 +9,8 @@ use atomix_raft::Role;
 use crate::node::Node;
 use crate::output::Notice;
 
-/// Time after which the leader reports a voter that does not answer.
-const REPORT_AFTER: Duration = Duration::from_secs(5);
+/// Time after which the leader reports a voter that does not answer, and a member a missing leader.
+pub(crate) const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// What the leader has seen of a member. The times count from its election at the earliest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

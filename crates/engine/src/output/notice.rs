@@ -102,6 +102,20 @@ pub enum Notice {
         /// How many more voters may fail.
         tolerance: u64,
     },
+    /// This member has had no leader for longer than an election explains.
+    Outage {
+        /// Time without a leader so far.
+        time: core::time::Duration,
+        /// The cause, as far as this server can see.
+        reason: String,
+    },
+    /// That outage has ended.
+    OutageEnded {
+        /// Its length.
+        time: core::time::Duration,
+        /// The leader. A reserve with a fixed role knows none.
+        leader: Option<ServerId>,
+    },
     /// This server stops, and the voters that stay are no majority.
     StopTakesMajority,
     /// The last voter stops, and its disk does not last. It waits at most this long for a successor.

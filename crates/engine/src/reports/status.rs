@@ -14,7 +14,7 @@ use crate::forming::{Forming, bootstrap, discovery, joining};
 use crate::members::presence;
 use crate::node::Node;
 use crate::node::membership::Membership;
-use crate::reports::readiness;
+use crate::reports::{readiness, vacancies};
 
 const NO_VOTE_YET: &str = Status::NO_VOTE_YET;
 
@@ -82,6 +82,7 @@ pub(crate) fn named_counters(node: &Node) -> Vec<(String, u64)> {
         ("commands_refused_total", node.stats.not_logged),
         ("failure_tolerance", presence::failure_tolerance(node)),
         ("voters_missing", presence::missing_voters(node)),
+        ("voters_vacant", vacancies::count(node)),
         ("foreign_seeds", node.survey.foreign_seeds()),
         ("automatic_roles", node.options.autopilot.is_some().into()),
         ("upgrade_held", node.levels.hold.is_some().into()),
@@ -228,7 +229,7 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
     }
 }
 
-fn why_no_leader(node: &Node, reserve: bool) -> String {
+pub(super) fn why_no_leader(node: &Node, reserve: bool) -> String {
     let strangers: Vec<&str> = node.peers.foreign().map(|address| address.as_str()).collect();
     if let Some((address, refused)) = node.peers.refusals().next() {
         format!("no leader is known; {address} refuses this server: {refused}")
