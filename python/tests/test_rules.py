@@ -28,6 +28,7 @@ from atomix_client import (
 from atomix_client._codec import codec_of, dumps
 from atomix_client._core.holding import Holding
 from atomix_client._core.map_feed import Entry, MapFeed
+from atomix_client._core.outage import Outage
 from atomix_client._core.request import Reply, Request
 from atomix_client._core.settings import parse_urls
 from atomix_client._time import now
@@ -179,3 +180,14 @@ def test_a_copy_skips_what_its_read_includes_and_applies_each_step_of_a_transact
 def test_the_planted_bugs_fit_the_source(tmp_path: Path) -> None:
     for name, bug in BUGS.items():
         copy_package(tmp_path / name, bug)
+
+
+def test_failures_that_are_short_or_far_apart_are_no_outage(caplog: pytest.LogCaptureFixture) -> None:
+    outage = Outage()
+    for at in (0, 2, 4, 60, 64):
+        outage.failed(at, at, "refused")
+    outage.served(65)
+    outage.failed(66, 66, "refused")
+    assert "no server has served" not in caplog.text
+    outage.failed(66, 76, "timeout")
+    assert "no server has served the client for 10 s (timeout)" in caplog.text

@@ -102,3 +102,18 @@ async def test_tls_certificates_and_tokens(
     async with Client(f"https://{cluster.http[0]}") as stranger:
         with pytest.raises(NotDone, match="check `ca`"):
             await stranger.lock("/shop/lock").acquire()
+
+
+async def test_a_client_that_is_cut_off_warns_once_and_reports_the_end(
+    relay: Relay, path: str, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr("atomix_client._core.outage.PATIENCE", 0.5)
+    caplog.set_level("INFO", "atomix_client")
+    async with Client(relay.url, timeout=2) as far:
+        relay.cut()
+        for _ in range(2):
+            with pytest.raises(Unavailable):
+                await far.number(path).get()
+        relay.heal()
+        await far.number(path).add()
+    assert caplog.text.count("no server has served") == caplog.text.count("serves the client again") == 1

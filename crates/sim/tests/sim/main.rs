@@ -6,6 +6,7 @@ mod faults;
 mod instances;
 mod neighbours;
 mod network;
+mod outages;
 mod platforms;
 mod replay;
 mod reports;

@@ -11,6 +11,7 @@ import httpx2
 from .._errors import Closed, NotDone, Unavailable
 from .._time import now
 from .loop import is_given_up, log, spawn, within
+from .outage import Outage
 from .request import Reply, Request
 from .settings import Identity, Settings
 
@@ -44,6 +45,7 @@ class Transport:
         self.settings = settings
         self.url = random.choice(settings.urls)
         self.is_closed = False
+        self._outage = Outage()
         self._calls = asyncio.Semaphore(CALLS)
         # Each has one connection, and is reused only after a whole answer. So a cancellation can neither mix
         # answers nor leak a place in the library's pool.
@@ -73,6 +75,7 @@ class Transport:
         while (left := deadline - now()) > 0:
             if self.is_closed:
                 raise request.failure(Closed, "the client is closed")
+            sent = now()
             try:
                 reply = await within(min(left, request.wait + attempt_time), self._attempt(url, request))
             except httpx2.InvalidURL as error:
@@ -81,6 +84,7 @@ class Transport:
                 ) from None
             except BROKEN as error:
                 causes[url] = str(error) or type(error).__name__
+                self._outage.failed(sent, now(), f"{url}: {causes[url]}")
                 if isinstance(error, TimeoutError):
                     attempt_time *= 1.5
                 if _is_untrusted(error):
@@ -88,6 +92,10 @@ class Transport:
                 if untrusted.issuperset(self.settings.urls):
                     raise request.failure(NotDone, f"{url}: {error}; check `ca` and the host name") from None
             else:
+                if reply.is_transient and reply.status >= 500:
+                    self._outage.failed(sent, now(), f"{url}: {reply.detail}")
+                else:
+                    self._outage.served(now())
                 is_decided = not (request.is_write and reply.leaves_doubt)
                 if reply.is_ok or (reply.code in request.accept and is_decided):
                     return reply

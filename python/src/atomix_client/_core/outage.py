@@ -1,0 +1,30 @@
+"""One warning when no address serves a client, and one line when that ends."""
+
+from .loop import log
+
+PATIENCE = 5.0
+"""Seconds for which all attempts must fail before the warning."""
+
+
+class Outage:
+    def __init__(self) -> None:
+        self._since: float | None = None
+        self._last_failure = 0.0
+        self._is_reported = False
+
+    def failed(self, sent: float, at: float, cause: str) -> None:
+        if self._is_reported:
+            return
+        # A client that has made no attempt for a while knows nothing about that time.
+        if self._since is None or sent - self._last_failure > PATIENCE:
+            self._since = at
+        self._last_failure = at
+        if at - self._since >= PATIENCE:
+            self._is_reported = True
+            log.warning("no server has served the client for %.0f s (%s)", at - self._since, cause)
+
+    def served(self, at: float) -> None:
+        if self._is_reported and self._since is not None:
+            log.info("a server serves the client again, after %.0f s", at - self._since)
+        self._since = None
+        self._is_reported = False
