@@ -41,6 +41,31 @@ pub struct Profile {
     pub intent: Intent,
 }
 
+/// What a server knows of disks. It follows the [`Profile`] in the same frame, where servers before 0.1.5 ignore it.
+#[doc(hidden)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Disks {
+    /// Whether its own data is lost when it stops.
+    pub is_ephemeral: bool,
+    /// The other members whose disks last. A member that has stopped can't tell that to a new server.
+    pub lasting: Vec<ServerId>,
+}
+
+impl Disks {
+    /// Encodes the frame of a [`Message::Profile`] with this addition.
+    #[must_use]
+    pub fn encode_behind(&self, profile: Profile) -> Bytes {
+        codec::frame(AUTOPILOT, GroupId::DEFAULT, &(Message::Profile(profile), self), &[])
+    }
+
+    /// Decodes the addition to a profile. `None` if the frame has none, or it exceeds a limit.
+    #[must_use]
+    pub fn decode(frame: &Bytes) -> Option<Self> {
+        let ((message, disks), _): ((Message, Disks), _) = codec::later_frame(AUTOPILOT, frame)?;
+        (matches!(message, Message::Profile(_)) && disks.lasting.len() <= limits::MEMBERS).then_some(disks)
+    }
+}
+
 /// What an empty server knows when another one asks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Discovery {
@@ -132,6 +157,19 @@ mod tests {
             assert!(codec::Frame::decode(&frame).is_err());
             assert_eq!(Message::decode(&frame), Some(message));
         }
+    }
+
+    #[test]
+    fn disks_follow_a_profile_that_earlier_releases_still_read() {
+        let profile = Profile { voters: 3, zone: "z".into(), intent: Intent::Stay };
+        let disks = Disks { is_ephemeral: true, lasting: alloc::vec![ServerId(7)] };
+        let frame = disks.encode_behind(profile.clone());
+        assert_eq!(frame[codec::FIXED..], *b"\x00\x03\x01z\x00\x01\x01\x07");
+        assert_eq!(Disks::decode(&frame), Some(disks));
+        assert_eq!(Message::decode(&frame), Some(Message::Profile(profile.clone())));
+        let long = Disks { is_ephemeral: true, lasting: alloc::vec![ServerId(7); limits::MEMBERS + 1] };
+        assert_eq!(Disks::decode(&long.encode_behind(profile.clone())), None);
+        assert_eq!(Disks::decode(&Message::Profile(profile).encode()), None);
     }
 
     #[test]

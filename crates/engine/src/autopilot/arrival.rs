@@ -8,7 +8,8 @@ use core::time::Duration;
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{LocalTime, Member, ServerId};
 
-use super::{policy, wanted_voters};
+use super::policy::{self, Margin};
+use super::wanted_voters;
 use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::reports::readiness;
@@ -41,6 +42,7 @@ pub(crate) fn observe(node: &mut Node) {
     let Some(settings) = &node.options.autopilot else { return };
     let since = match node.roster.arrival {
         Arrival::Behind => node.now,
+        Arrival::Waiting(_) if missing_lasting_voter(node).is_some() => node.now,
         Arrival::Waiting(since) => since,
         Arrival::WithoutCopy | Arrival::Complete => return observe_copy(node),
     };
@@ -66,6 +68,18 @@ fn observe_copy(node: &mut Node) {
     }
 }
 
+/// Returns a missing voter whose vote this server may be denied because of its ephemeral disk (U9).
+///
+/// The wait for that voter has no limit. A deployment that replaces lasting disks by ephemeral ones would otherwise
+/// go on, and end the majority for good.
+fn missing_lasting_voter(node: &Node) -> Option<&Member> {
+    let own = node.server().filter(|_| node.has_ephemeral_disk())?;
+    let configuration = node.configuration().filter(|latest| !latest.is_voter(own))?;
+    let margin = Margin::of(configuration.voters().map(|voter| node.disk_of(voter)));
+    let mut needed = configuration.voters().filter(|voter| margin.needs(node.disk_of(*voter)));
+    configuration.member(needed.find(|voter| !node.peers.reaches(*voter))?)
+}
+
 /// Returns the change of the voters for which this new server waits.
 pub(crate) fn obstacle(node: &Node) -> Option<String> {
     let waited = match node.roster.arrival {
@@ -83,6 +97,13 @@ pub(crate) fn obstacle(node: &Node) -> Option<String> {
     }
     let is_reached = |server: ServerId| server == own || node.peers.reaches(server);
     let stays = |server: ServerId| node.intent_of(server) == Intent::Stay;
+
+    if let Some(voter) = missing_lasting_voter(node) {
+        let Member { id, peer_address, .. } = voter;
+        return Some(format!(
+            "the voter at {peer_address} does not answer, and lasting disks need its vote for their majority: this new server is ready when that voter is back or replaced; if it has stopped for good, run `atomix member remove {id}`"
+        ));
+    }
 
     // Until a change is committed, the former voters are needed too.
     for configuration in [latest, committed] {

@@ -56,7 +56,7 @@ impl Autopilot {
         }
         // This vote would never return, so the server uses all its time to pass it on.
         let must_pass_vote = holds_ephemeral_vote(node);
-        let awaits_successor = must_pass_vote && node.is_majority_alone();
+        let awaits_successor = awaits_successor(node);
         if awaits_successor && !core::mem::replace(&mut departing.has_warned, true) {
             node.notice(Notice::AwaitsSuccessor(departing.until.since(now)));
         }
@@ -88,6 +88,11 @@ impl Autopilot {
             finish(node, members);
         }
     }
+}
+
+/// Returns whether this server stops as the last voter, and the data would end with it.
+pub(crate) fn awaits_successor(node: &Node) -> bool {
+    node.roster.intent != Intent::Stay && holds_ephemeral_vote(node) && node.is_majority_alone()
 }
 
 /// Returns whether this server's disk does not last, and an election may still need its vote.

@@ -88,6 +88,10 @@ pub(crate) fn on_profile(
     if let Some(boot_nonce) = node.links.peer(id).map(|peer| peer.boot_nonce) {
         crashes::note_process(node, from, boot_nonce);
     }
+    let before = node.roster.profiles.get(&from).and_then(Option::as_ref);
+    if intent == Intent::Stay && before.is_none_or(|before| before.intent == Intent::Stop) {
+        members.presences.note_return(from);
+    }
     node.note_profile(from, Some(profile));
     if intent != Intent::Stay && may_go(node, members, from) {
         node.send_autopilot(id, &Message::Release);
@@ -132,6 +136,16 @@ fn change_for(step: Step, expected: Index) -> Change {
     change
 }
 
+/// Adds a successor to an operator's removal of the only voter. A stop would not move that vote from a lasting disk
+/// to an ephemeral one.
+pub(crate) fn pass_only_vote(node: &Node, presences: &Presences, change: &mut Change) {
+    let removes_leader = node.server().is_some_and(|own| change.remove == [own]);
+    if removes_leader && change.set_kind.is_empty() && node.is_majority_alone() {
+        let successor = view(node, presences).and_then(|view| view.best_successor());
+        change.set_kind.extend(successor.map(|server| (server, MemberKind::Voter)));
+    }
+}
+
 /// Returns the role for a joining server that has started from seeds, if this leader chooses roles.
 pub(crate) fn role_of_newcomer(node: &Node, presences: &Presences) -> Option<MemberKind> {
     Some(view(node, presences)?.role_of_newcomer())
@@ -153,7 +167,7 @@ pub(crate) fn outlooks(node: &Node, presences: &Presences) -> Vec<Outlook> {
 }
 
 /// Returns the highest number of voters in the members' settings, if this member has started from seeds.
-fn wanted_voters(node: &Node) -> Option<usize> {
+pub(crate) fn wanted_voters(node: &Node) -> Option<usize> {
     let own = node.options.autopilot.as_ref()?.voters;
     let members = node.configuration()?.members.iter();
     let profiles = members.filter_map(|member| node.roster.profiles.get(&member.id)?.as_ref());
@@ -187,7 +201,10 @@ fn view<'a>(node: &'a Node, presences: &Presences) -> Option<View<'a>> {
             kind: member.kind,
             zone: if is_leader { &settings.zone } else { profile_of(member).map_or("", |it| &it.zone) },
             intent: node.intent_of(member.id),
+            disk: node.disk_of(member.id),
             presence,
+            is_connected: node.peers.reaches(member.id),
+            was_heard: is_leader || node.roster.profiles.contains_key(&member.id),
             health,
             has_replacement: presences.has_replacement(member.id),
             is_managed: is_leader || is_managed,

@@ -1,7 +1,8 @@
 //! Finds other clusters behind the seeds (U7).
 //!
 //! A server asks each seed at which it has no link into its own cluster for its nameplate. No handshake follows, so
-//! a copy of the cluster can neither accept nor refuse it. The answers change only its status.
+//! a copy of the cluster can neither accept nor refuse it. The answers change only its status, unless it looks for
+//! a successor.
 
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
@@ -12,6 +13,7 @@ use atomix_protocol::{Address, ClusterId, LinkId, LocalTime};
 use bytes::Bytes;
 
 use super::naming;
+use crate::forming::successors;
 use crate::node::Node;
 use crate::node::links::LinkStage;
 use crate::node::membership::Membership;
@@ -81,7 +83,9 @@ pub(crate) fn on_time(node: &mut Node) {
     if now < *node.survey.next_round.get_or_insert(now + ROUND) {
         return;
     }
-    node.survey.next_round = Some(now + ROUND);
+    // New servers must hear of the last voter before they are enough for a cluster of their own.
+    let is_urgent = successors::are_wanted(node);
+    node.survey.next_round = Some(now + if is_urgent { node.options.raft.heartbeat } else { ROUND });
     let unknown = node.options.join.iter().filter(|seed| !leads_into(node, seed, own));
     let unknown: BTreeSet<Address> = unknown.cloned().collect();
     node.survey.questions.retain(|seed, _| unknown.contains(seed));
@@ -90,7 +94,8 @@ pub(crate) fn on_time(node: &mut Node) {
     judge(node, own);
     for seed in unknown {
         let last = node.survey.questions.get(&seed);
-        if last.is_none_or(|(link, at)| node.links.link(*link).is_none() && *at <= now) {
+        let skips_pause = is_urgent && !node.survey.unanswered.contains_key(&seed);
+        if last.is_none_or(|(link, at)| node.links.link(*link).is_none() && (*at <= now || skips_pause)) {
             let link = node.links.next_id();
             node.links.insert(link, Some(seed.clone()), LinkStage::Surveying);
             node.survey.questions.insert(seed.clone(), (link, now));
@@ -129,6 +134,7 @@ pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
         return;
     };
     node.survey.unanswered.remove(&seed);
+    successors::on_nameplate(node, &seed, &plate);
     if plate.cluster.is_some_and(|theirs| theirs != own || naming::differs(node, &plate)) {
         node.survey.questions.insert(seed.clone(), (id, node.now));
         node.survey.foreign.insert(seed, (plate, node.now));

@@ -7,6 +7,7 @@ mod check;
 pub(crate) mod discovery;
 pub(crate) mod joining;
 mod restored;
+pub(crate) mod successors;
 pub(crate) mod twins;
 
 use core::time::Duration;

@@ -3,6 +3,8 @@
 //! A voter loses its vote only to a successor, as a surplus, or because a voter leaves. So failures alone
 //! never lower the number of voters.
 
+mod disks;
+mod standbys;
 mod step;
 #[cfg(test)]
 mod tests;
@@ -15,6 +17,7 @@ use atomix_protocol::MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{MemberKind, ServerId, limits};
 
+pub(crate) use self::disks::{Disk, Margin};
 pub use self::step::{Reason, Step};
 use crate::members::presence::Presence;
 
@@ -68,7 +71,12 @@ pub(crate) struct MemberView<'a> {
     pub(crate) kind: MemberKind,
     pub(crate) zone: &'a str,
     pub(crate) intent: Intent,
+    pub(crate) disk: Disk,
     pub(crate) presence: Presence,
+    /// Whether the leader has a link to it. If it is gone all the same, its disk probably hangs.
+    pub(crate) is_connected: bool,
+    /// Whether it has connected since the leader's process started. Otherwise its intent is unknown.
+    pub(crate) was_heard: bool,
     pub(crate) health: Health,
     /// False if it was started with a fixed role. It keeps that role, unless it is a voter that is gone.
     pub(crate) is_managed: bool,
@@ -96,6 +104,7 @@ impl<'a> View<'a> {
             self.vacating().filter_map(|(voter, why)| self.replace(voter, why)).collect();
         steps.extend(self.add_voter());
         steps.extend(self.balance_voters());
+        steps.extend(self.return_vote());
         steps.extend(self.removals());
         steps.extend(self.balance_standbys());
         steps
@@ -144,7 +153,7 @@ impl<'a> View<'a> {
     pub(crate) fn may_go(&self, id: ServerId) -> bool {
         let Some(member) = self.members.iter().find(|member| member.id == id) else { return true };
         let voters = self.of_kind(Voter).count();
-        let keeps_vote = voters <= self.goal.voters && !self.has_candidate();
+        let keeps_vote = voters <= self.goal.voters && !self.has_candidate_for(member);
         match (member.intent, member.kind) {
             (Intent::Leave, kind) => kind == Voter && voters == 1 && keeps_vote,
             (_, Voter) => keeps_vote,
@@ -156,6 +165,11 @@ impl<'a> View<'a> {
     pub(crate) fn role_of_newcomer(&self) -> MemberKind {
         let standbys = self.standbys().into_iter().filter(|member| member.kind == Learner);
         if standbys.count() < self.goal.standbys + self.vacancies() { Learner } else { Reserve }
+    }
+
+    /// Returns the healthy standby that would get the next vote.
+    pub(crate) fn best_successor(&self) -> Option<ServerId> {
+        self.successors(Self::is_healthy).first().map(|standby| standby.id)
     }
 
     fn of_kind(&self, kind: MemberKind) -> impl Iterator<Item = &MemberView<'a>> {
@@ -205,9 +219,10 @@ impl<'a> View<'a> {
         member.intent == Intent::Stay && member.presence.is_up() && !member.is_superseded
     }
 
-    /// Returns whether a server could take a vote: now, or after it has joined and copied the state.
-    fn has_candidate(&self) -> bool {
-        self.has_applicant || self.non_voters().any(Self::is_healthy)
+    /// Returns whether a server could take a voter's vote: now, or after it has joined and copied the state.
+    fn has_candidate_for(&self, voter: &MemberView) -> bool {
+        self.has_applicant
+            || self.non_voters().any(|other| Self::is_healthy(other) && self.may_succeed(other, voter))
     }
 
     /// Returns the voters that should give up their votes. Those that are gone come first, since that restores
@@ -227,7 +242,8 @@ impl<'a> View<'a> {
 
     /// Returns how many votes need a new holder.
     fn vacancies(&self) -> usize {
-        self.goal.voters.saturating_sub(self.of_kind(Voter).count() - self.vacating().count())
+        let vacating = self.vacating().filter(|(voter, _)| !self.is_reserved_for(voter));
+        self.goal.voters.saturating_sub(self.of_kind(Voter).count() - vacating.count())
     }
 
     /// Returns how many voters stay in a zone.
@@ -243,7 +259,8 @@ impl<'a> View<'a> {
         };
         let mut successors: Vec<_> = self.non_voters().filter(can_vote).collect();
         successors.sort_by_key(|member| {
-            (!Self::is_healthy(member), !self.is_stable(member), self.voters_in(member.zone))
+            let is_ill = !Self::is_healthy(member);
+            (is_ill, member.is_ephemeral(), !self.is_stable(member), self.voters_in(member.zone), member.disk)
         });
         successors
     }
@@ -257,12 +274,16 @@ impl<'a> View<'a> {
         if reason == Reason::Leaves {
             return self.dismiss(voter);
         }
+        if self.of_kind(Voter).count() > self.goal.voters && self.must_outlast_surplus(voter) {
+            return self.demote_surplus();
+        }
         let demote = Some((voter.id, (reason != Reason::Superseded).then_some(Learner)));
         let needs_no_successor = self.of_kind(Voter).count() > self.goal.voters;
         if needs_no_successor {
             return Some(Step { promote: None, demote, reason });
         }
         let successors = self.successors(|standby| match reason {
+            _ if !self.may_succeed(standby, voter) => false,
             // A voter that is merely silent may return, so only a stable standby is better than it.
             Reason::Gone(_) => self.is_stable(standby),
             Reason::FullDisk | Reason::CrashLoop => self.is_reliable(standby),
@@ -277,25 +298,27 @@ impl<'a> View<'a> {
         let voters = self.of_kind(Voter).count();
         if voters <= self.goal.voters {
             let staying = self.of_kind(Voter).filter(|other| Self::is_available(other)).count();
-            let successors = self.successors(|standby| Self::is_healthy(standby) || staying == 0);
+            // The voter may be killed before a candidate has its copy. The voters that stay must survive that.
+            let can_wait = voter.presence.is_up() && (staying == 0 || staying * 2 > voters);
+            let awaits_lasting = can_wait && self.margin().needs(voter.disk) && self.has_lasting_candidate();
+            let successors = self.successors(|standby| {
+                (Self::is_healthy(standby) || staying == 0) && !(awaits_lasting && standby.is_ephemeral())
+            });
             if let Some(successor) = successors.first() {
                 return Some(Step { promote: Some((successor.id, Voter)), ..removal });
             }
-            // The voter may be killed before a candidate has its copy. The voters that stay must survive that.
-            let can_wait = voter.presence.is_up() && (staying == 0 || staying * 2 > voters);
-            if voters == 1 || (can_wait && self.has_candidate()) {
+            if voters == 1 || (can_wait && self.has_candidate_for(voter)) {
                 return None;
             }
         }
         let others = self.of_kind(Voter).filter(|other| other.id != voter.id);
         let silent: Vec<_> = others.filter(|other| !other.presence.is_up()).collect();
         let answering = voters - 1 - silent.len();
-        match silent.first() {
-            Some(other) if answering <= silent.len() => Some(Step {
-                promote: None,
-                demote: Some((other.id, Some(Learner))),
-                reason: Reason::BlocksLeave,
-            }),
+        match silent.iter().min_by_key(|other| Reverse(other.disk)) {
+            // Both votes go in one change. Between two changes, the majority would need the voter that leaves.
+            Some(other) if answering <= silent.len() => {
+                Some(Step { promote: Some((other.id, Learner)), reason: Reason::BlocksLeave, ..removal })
+            }
             _ => Some(removal),
         }
     }
@@ -309,10 +332,33 @@ impl<'a> View<'a> {
         if !grows(voters, successors.len(), self.goal.voters) {
             return None;
         }
-        Some(Step {
-            promote: Some((successors.first()?.id, Voter)),
-            demote: None,
-            reason: Reason::TooFewVoters,
+        let successor = successors.first().filter(|standby| self.may_add(standby))?;
+        Some(Step { promote: Some((successor.id, Voter)), demote: None, reason: Reason::TooFewVoters })
+    }
+
+    /// Returns the voters whose roles the leader chooses, first the one that the cluster needs least.
+    fn dispensable_voters(&self) -> Vec<&MemberView<'a>> {
+        let mut voters: Vec<_> = self.of_kind(Voter).filter(|voter| voter.is_managed).collect();
+        voters.sort_by_cached_key(|voter| {
+            let is_ill = !Self::is_healthy(voter);
+            let crowding = self.voters_in(voter.zone);
+            Reverse((voter.is_ephemeral(), is_ill, crowding, voter.disk, !voter.is_leader, voter.id))
+        });
+        voters
+    }
+
+    fn demote_surplus(&self) -> Option<Step> {
+        let demote = Some((self.dispensable_voters().first()?.id, Some(Learner)));
+        Some(Step { promote: None, demote, reason: Reason::TooManyVoters })
+    }
+
+    /// Returns the best move of a vote to a reliable standby, among those that `is_gain` accepts. It gets the
+    /// standby and the voter.
+    fn move_vote(&self, reason: Reason, is_gain: impl Fn(&MemberView, &MemberView) -> bool) -> Option<Step> {
+        let voters = self.dispensable_voters();
+        self.successors(|standby| self.is_reliable(standby)).into_iter().find_map(|standby| {
+            let voter = voters.iter().find(|voter| is_gain(standby, voter))?;
+            Some(Step { promote: Some((standby.id, Voter)), demote: Some((voter.id, Some(Learner))), reason })
         })
     }
 
@@ -321,90 +367,12 @@ impl<'a> View<'a> {
         if !self.of_kind(Voter).all(|voter| self.is_reliable(voter)) {
             return None;
         }
-        let managed = self.of_kind(Voter).filter(|voter| voter.is_managed);
-        let voter = managed.max_by_key(|voter| (self.voters_in(voter.zone), !voter.is_leader, voter.id))?;
-        let demote = Some((voter.id, Some(Learner)));
         if self.of_kind(Voter).count() > self.goal.voters {
-            return Some(Step { promote: None, demote, reason: Reason::TooManyVoters });
+            return self.demote_surplus();
         }
-        let successor = *self.successors(|standby| self.is_reliable(standby)).first()?;
-        let spreads = self.voters_in(successor.zone) + 1 < self.voters_in(voter.zone);
-        spreads.then_some(Step { promote: Some((successor.id, Voter)), demote, reason: Reason::Zones })
-    }
-
-    /// Returns the members that should have a copy and no vote. They are in the zones with the fewest copies.
-    fn standbys(&self) -> Vec<&MemberView<'a>> {
-        let vacancies = self.vacancies();
-        let is_suitable = |member: &&MemberView| match member.kind {
-            _ if vacancies > 0 => Self::is_healthy(member),
-            // A standby keeps its place during a short failure, because a new one would have to copy the state.
-            Learner => {
-                member.intent == Intent::Stay && !member.is_superseded && self.failure(member).is_none()
-            }
-            _ => self.is_reliable(member),
-        };
-        let mut rest: Vec<_> = self.non_voters().filter(is_suitable).collect();
-        let mut chosen: Vec<&MemberView> = Vec::new();
-        while chosen.len() < self.goal.standbys + vacancies && !rest.is_empty() {
-            let copies =
-                |zone| self.voters_in(zone) + chosen.iter().filter(|other| other.zone == zone).count();
-            rest.sort_by_cached_key(|member| {
-                // A member whose disk hangs loses its copy, and must not be the first to get one again.
-                let up = if let Presence::Up(time) = member.presence { time } else { Duration::ZERO };
-                let seniority = if member.kind == Learner { Duration::MAX } else { up };
-                Reverse((copies(member.zone), Reverse(seniority), member.id))
-            });
-            chosen.extend(rest.pop());
-        }
-        chosen
-    }
-
-    fn balance_standbys(&self) -> Option<Step> {
-        let standbys = self.standbys();
-        let is_full = |member: &MemberView| matches!(member.health, Health::Full(_));
-        // If the state is too large for the disks, further copies would only fill those of all members.
-        let is_futile = self.non_voters().filter(|member| is_full(member)).count() > self.goal.voters
-            && self.of_kind(Voter).all(Self::is_available);
-        if !is_futile && let Some(reserve) = standbys.iter().find(|member| member.kind == Reserve) {
-            return Some(Step {
-                promote: Some((reserve.id, Learner)),
-                demote: None,
-                reason: Reason::NeedsStandby,
-            });
-        }
-        let are_complete = self.vacancies() == 0
-            && standbys.len() >= self.goal.standbys
-            && standbys.iter().all(|member| member.is_caught_up);
-        self.non_voters().filter(|member| member.kind == Learner).find_map(|learner| {
-            // A member without a copy does not report a full disk, so it would get its copy again and again.
-            let is_surplus =
-                are_complete && !is_full(learner) && standbys.iter().all(|standby| standby.id != learner.id);
-            // The new server has not heard of the stop. As a leader, it would let an upgrade wait for this member.
-            let stop = (learner.intent == Intent::Stop && learner.has_replacement).then_some(Reason::Stops);
-            let reason = self.silence(learner).or(stop).or(is_surplus.then_some(Reason::EnoughStandbys))?;
-            Some(Step { promote: None, demote: Some((learner.id, Some(Reserve))), reason })
+        self.move_vote(Reason::Zones, |standby, voter| {
+            let is_as_lasting = voter.is_ephemeral() || !standby.is_ephemeral();
+            is_as_lasting && self.voters_in(standby.zone) + 1 < self.voters_in(voter.zone)
         })
-    }
-
-    /// Returns the removals of members without a vote, first of those that have been gone longest.
-    fn removals(&self) -> Vec<Step> {
-        let is_full = self.members.len() >= limits::MEMBERS;
-        let mut members: Vec<_> = self.non_voters().collect();
-        members.sort_by_key(|member| Reverse(Self::gone_for(member, Duration::ZERO)));
-        let removal = |member: &MemberView| {
-            let reason = if member.intent == Intent::Leave {
-                Reason::Leaves
-            } else if member.is_superseded {
-                Reason::Superseded
-            } else if let Some(time) = Self::gone_for(member, self.goal.remove_after()) {
-                Reason::Gone(time)
-            } else {
-                let least =
-                    if member.intent == Intent::Stop { Duration::ZERO } else { self.goal.stable_after() };
-                Self::gone_for(member, least).filter(|_| is_full).map(|_| Reason::ListIsFull)?
-            };
-            Some(Step { promote: None, demote: Some((member.id, None)), reason })
-        };
-        members.into_iter().filter_map(removal).collect()
     }
 }

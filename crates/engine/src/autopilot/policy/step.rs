@@ -9,7 +9,7 @@ use atomix_protocol::{MemberKind, ServerId};
 /// One change of the configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// The member that gets a higher role.
+    /// The member that gets a higher role. With [`Reason::BlocksLeave`], it is the silent voter, and loses its vote.
     pub promote: Option<(ServerId, MemberKind)>,
     /// The member that gets a lower role. Without a role, it is removed.
     pub demote: Option<(ServerId, Option<MemberKind>)>,
@@ -46,7 +46,7 @@ pub enum Reason {
     Superseded,
     /// The member has not answered for this time.
     Gone(Duration),
-    /// The member does not answer, and the voters would lack a majority after another one has left.
+    /// The member leaves, and the other voters would lack a majority if a silent one kept its vote.
     BlocksLeave,
     /// The member's disk stays full.
     FullDisk,
@@ -60,6 +60,8 @@ pub enum Reason {
     TooManyVoters,
     /// The voters can be spread over the zones more evenly.
     Zones,
+    /// A member whose disk is known to last can take the vote.
+    LastingDisk,
     /// The cluster needs this member as a standby.
     NeedsStandby,
     /// The cluster has enough standbys without this member.
@@ -74,13 +76,16 @@ impl fmt::Display for Reason {
             Reason::Leaves => "it leaves",
             Reason::Superseded => "another data directory answers at its address",
             Reason::Gone(time) => return write!(f, "it has not answered for {time:.0?}"),
-            Reason::BlocksLeave => "it does not answer, and the majority must outlast a voter that leaves",
+            Reason::BlocksLeave => {
+                "it leaves, and the majority must not depend on a voter that does not answer"
+            }
             Reason::FullDisk => "its disk is full",
             Reason::CrashLoop => "it crashes again and again",
             Reason::ListIsFull => "it does not answer, and the list of members is full",
             Reason::TooFewVoters => "the cluster has too few voters",
             Reason::TooManyVoters => "the cluster has too many voters",
             Reason::Zones => "that spreads the voters over the zones",
+            Reason::LastingDisk => "members with lasting disks get the votes first",
             Reason::NeedsStandby => "the cluster needs a standby",
             Reason::EnoughStandbys => "the cluster has enough standbys",
         })

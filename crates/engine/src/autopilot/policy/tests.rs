@@ -6,7 +6,7 @@ use super::*;
 const LONG: Duration = Duration::from_secs(3_600);
 
 /// Reads members, whose ids count from 1. The first one leads. Each is a role (`V`, `L` or `R`) with remarks
-/// after colons. Without remarks, it is managed, stable and caught up.
+/// after colons. Without remarks, it is managed, stable and caught up, and its disk lasts.
 fn view(voters: usize, members: &str) -> View<'_> {
     let member = |(id, text): (u64, _)| {
         let mut words = str::split(text, ':');
@@ -20,7 +20,10 @@ fn view(voters: usize, members: &str) -> View<'_> {
             kind,
             zone: "",
             intent: Intent::Stay,
+            disk: Disk::Lasting,
             presence: Presence::Up(LONG),
+            is_connected: false,
+            was_heard: true,
             is_managed: true,
             is_leader: id == 1,
             is_caught_up: kind != Reserve,
@@ -42,6 +45,10 @@ fn view(voters: usize, members: &str) -> View<'_> {
                 ("full", _) => member.health = Health::Full(LONG),
                 ("filled", _) => member.health = Health::Full(Duration::ZERO),
                 ("loop", _) => member.health = Health::CrashLoop,
+                ("E", _) => member.disk = Disk::Ephemeral,
+                ("?", _) => member.disk = Disk::Unknown,
+                ("hangs", _) => member.is_connected = true,
+                ("unheard", _) => member.was_heard = false,
                 (zone, _) => member.zone = zone,
             }
         }
@@ -116,9 +123,9 @@ fn members_leave_down_to_one() {
 fn the_majority_never_depends_on_a_voter_that_leaves() {
     check(3, "V V:leave V:leave L:behind", "-2 -3");
     check(3, "V V V:0:leave L:behind", "-3");
-    check(3, "V V:leave V:1", "3L -2");
+    check(3, "V V:leave V:1", "3L/-2");
     check(3, "V V:leave V:1 L", "4V/-2");
-    check(5, "V V V:leave V:1 V:1", "4L -3");
+    check(5, "V V V:leave V:1 V:1", "4L/-3");
     check(3, "V V:leave L:full", "-2");
     check(3, "V:leave L:full", "2V/-1");
 }
@@ -215,14 +222,18 @@ fn the_policy_settles_and_keeps_its_voters() {
     for seed in test_sizes::seeds(0..3_000) {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         let mut pick = |words: &[&'static str]| words[random.random_range(0..words.len())];
+        let disks = &["", ":E", ":?"][..=(seed % 5).min(2) as usize];
         let mut members = String::from("V");
         for _ in 0..seed % 12 {
-            members += &[pick(&[" V", " L", " R"]), pick(&[":a", ":b", ":c"]), pick(&remarks)].concat();
+            members +=
+                &[pick(&[" V", " L", " R"]), pick(&[":a", ":b", ":c"]), pick(&remarks), pick(disks)].concat();
         }
         let mut view = view(1 + (seed % 7) as usize, &members);
         let least = view.of_kind(Voter).count().min(view.goal.voters);
         let available = |view: &View| view.of_kind(Voter).filter(|voter| View::is_healthy(voter)).count();
-        let least_available = available(&view).min(view.goal.voters);
+        // A voter that has stopped may keep its place ahead of an ephemeral one.
+        let reserved = view.of_kind(Voter).filter(|voter| disks.len() > 1 && voter.intent == Intent::Stop);
+        let least_available = available(&view).min(view.goal.voters.saturating_sub(reserved.count()));
         settle(&mut view);
         assert!(view.of_kind(Voter).count() >= least && available(&view) >= least_available, "{members}");
     }
@@ -233,4 +244,95 @@ fn the_forecast_has_the_time_of_each_step() {
     let forecast = view(3, "V V V:10 L").forecast();
     let demotions = forecast.iter().map(|(wait, step)| (wait.as_secs(), step.demote.map(|(_, kind)| kind)));
     assert!(demotions.eq([(20, Some(Some(Learner))), (20, Some(Some(Reserve))), (290, Some(None))]));
+}
+
+#[test]
+fn u9_a_voter_that_stops_keeps_the_vote_that_lasting_disks_need() {
+    check(3, "V V:stop V:stop L:E L:E", "4V/2L");
+    check(3, "V V:9000:stop V:E L:E L:E R:E", "");
+    check(3, "V V:9000:unheard V:E L:E", "");
+    check(3, "V V:stop V:E L:E R:new", "5L 5V/2L");
+    check(3, "V V V:stop V:E V:E", "5L 3L");
+    check(1, "V:stop L:E", "");
+    let may_go = |members| view(3, members).may_go(ServerId(1));
+    assert!(may_go("V:stop V V:E L:E") && !may_go("V:stop V V:E L:E R") && !may_go("V:stop V V R:E"));
+}
+
+#[test]
+fn u9_the_cluster_shrinks_and_grows_around_a_lasting_majority() {
+    check(3, "V V:1:stop V:E:leave", "2L/-3");
+    check(5, "V V V:1:stop V:E:1 V:E:leave", "4L/-5");
+    check(3, "V R:60:stop L:E L:E", "");
+    check(3, "V R:60 L:E L:E", "3V 4V");
+    check(3, "V L:E L:E", "2V 3V");
+    check(3, "V:E V:E V V V", "2L 1L");
+}
+
+#[test]
+fn u9_ephemeral_disks_succeed_voters_that_fail_or_leave_or_have_no_majority() {
+    for failure in ["full", "loop"] {
+        check(3, &format!("V V:{failure} V:E L:E"), "4V/2L");
+    }
+    check(3, "V V:30 V:E L:E", "4V/2L 2R");
+    check(3, "V V:?:30:unheard V:E L:E", "4V/2L 2R");
+    check(3, "V V:0:stop:wiped V:E L:E", "4V/-2");
+    check(3, "V:stop V:E V:E L:E", "4V/1L");
+    check(1, "V:leave L:E", "2V/-1");
+    check(3, "V V:leave V:E L:E", "4V/-2");
+    check(3, "V V:leave V:E L:E R", "5L 5V/-2");
+}
+
+#[test]
+fn u9_healthy_lasting_members_get_votes_and_copies_first() {
+    check(3, "V:E V:E:new V L L", "4V/2L 5V/1L");
+    check(3, "V V V:E L:new L:full L:loop L:behind L:fixed", "");
+    check(3, "V V V L:E L:E R", "6L 5R");
+    check(3, "V V V L:E L:E L:9000:hangs", "");
+    check(3, "V:a V:a V:a L:b:E L:c:E", "");
+    check(3, "V:a V:a V:a:E L:b:E", "4V/3L");
+    check(3, "V:a V:a V:b:E L:a", "4V/3L");
+}
+
+#[test]
+fn u9_unknown_disks_rank_between_the_others_and_never_cost_a_zone() {
+    check(3, "V V:stop V:E L:E L:?", "5V/2L");
+    check(3, "V V:stop V:? L:? R:new", "5L 5V/2L");
+    check(3, "V V:stop V:? L:?:a L:?:b L:?:c R:new", "7L 7V/2L 2R 6R");
+    check(3, "V V V:? L", "4V/3L");
+    check(3, "V:a V:b V:c:? L:a", "");
+    check(3, "V:E V:E V:E L:?", "");
+    check(3, "V:E V:? V:?:leave L:E", "4V/-3");
+}
+
+#[test]
+fn u9_no_stop_takes_the_majority_in_any_mix_and_all_roles_return() {
+    let lasting = |view: &View, kind| view.of_kind(kind).filter(|member| !member.is_ephemeral()).count();
+    let has_majority = |view: &View| lasting(view, Voter) * 2 > view.of_kind(Voter).count();
+    for seed in test_sizes::seeds(0..3_000) {
+        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
+        let mut pick = |words: &[&'static str]| words[random.random_range(0..words.len())];
+        let mut members = ["V", pick(&["", ":stop", ":E", ":E:leave"])].concat();
+        for _ in 0..seed % 11 {
+            let remark = pick(&["", ":new", ":stop", ":40:stop", ":E", ":E", ":E:leave"]);
+            members += &[pick(&[" V", " V", " L", " R"]), pick(&[":a", ":b", ":c"]), remark].concat();
+        }
+        let mut view = view(1 + (seed % 5) as usize, &members);
+        view.goal.standbys = (seed % 3) as usize;
+        let all = view.members.iter().filter(|member| !member.is_ephemeral()).count();
+        for _ in 0..MAX_STEPS {
+            let had_majority = has_majority(&view);
+            let Some(step) = view.take_step() else { break };
+            let are_too_few = step.reason == Reason::TooFewVoters && all * 2 <= view.goal.voters;
+            assert!(has_majority(&view) || !had_majority || are_too_few, "{members}: {step:?}");
+        }
+        assert_eq!(settle(&mut view), [], "{members}");
+        for member in &mut view.members {
+            member.intent = Intent::Stay;
+            member.presence = Presence::Up(LONG);
+        }
+        settle(&mut view);
+        let votes = all.min(view.of_kind(Voter).count());
+        assert_eq!(lasting(&view, Voter), votes, "{members}");
+        assert!(lasting(&view, Learner) >= view.goal.standbys.min(all - votes), "{members}");
+    }
 }

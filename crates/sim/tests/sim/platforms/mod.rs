@@ -1,5 +1,6 @@
 //! Two named services on an untidy platform. They never mix, lose no write, and need no operator.
 
+mod disks;
 mod dns;
 mod platform;
 mod pods;
@@ -193,9 +194,7 @@ fn copy_disks(platform: &mut Platform) {
 
 /// Reads through clients with the shop's name: one has only the addresses of staging, and one has all.
 fn audit(platform: &mut Platform) {
-    let addresses = |service: &str| Vec::from_iter(pods::machines(service).iter().map(|it| dns::address(it)));
     let foreign = addresses(STAGING);
-    let all = [addresses(STAGING), addresses(SHOP)].concat();
     platform.world.complete("stray", 60 * SECOND, async move |process| {
         if let Ok(Ok(client)) =
             timeout(SECOND / 4, process.client().cluster_name(SHOP).connect(foreign)).await
@@ -204,6 +203,15 @@ fn audit(platform: &mut Platform) {
         }
         Ok(())
     });
+    check_writes(platform);
+}
+
+fn addresses(service: &str) -> Vec<String> {
+    pods::machines(service).iter().map(|machine| dns::address(machine)).collect()
+}
+
+fn check_writes(platform: &mut Platform) {
+    let all = [addresses(STAGING), addresses(SHOP)].concat();
     let lost = lost_writes(platform.world, async move |process| {
         process.client().cluster_name(SHOP).connect(all).await
     });

@@ -7,14 +7,14 @@ use atomix::{ClusterId, MemberKind, Status};
 use atomix_sim::{Fault, World, mark, now};
 
 use super::dns;
-use super::pods::{self, COPY, SHOP, STAGING, Spec};
+use super::pods::{self, COPY, SHOP, STAGING, Spec, Tuning};
 use crate::SECOND;
 use crate::instances::{acknowledged_writes, describe};
 
 /// Time between two probes. It is short, so that a rollout uses each moment of false readiness.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 /// Nothing takes this long unless it needs an operator.
-const LIMIT: Duration = Duration::from_secs(40);
+pub(super) const LIMIT: Duration = Duration::from_secs(40);
 
 /// What becomes of the address of a pod that is gone.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -29,9 +29,12 @@ pub(super) struct Platform<'a> {
     pub(super) world: &'a mut World,
     pub(super) disks_last: bool,
     pub(super) dns_lag: Duration,
+    pub(super) tuning: Tuning,
+    /// A status with each configuration that a pod of the shop has shown, by its index.
+    pub(super) configurations: BTreeMap<u64, Status>,
     addresses: Addresses,
     /// Machines whose pods have got SIGTERM, and still run.
-    stopping: Vec<String>,
+    pub(super) stopping: Vec<String>,
     /// Machines whose pods won't return once they have ended.
     retiring: Vec<String>,
     free: Vec<String>,
@@ -40,25 +43,32 @@ pub(super) struct Platform<'a> {
 }
 
 impl<'a> Platform<'a> {
+    /// Returns a platform without pods, whose DNS is current and which reuses no address.
+    pub(super) fn tidy(world: &'a mut World) -> Self {
+        world.instances(1, pods::run);
+        world.coarse_timers();
+        Platform {
+            world,
+            disks_last: false,
+            dns_lag: Duration::ZERO,
+            tuning: Tuning::USUAL,
+            configurations: BTreeMap::new(),
+            addresses: Addresses::Silent,
+            stopping: Vec::new(),
+            retiring: Vec::new(),
+            free: Vec::new(),
+            clusters: BTreeMap::new(),
+            history: Vec::new(),
+        }
+    }
+
     /// Draws a platform, and starts staging on it. No time passes.
     pub(super) fn draw(world: &'a mut World) -> Self {
         let disks_last = world.random(0..3) == 0;
         let dns_lag = SECOND * [0, 0, 1, 3][world.random(0..4) as usize] / 2;
         let addresses = [Addresses::Silent, Addresses::ReusedByShop, Addresses::ReusedByBoth]
             [world.random(0..3) as usize];
-        world.instances(1, pods::run);
-        world.coarse_timers();
-        let mut platform = Platform {
-            world,
-            disks_last,
-            dns_lag,
-            addresses,
-            stopping: Vec::new(),
-            retiring: Vec::new(),
-            free: Vec::new(),
-            clusters: BTreeMap::new(),
-            history: Vec::new(),
-        };
+        let mut platform = Platform { disks_last, dns_lag, addresses, ..Platform::tidy(world) };
         platform.note(format!("disks last: {disks_last}, DNS lag: {dns_lag:?}, addresses: {addresses:?}"));
         pods::assign("instance-1", Spec { dns_lag: Duration::ZERO, ..platform.spec(STAGING) });
         platform
@@ -89,11 +99,18 @@ impl<'a> Platform<'a> {
             dns_lag: self.dns_lag,
             has_ephemeral_disk: !self.disks_last,
             expects_cluster: self.clusters.contains_key(service),
+            zone: "",
+            tuning: self.tuning,
         }
     }
 
     /// Starts a pod with an empty disk, at a used address if one is free. Returns its machine.
     pub(super) fn start(&mut self, service: &'static str) -> String {
+        self.start_with(self.spec(service))
+    }
+
+    pub(super) fn start_with(&mut self, spec: Spec) -> String {
+        let service = spec.service;
         let machine = match self.free.pop() {
             Some(machine) => {
                 mark(&format!("{service} reuses an address"));
@@ -103,21 +120,26 @@ impl<'a> Platform<'a> {
             None => self.world.add_instance(),
         };
         self.note(format!("{service} starts empty at {machine}"));
-        pods::assign(&machine, self.spec(service));
+        pods::assign(&machine, spec);
         machine
     }
 
     /// Starts a pod of the shop again, with its address and its disk.
     pub(super) fn restart(&mut self, machine: &str) {
+        self.restart_with(machine, self.spec(SHOP));
+    }
+
+    pub(super) fn restart_with(&mut self, machine: &str, spec: Spec) {
         // The process without a pod, which follows each pod, must end first.
         self.pass(PROBE_INTERVAL);
         self.note(format!("{machine} starts with its disk"));
         self.world.inject(machine, Fault::Restart, Duration::ZERO);
-        pods::assign(machine, self.spec(SHOP));
+        pods::assign(machine, spec);
     }
 
     /// Gives up the address and the disk of a pod as soon as it has ended.
     pub(super) fn retire(&mut self, machine: &str) {
+        self.retiring.retain(|other| other != machine);
         self.retiring.push(machine.into());
     }
 
@@ -167,7 +189,7 @@ impl<'a> Platform<'a> {
         }
     }
 
-    fn wait_for(&mut self, goal: &str, limit: Duration, is_reached: impl Fn(&Self) -> bool) {
+    pub(super) fn wait_for(&mut self, goal: &str, limit: Duration, is_reached: impl Fn(&Self) -> bool) {
         let end = now() + limit;
         while !is_reached(self) {
             if now() >= end {
@@ -227,6 +249,9 @@ impl<'a> Platform<'a> {
                 }
                 if status.members.iter().any(|member| member.peer_address.as_str().starts_with(COPY)) {
                     self.fail(&format!("{machine} of {service} takes a copy for a member"));
+                }
+                if service == SHOP {
+                    self.configurations.insert(status.configuration_index.0, status);
                 }
             }
         }

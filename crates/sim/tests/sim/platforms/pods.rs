@@ -35,6 +35,30 @@ pub(super) struct Spec {
     pub(super) dns_lag: Duration,
     pub(super) has_ephemeral_disk: bool,
     pub(super) expects_cluster: bool,
+    pub(super) zone: &'static str,
+    pub(super) tuning: Tuning,
+}
+
+/// The settings that all pods of a service share.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Tuning {
+    pub(super) voters: usize,
+    pub(super) standbys: usize,
+    pub(super) replace_after: Duration,
+    /// A sixth of the minimum election timeout.
+    pub(super) heartbeat: Duration,
+    /// Pause between two writes of a pod.
+    pub(super) write_pause: Duration,
+}
+
+impl Tuning {
+    pub(super) const USUAL: Tuning = Tuning {
+        voters: 3,
+        standbys: 2,
+        replace_after: REPLACE_AFTER,
+        heartbeat: Duration::from_millis(50),
+        write_pause: Duration::from_nanos(333_333_333),
+    };
 }
 
 struct Pod {
@@ -80,29 +104,34 @@ pub(super) async fn run(process: Process) -> Result {
     let machine = process.name();
     let spec = PODS.lock().get(&machine).map(|pod| pod.spec);
     let Some(spec) = spec else { return Ok(()) };
+    let Tuning { voters, standbys, replace_after, heartbeat, .. } = spec.tuning;
     let builder = process
         .replica()
         .transport(dns::transport(process, vec![spec.view, spec.service]))
         .cluster_name(spec.service)
         .ephemeral_disk(spec.has_ephemeral_disk)
-        .voters(if spec.service == STAGING { 1 } else { 3 })
-        .replace_after(REPLACE_AFTER);
+        .voters(if spec.service == STAGING { 1 } else { voters })
+        .standbys(standbys)
+        .zone(spec.zone)
+        .heartbeat(heartbeat)
+        .election_timeout(6 * heartbeat, 12 * heartbeat)
+        .replace_after(replace_after);
     let builder = if spec.expects_cluster { builder.expect_cluster() } else { builder };
     let replica = builder.start(process.seeds()).await.expect("the server starts");
     PODS.lock().insert(machine.clone(), Pod { spec, statuses: Some(replica.statuses()) });
     tokio::select! {
         () = process.stopping() => {}
         error = replica.failed() => panic!("a server of {} has stopped: {error}", spec.service),
-        () = Box::pin(work(&process, &replica, spec.service)) => {}
+        () = Box::pin(work(&process, &replica, spec)) => {}
     }
     replica.shutdown().await.expect("a graceful stop succeeds");
     remove(&machine);
     Ok(())
 }
 
-async fn work(process: &Process, replica: &Replica, service: &str) {
-    if service == SHOP {
-        tokio::join!(write(process, replica, SECOND / 3), read(replica));
+async fn work(process: &Process, replica: &Replica, spec: Spec) {
+    if spec.service == SHOP {
+        tokio::join!(write(process, replica, spec.tuning.write_pause), read(replica));
     } else {
         leave_mark(replica).await;
         pending::<()>().await;
