@@ -10,6 +10,9 @@ use atomix_protocol::text::brief;
 use atomix_transport::{Connection, FrameReceiver, Listener, Transport, TransportError};
 use bytes::Bytes;
 
+/// The error of a connection without the question, if its server could have answered that.
+pub(crate) const NAME_NOT_TOLD: &str = "the server has not told its cluster's name";
+
 /// The name that a client expects of its cluster.
 #[derive(Clone, Debug)]
 pub struct ExpectedName {
@@ -49,11 +52,7 @@ impl Transport for WithName {
             Some(None) => {
                 format!("its cluster has no name: correct the address, or first name the servers `{name}`")
             }
-            None if *accepts_unnamed => {
-                let connection = self.inner.connect(address).await?;
-                let receiver = Box::new(EarlierRelease { inner: connection.receiver, is_checked: false });
-                return Ok(Connection { receiver, ..connection });
-            }
+            None if *accepts_unnamed => return connect_to_earlier_release(&*self.inner, address).await,
             None => match (received?, answer.first().map(Frame::decode)) {
                 (_, Some(Ok(Frame::Refusal(refusal)))) => brief(refusal.detail),
                 _ => "it has not told its cluster's name, which needs a server from 0.1.4 on".into(),
@@ -91,6 +90,16 @@ impl Transport for WithName {
     }
 }
 
+/// Connects without the question for the name.
+pub(crate) async fn connect_to_earlier_release(
+    transport: &dyn Transport,
+    address: &str,
+) -> Result<Connection, TransportError> {
+    let connection = transport.connect(address).await?;
+    let receiver = Box::new(EarlierRelease { inner: connection.receiver, is_checked: false });
+    Ok(Connection { receiver, ..connection })
+}
+
 /// Receiver from a server that has left the question unanswered, as those before 0.1.4 do. A broken connection
 /// looks the same, so the handshake must confirm the release.
 struct EarlierRelease {
@@ -108,7 +117,7 @@ impl FrameReceiver for EarlierRelease {
         {
             if hello.feature_level >= NAMES {
                 frames.truncate(before);
-                return Err(TransportError::Lost("the server has not told its cluster's name".into()));
+                return Err(TransportError::Lost(NAME_NOT_TOLD.into()));
             }
             self.is_checked = true;
         }

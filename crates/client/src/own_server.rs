@@ -57,7 +57,12 @@ impl ClientOptions {
     pub(crate) fn own_members(&self, last_known: &[Address]) -> Vec<Address> {
         let Some(OwnServer { read_status, .. }) = &self.own_server else { return Vec::new() };
         let status = read_status();
-        let members = status.members.iter().filter(|member| member.kind != MemberKind::Reserve);
+        // A server at a new address may be a clone, whose configuration names the originals (I7).
+        let own = status.members.iter().find(|member| Some(member.id) == status.server);
+        let may_be_clone =
+            status.leader.is_none() && own.is_some_and(|own| own.peer_address != status.address);
+        let members =
+            status.members.iter().filter(|member| member.kind != MemberKind::Reserve && !may_be_clone);
         let last_known = last_known.iter().filter(|_| status.leader.is_none());
         let mut addresses = self.servers.clone();
         for address in members.map(|member| &member.client_address).chain(last_known) {

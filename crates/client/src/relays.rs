@@ -19,6 +19,7 @@ use tokio::time::timeout;
 
 use crate::ClientError;
 use crate::rpc::{Failure, RpcConnection};
+use crate::same_name::{OTHER_NAME, with_same_name};
 use crate::server_list::read_addresses;
 use crate::status::{status_on, within};
 
@@ -45,7 +46,8 @@ const HANDSHAKE: Duration = Duration::from_millis(1_500);
 pub fn with_relays(transport: Arc<dyn Transport>, servers: &[Address]) -> Arc<dyn Transport> {
     // The caller meets an address that can't be read when it uses that address itself.
     let servers = read_addresses(&*transport, servers).unwrap_or_default();
-    Arc::new(WithRelays { inner: transport, servers, clusters: Arc::default(), relayed: Mutex::default() })
+    let inner = with_same_name(transport, servers.clone());
+    Arc::new(WithRelays { inner, servers, clusters: Arc::default(), relayed: Mutex::default() })
 }
 
 /// Requests the status of a server that an operator wants to add, through one of `servers` and the leader. So
@@ -159,7 +161,12 @@ impl WithRelays {
 
     /// Returns a connection to the member that has this address in the cluster's own network.
     async fn verified(&self, connection: Connection, address: &str) -> Option<Connection> {
-        let (mut rpc, hello) = RpcConnection::open_on(connection).await.ok()?;
+        let (mut rpc, hello) = match RpcConnection::open_on(connection).await {
+            Err(Failure::Other(reason)) if reason.contains(OTHER_NAME) => {
+                return self.through_any(address).await.ok();
+            }
+            opened => opened.ok()?,
+        };
         let is_ours = self.clusters.lock().contains(&hello.cluster?);
         if !is_ours {
             return self.through_any(address).await.ok();

@@ -75,7 +75,8 @@ async fn a_client_that_gets_no_session_learns_why() {
         let mut connection = full.accept().await.expect("the client connects");
         let mut frames = Vec::new();
         assert_eq!(connection.receiver.receive(&mut frames).await, Ok(true));
-        let Ok(Frame::Hello(hello)) = Frame::decode(&frames[0]) else { panic!("no greeting") };
+        // The first frame asks for the nameplate.
+        let Ok(Frame::Hello(hello)) = Frame::decode(&frames[1]) else { panic!("no greeting") };
         let role = Role::Server;
         let cluster = Some(ClusterId(1));
         let server = Some(ServerId(1));

@@ -78,6 +78,8 @@ pub(crate) struct State {
     pub(crate) servers: Vec<usize>,
     /// The machines whose servers form a second cluster.
     pub(crate) neighbours: Vec<usize>,
+    /// The neighbours that may dial every machine.
+    pub(crate) clones: Vec<usize>,
     /// The machines that the seeds name beside `servers`.
     pub(crate) stale_seeds: Vec<usize>,
     /// The highest term that had a leader.

@@ -118,7 +118,8 @@ pub(crate) async fn query_all(
     }
     let members = answered(&answers).flat_map(|status| &status.members);
     let mut others: BTreeSet<String> = members.map(|member| member.client_address.to_string()).collect();
-    others.retain(|address| !servers.contains(address));
+    // A server may omit an address that leads to another cluster.
+    others.retain(|address| !address.is_empty() && !servers.contains(address));
     answers.extend(query(transport, &Vec::from_iter(others), within).await);
     Ok(answers)
 }

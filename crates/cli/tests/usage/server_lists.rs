@@ -3,7 +3,6 @@
 use atomix_cli::cluster::{Cluster, free_addresses};
 use atomix_cli::exit::Exit;
 
-use crate::support::cases::overlap;
 use crate::support::run::{WAIT, command, executable, run};
 
 #[tokio::test]
@@ -67,16 +66,14 @@ async fn servers_of_different_clusters_are_refused_by_name() {
         &["map", "watch", "/m"],
         &["lock", "run", "/l"],
         &["election", "status", "/e"],
+        // These must not retry until their timeout.
+        &["member", "list", "--timeout", "1h"],
+        &["member", "transfer", "--timeout", "1h"],
     ] {
         let arguments = [arguments, &["--cluster", &list]].concat();
         let command: &[&str] = if arguments[0] == "lock" { &["--", "true"] } else { &[] };
         run(&[&arguments[..], command].concat()).await.check(Exit::Usage as i32, &words);
     }
-    // These commands retry until their timeout.
-    overlap(2, ["list", "transfer"], async |verb| {
-        run(&["member", verb, "--cluster", &list]).await.check(Exit::Usage as i32, &words);
-    })
-    .await;
     // It is there to find out.
     for json in [&[][..], &["--json"]] {
         let status = run(&[&["status", "--cluster", &list], json].concat()).await;

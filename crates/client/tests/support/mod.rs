@@ -12,6 +12,7 @@ use atomix_protocol::client::{
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::Role;
 use atomix_protocol::introduction::Introduction;
+use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::session::SessionEntry;
 use atomix_protocol::{ClusterId, GroupId, Index, InstanceId, Sequence, ServerId, SessionId};
 use atomix_transport::{LinkEvent, LinkLimits, Links, MemoryNetwork, Transport};
@@ -126,7 +127,10 @@ impl State {
                     self.links.adopt(last_link, connection);
                 }
                 LinkEvent::Frames(link, frames) => {
-                    for frame in frames.into_iter().filter(|frame| Introduction::decode(frame).is_none()) {
+                    let is_scripted = |frame: &Bytes| {
+                        Introduction::decode(frame).is_none() && Nameplate::decode(frame).is_none()
+                    };
+                    for frame in frames.into_iter().filter(is_scripted) {
                         match Frame::decode(&frame).expect("clients speak the protocol") {
                             Frame::Hello(mut hello) => {
                                 hello.role = Role::Server;

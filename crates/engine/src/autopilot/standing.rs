@@ -6,6 +6,7 @@
 
 use atomix_protocol::{Address, LocalTime};
 
+use crate::connections::former_address;
 use crate::forming::Forming;
 use crate::node::Node;
 use crate::node::membership::Membership;
@@ -81,7 +82,9 @@ pub(crate) fn is_duplicate(node: &Node, dialed: Option<&Address>) -> bool {
     if node.configuration().is_none() || (node.is_majority_alone() && !node.peers.have_met_own()) {
         return true;
     }
-    if node.options.autopilot.is_none() {
+    // A clone may miss its original, which has moved or is behind a firewall. It must not wait for other clones then.
+    let is_told_by_member = dialed.is_some_and(|address| is_members_address(node, address));
+    if node.options.autopilot.is_none() || (former_address::recorded(node).is_some() && is_told_by_member) {
         return !has_leader(node);
     }
     // An old copy may know none of the present members, but it does not run at the address of its original.

@@ -11,7 +11,7 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::identity::{self, Remote};
-use super::{Connections, naming, probing, relayed, token_check};
+use super::{Connections, former_address, naming, probing, relayed, token_check};
 use crate::admission::{access, limits};
 use crate::autopilot::{removal, standing};
 use crate::forming::{Forming, bootstrap, twins};
@@ -127,6 +127,9 @@ impl Connections {
             }
             Ok(Remote::Forming | Remote::Member(_)) if node.failed().is_some() => {
                 node.refuse(id, RefusalReason::Busy, "the disk of this server has failed");
+            }
+            Ok(_) if former_address::is_asking(node) => {
+                node.refuse(id, RefusalReason::Busy, former_address::ASKING);
             }
             Ok(Remote::Client) => admit_client(node, id),
             Ok(Remote::Forming) => {

@@ -11,6 +11,8 @@ use crate::node::links::LinkStage;
 
 /// The refusal with which a server answers its own handshake.
 pub(super) const THIS_SERVER: &str = "that is this very server";
+/// The end of the refusal that a server gives to another process with its identity. All releases have this text.
+pub(super) const IS_TWIN: &str = "uses this data directory's identity";
 /// A part of the refusal that any member gives to a removed one.
 pub(super) const WAS_REMOVED: &str = "it was removed";
 
@@ -89,9 +91,11 @@ fn check_identity(node: &Node, hello: &Hello) -> Result<(), Rejection> {
     // Each of the two processes refuses the other. If this one knows a leader, it takes part in the cluster,
     // and the other one has to stop. Otherwise neither stops, since the copy of a directory could end the
     // original. Another member finds out which process is live.
-    let takes_part = node.raft.is_none() || node.leader_address().is_some();
+    let takes_part = node.raft.as_ref().is_none_or(|raft| {
+        raft.leader().is_some_and(|leader| leader != raft.server() || node.is_established())
+    });
     let reason = if takes_part { RefusalReason::DuplicateIdentity } else { RefusalReason::WrongRole };
-    Err((reason, format!("the server at {} uses this data directory's identity", node.options.address)))
+    Err((reason, format!("the server at {} {IS_TWIN}", node.options.address)))
 }
 
 /// Decides whether a server of this cluster is the member that its handshake names. If this configuration is

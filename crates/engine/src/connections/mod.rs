@@ -1,6 +1,7 @@
 //! Keeping connections: opening links, their handshakes, and closing those that are dead or no longer
 //! allowed.
 
+pub(crate) mod former_address;
 pub(crate) mod handshake;
 pub(crate) mod identity;
 pub(crate) mod naming;

@@ -14,7 +14,7 @@ use crate::output::{Notice, Output};
 /// How far the two ends of a link are with their names.
 #[derive(Debug, Default)]
 pub(crate) struct Naming {
-    has_sent: bool,
+    pub(crate) has_sent: bool,
     /// Whether the other end has shown the same name as this server.
     is_same: bool,
     /// A handshake that waits for the name of its sender.

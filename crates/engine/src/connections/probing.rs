@@ -6,7 +6,7 @@ use atomix_protocol::LinkId;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Refusal, RefusalReason, Role};
 
-use super::{identity, relay, survey};
+use super::{former_address, identity, relay, survey};
 use crate::admission::limits;
 use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage};
@@ -22,12 +22,13 @@ const SILENCE: Duration = Duration::from_secs(10);
 
 /// Dials the addresses whose pause is over.
 pub(crate) fn dial_due(node: &mut Node) {
+    let may_be_clone = former_address::is_asking(node);
     while let Some((address, target)) = node.peers.take_due(node.now) {
         if node.roster.standing.skips_seeds && !target.member {
             continue;
         }
-        // All addresses are due again when the incarnation is durable.
-        if matches!(node.membership, Membership::Fresh) {
+        // All addresses are due again when the incarnation is durable, or the former address has shown no twin.
+        if matches!(node.membership, Membership::Fresh) || may_be_clone {
             continue;
         }
         let link = node.links.next_id();
@@ -43,6 +44,7 @@ pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
     match link.stage {
         LinkStage::Dialing => {}
         LinkStage::Surveying => return survey::on_dialed(node, id),
+        LinkStage::SeekingTwin => return former_address::on_dialed(node, id),
         LinkStage::Relay(RelayStage::Calling { .. }) => return relay::on_dialed(node, id),
         _ => return,
     }

@@ -1,6 +1,6 @@
 //! Frames, deadlines and ends of links: each goes to the part that it concerns.
 
-use atomix_protocol::autopilot::Message;
+use atomix_protocol::autopilot::{Disks, Message};
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
@@ -22,7 +22,7 @@ use super::postponing::waits_for_state;
 use super::runs::NO_SESSION;
 use crate::admission::{access, sessions};
 use crate::autopilot;
-use crate::connections::{handshake, identity, probing, relay, survey};
+use crate::connections::{former_address, handshake, identity, probing, relay, survey};
 use crate::copies::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
 use crate::input::Input;
@@ -42,6 +42,7 @@ impl Engine {
         link.unanswered = 0;
         let (is_greeting, relay) = match link.stage {
             LinkStage::Surveying => return survey::on_answer(node, id, bytes),
+            LinkStage::SeekingTwin => return former_address::on_answer(node, &mut self.forming, id, bytes),
             LinkStage::Greeting => (true, None),
             LinkStage::Relay(stage) => (false, Some(stage)),
             _ => (false, None),
@@ -171,7 +172,7 @@ impl Engine {
                 leader.on_checksums(from, report);
             }
         } else if let Some(message) = Message::decode(bytes) {
-            return self.on_autopilot(id, message);
+            return self.on_autopilot(id, message, bytes);
         } else {
             return crate::reports::elections::on_frame(node, id, bytes);
         }
@@ -179,12 +180,13 @@ impl Engine {
     }
 
     /// Handles a message of a server that has started from seeds. Returns whether it belongs on its link.
-    fn on_autopilot(&mut self, id: LinkId, message: Message) -> bool {
+    fn on_autopilot(&mut self, id: LinkId, message: Message, frame: &Bytes) -> bool {
         let node = &mut self.node;
         let Some(link) = node.links.link_mut(id) else { return false };
         match (&link.stage, link.dialed.is_some(), message) {
             (&LinkStage::Peer(peer), false, Message::Profile(profile)) => {
                 link.has_profile = true;
+                node.note_disks(peer.server, profile.intent, Disks::decode(frame));
                 autopilot::on_profile(node, &mut self.members, id, peer.server, profile)
             }
             (LinkStage::Peer(_), true, Message::Release) => self.autopilot.on_release(),
@@ -249,7 +251,8 @@ impl Engine {
                 self.snapshots.on_backup(node, self.leader.as_mut(), id, request)
             }
             (ClientRequest::Status, _) => {
-                let status = Box::new(self.status(self.node.now));
+                let mut status = Box::new(self.status(self.node.now));
+                self.node.omit_foreign_addresses(id, &mut status);
                 self.node.respond(id, ClientResponse::Status(status));
             }
             (ClientRequest::Counters, _) => {
@@ -321,6 +324,7 @@ impl Engine {
             LinkStage::Client(_) => readers::on_attach_deadline(node, id),
             LinkStage::Relay(stage) => relay::on_deadline(node, id, *stage),
             LinkStage::Surveying => node.close(id),
+            LinkStage::SeekingTwin => former_address::on_deadline(node, id),
             LinkStage::Dialing => {}
         }
     }
@@ -330,6 +334,7 @@ impl Engine {
     pub(super) fn follow_up(&mut self) {
         while let Some((id, stage)) = self.node.links.closed.pop_front() {
             self.connections.forget(&mut self.node, id, &stage);
+            former_address::on_closed(&mut self.node, &mut self.forming, id);
             if matches!(stage, LinkStage::Peer(_)) {
                 self.reads.abandon_index_requests(&mut self.node, Some(id));
             }

@@ -340,6 +340,10 @@ impl Engine {
         if self.node.failed().is_some() {
             return;
         }
+        // A failed server forgets what consensus knows, and advises a restart, which would lose the last copy.
+        if let Some(reason) = self.contradiction() {
+            return self.node.stop(reason);
+        }
         let status = self.status(self.node.now);
         elections::on_disk_failed(&mut self.node);
         disk::on_failed(&mut self.node, status, why);

@@ -13,6 +13,7 @@ use atomix_protocol::{
 use bytes::Bytes;
 
 use super::{Forming, REPEAT, joining, restored, twins};
+use crate::connections::former_address;
 use crate::disk;
 use crate::disk::storage::Recovered;
 use crate::node::Node;
@@ -50,7 +51,9 @@ impl Forming {
                         node.membership = Membership::Member { recovered: true };
                         let interrupted = joining::was_interrupted(node, &recovered);
                         become_member(node, configuration, recovered);
-                        self.check_cluster(node);
+                        if !former_address::ask(node) {
+                            self.check_cluster(node);
+                        }
                         self.resume_joining(node, interrupted);
                         disk::report_corruption(node);
                         return;

@@ -78,6 +78,7 @@ impl Members {
         let exists =
             |id: &ServerId| configuration.member(*id).is_some() || id.0 >= configuration.next_server_id;
         node.roster.profiles.retain(|id, _| exists(id));
+        node.roster.disks.retain(|id, _| exists(id));
         node.roster.processes.retain(|id, _| exists(id));
 
         // A server whose program lacked a level may have been removed.

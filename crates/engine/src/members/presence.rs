@@ -90,6 +90,14 @@ impl Presences {
         true
     }
 
+    /// Ends the silence of a member that is back from a stop. This leader has yet to dial it, and meanwhile the time of
+    /// the stop must not count as a failure.
+    pub(crate) fn note_return(&mut self, server: ServerId) {
+        if let Some(seen) = self.members.get_mut(&server) {
+            seen.silent = Duration::ZERO;
+        }
+    }
+
     /// Returns how long a member's disk has been full.
     pub(crate) fn full_for(&self, server: ServerId) -> Option<Duration> {
         self.members.get(&server)?.full

@@ -10,10 +10,11 @@ use atomix_raft::Role;
 
 use super::{Members, OperatorRequest, joins, retired};
 use crate::autopilot::policy::Step;
-use crate::autopilot::removal;
+use crate::autopilot::{self, removal};
 use crate::node::Node;
 use crate::output::Notice;
 use crate::reports::audit::{self, begun_or_refused, change_in_words};
+use crate::reports::vacancies;
 
 /// A change that is neither logged nor refused yet.
 #[derive(Debug)]
@@ -83,7 +84,10 @@ impl ChangeRequest {
 
 impl Members {
     /// Takes a request for a change. A change that leaves the voters alone needs no answer to the round.
-    pub(super) fn request(&mut self, node: &mut Node, change: Change, purpose: Purpose) {
+    pub(super) fn request(&mut self, node: &mut Node, mut change: Change, purpose: Purpose) {
+        if matches!(purpose, Purpose::Plan { .. } | Purpose::Change { .. }) {
+            autopilot::pass_only_vote(node, &self.presences, &mut change);
+        }
         let now = node.now;
         let round = node.raft.as_mut().and_then(|raft| Some((raft.term(), raft.begin_round(now).ok()?)));
         let deadline = now + node.options.raft.election_timeout.1;
@@ -175,6 +179,7 @@ fn start_step(node: &mut Node, change: &Change, step: Step) {
     let address_of = |server| node.record(server).map(|member| member.peer_address.clone());
     let promoted = step.promote.and_then(|(server, _)| address_of(server));
     let demoted = step.demote.and_then(|(server, _)| address_of(server));
+    vacancies::before_change(node, change);
     if check_departed(node, change).is_ok()
         && let Some(raft) = &mut node.raft
         && raft.change(node.now, change).is_ok()
@@ -186,6 +191,7 @@ fn start_step(node: &mut Node, change: &Change, step: Step) {
 fn start_for_operator(node: &mut Node, change: &Change) -> Result<EntryId, ChangeRefused> {
     check_departed(node, change)?;
     removal::record(node, change)?;
+    vacancies::before_change(node, change);
     retired::change(node, change)
 }
 

@@ -67,6 +67,8 @@ pub(crate) enum LinkStage {
     Dialing,
     /// To a seed that is only asked for its nameplate.
     Surveying,
+    /// To the former address of this server, which is only asked for a twin.
+    SeekingTwin,
     /// Open, and waiting for the handshake of the other end.
     Greeting,
     /// The other end shows the server id of another live process. Probes decide which of the two stays.

@@ -12,8 +12,10 @@ use atomix_protocol::{
 
 use crate::autopilot::arrival::Arrival;
 use crate::autopilot::crashes::Process;
+use crate::autopilot::policy::Disk;
 use crate::autopilot::removal::Witness;
 use crate::autopilot::standing::Standing;
+use crate::connections::former_address::FormerAddress;
 
 /// How far this server is on its way from an empty directory to a member of a cluster.
 #[derive(Debug)]
@@ -89,11 +91,14 @@ pub(crate) struct Roster {
     pub(crate) join_addresses: Vec<Address>,
     /// Members that answer at another address than the configuration names.
     pub(crate) moved: BTreeMap<ServerId, Address>,
+    pub(crate) former_address: FormerAddress,
     /// Addresses that this empty server has learned from other empty ones.
     pub(crate) discovered: BTreeSet<Address>,
     /// The members that have connected since this server started, with their profiles if they have started from
     /// seeds.
     pub(crate) profiles: BTreeMap<ServerId, Option<Profile>>,
+    /// The kinds of the members' disks, as far as profiles have shown them.
+    pub(crate) disks: BTreeMap<ServerId, Disk>,
     /// The latest process of each member that has started from seeds.
     pub(crate) processes: BTreeMap<ServerId, Process>,
     pub(crate) arrival: Arrival,

@@ -15,14 +15,14 @@ pub(crate) mod membership;
 mod pacing;
 mod peers;
 mod profiles;
+mod referrals;
 mod sending;
 pub(crate) mod traffic;
 
 use atomix_protocol::change::NewMember;
-use atomix_protocol::client::ClientResponse;
 use atomix_protocol::upgrade::HoldStatus;
 use atomix_protocol::{
-    Address, Configuration, Entry, EntryKind, Identity, Index, LocalTime, Member, MemberKind, ServerId, Term,
+    Configuration, Entry, EntryKind, Identity, Index, LocalTime, Member, MemberKind, ServerId, Term,
     WriteBatch,
 };
 use atomix_raft::{Raft, Refused, Role};
@@ -283,46 +283,6 @@ impl Node {
     /// Returns whether this server can elect itself without another vote.
     pub(crate) fn is_majority_alone(&self) -> bool {
         self.raft.as_ref().is_some_and(|raft| raft.is_majority(|server| server == raft.server()))
-    }
-
-    /// Returns the client address of the leader, if one is known. This server names itself only once it is
-    /// established.
-    pub(crate) fn leader_address(&self) -> Option<Address> {
-        if let Some(failed) = self.failed() {
-            return failed.leader.clone();
-        }
-        let raft = self.raft.as_ref()?;
-        let leader = raft.leader()?;
-        if leader == raft.server() && !self.is_established() {
-            return None;
-        }
-        raft.configuration().member(leader).map(|member| member.client_address.clone())
-    }
-
-    pub(crate) fn not_leader(&self) -> ClientResponse {
-        let term = match (&self.raft, self.failed()) {
-            (Some(raft), _) => raft.term(),
-            (None, failed) => failed.map_or(Term::ZERO, |failed| failed.status.term),
-        };
-        ClientResponse::NotLeader { leader: self.leader_address(), term }
-    }
-
-    /// As [`Node::not_leader`], for the clients of a leader that steps down. In a hand-over, it names the
-    /// candidate that has this server's vote. Otherwise most clients would connect twice to find that one.
-    pub(crate) fn referral_to_successor(&self) -> ClientResponse {
-        if let Some(raft) =
-            self.raft.as_ref().filter(|raft| raft.began_by_transfer() && raft.leader().is_none())
-            && let Some(successor) =
-                raft.hard_state().voted_for.and_then(|vote| raft.configuration().member(vote))
-            // A leader that loses its quorum stays in the term in which it has voted for itself.
-            && successor.id != raft.server()
-        {
-            return ClientResponse::NotLeader {
-                leader: Some(successor.client_address.clone()),
-                term: raft.term(),
-            };
-        }
-        self.not_leader()
     }
 
     /// Returns the index of a configuration that is committed, but whose removed servers this leader has not

@@ -178,6 +178,11 @@ impl Peers {
         }
     }
 
+    /// Returns whether the last server that has answered at an address had another cluster id or name.
+    pub(crate) fn leads_to_other_cluster(&self, address: &Address) -> bool {
+        self.targets.get(address).is_some_and(|target| target.foreign || target.name_problem.is_some())
+    }
+
     /// Returns whether most of the other listed servers belong to another cluster, and none to this one.
     pub(crate) fn is_misplaced(&self, options: &Options) -> bool {
         let foreign = self.listed(options).filter(|target| target.foreign).count();

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use atomix_protocol::client::{ClientRequest, ClientResponse, Servers};
+use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::{Frame, FrameBuffer};
 use atomix_protocol::handshake::{Refusal, RefusalReason};
 use atomix_protocol::overview::ClientInfo;
 use atomix_protocol::peer::PeerMessage;
-use atomix_protocol::{LinkId, MemberKind, ServerId, SessionId};
+use atomix_protocol::{LinkId, ServerId, SessionId};
 use bytes::Bytes;
 
 use super::Node;
@@ -59,20 +59,6 @@ impl Node {
     pub(crate) fn respond(&mut self, id: LinkId, response: ClientResponse) {
         let bytes = self.outgoing.buffer.response(id, &response);
         self.push(Output::Send(id, bytes));
-    }
-
-    /// Sends clients the addresses of the members, since those that a client was started with may all be
-    /// replaced one day. A removed server sends them too.
-    pub(crate) fn tell_servers(&mut self, links: &[LinkId]) {
-        let Some(configuration) = self.roster.committed.as_ref().or(self.configuration()) else { return };
-        let of_kind = |kind| configuration.members.iter().filter(move |member| member.kind == kind);
-        // Reserve members do not know the leader.
-        let members = of_kind(MemberKind::Voter).chain(of_kind(MemberKind::Learner));
-        let addresses = members.map(|member| member.client_address.clone()).collect();
-        let servers = ClientResponse::Servers(Servers { configuration: configuration.index, addresses });
-        for id in links {
-            self.respond(*id, servers.clone());
-        }
     }
 
     /// Keeps a request that can't be decided yet. The engine handles it again after each batch of inputs.

@@ -8,7 +8,7 @@ use atomix_protocol::{Address, Configuration, Index, LocalTime, Member, MemberKi
 use crate::admission::access;
 use crate::autopilot::arrival::{self, Arrival};
 use crate::autopilot::interim;
-use crate::connections::naming;
+use crate::connections::{former_address, naming};
 use crate::disk::{self, repair};
 use crate::forming::{Forming, bootstrap, discovery, joining};
 use crate::members::presence;
@@ -231,7 +231,9 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
 
 pub(super) fn why_no_leader(node: &Node, reserve: bool) -> String {
     let strangers: Vec<&str> = node.peers.foreign().map(|address| address.as_str()).collect();
-    if let Some((address, refused)) = node.peers.refusals().next() {
+    if let Some(former) = former_address::recorded(node).filter(|_| former_address::is_asking(node)) {
+        format!("no leader is known; this server first asks {former}, its former address, for a twin")
+    } else if let Some((address, refused)) = node.peers.refusals().next() {
         format!("no leader is known; {address} refuses this server: {refused}")
     } else if !strangers.is_empty() {
         format!("no leader is known; these servers belong to another cluster: {}", strangers.join(", "))

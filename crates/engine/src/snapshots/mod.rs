@@ -237,6 +237,10 @@ impl Snapshots {
 
     /// Publishes a received snapshot that is complete and verified, unless it lacks entries that are applied here (R9).
     pub(crate) fn install(&mut self, node: &mut Node, meta: SnapshotMeta) {
+        if node.raft.as_ref().is_some_and(|raft| raft.contradicted_at().is_some()) {
+            self.work = Work::Nothing;
+            return;
+        }
         if node.is_lent() {
             self.work = Work::Received(meta);
             return;

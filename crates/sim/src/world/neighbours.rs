@@ -45,6 +45,37 @@ impl World {
         }
     }
 
+    /// Starts a [neighbour](World::add_neighbour) on a snapshot of a machine's disk. Unlike other neighbours, it may
+    /// dial every machine, as a clone in the network of its original does.
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// # atomix_sim::Simulation::seeds(0..1).check(|world| {
+    /// world.cluster(1);
+    /// let original = world.leader();
+    /// world.add_clone("clone", &original, async |process| {
+    ///     let replica = process.replica().start(process.seeds()).await?;
+    ///     assert!(matches!(replica.failed().await, atomix::Error::DuplicateIdentity(_)));
+    ///     Ok(())
+    /// });
+    /// world.run_for(Duration::from_secs(1));
+    /// # });
+    /// ```
+    ///
+    /// # Panics
+    /// As [`World::add_neighbour`].
+    #[track_caller]
+    pub fn add_clone(
+        &mut self,
+        name: &str,
+        original: &str,
+        program: impl AsyncFn(Process) -> Result + 'static,
+    ) {
+        self.add_neighbour(name, Some(original), program);
+        let machine = self.machine(name);
+        state().clones.push(machine);
+    }
+
     /// Lets the [seeds](Process::seeds) of the service also name these machines, as outdated DNS records do. They
     /// replace those of the last call. [`World::add_neighbour`] has an example.
     ///
@@ -73,6 +104,7 @@ impl State {
 
     /// Returns whether a machine may dial an address. A copy would otherwise meet its original at its first start.
     pub(crate) fn may_dial(&self, machine: usize, address: &str) -> bool {
-        !self.neighbours.contains(&machine) || self.seeds_of(machine).iter().any(|seed| seed == address)
+        let is_confined = self.neighbours.contains(&machine) && !self.clones.contains(&machine);
+        !is_confined || self.seeds_of(machine).iter().any(|seed| seed == address)
     }
 }

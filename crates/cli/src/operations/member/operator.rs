@@ -152,9 +152,11 @@ impl Operator {
         loop {
             let view = self.look().await;
             let leader = view.as_ref().ok().and_then(View::leader);
-            let is_denied = view.as_ref().is_err_and(|failure| failure.exit == Exit::Refused);
+            // A retry cures neither a missing right nor a wrong list of servers.
+            let is_final =
+                view.as_ref().is_err_and(|failure| matches!(failure.exit, Exit::Refused | Exit::Usage));
             let is_settled = leader.is_some_and(|leader| !leader.joint);
-            if is_denied || is_settled || !self.may_retry().await {
+            if is_final || is_settled || !self.may_retry().await {
                 self.term = leader.map_or(self.term, |leader| leader.term.max(self.term));
                 return view;
             }
@@ -260,7 +262,8 @@ impl Operator {
     async fn request(&self, action: ManageAction) -> Result<ManageOutcome> {
         let left = self.until.saturating_duration_since(Instant::now()).max(MIN_REQUEST_TIMEOUT);
         let servers = self.addresses.iter().map(String::as_str);
-        let transport = self.transport.clone();
+        // Only this transport knows which of the addresses were learned, and so may lead to a clone's original.
+        let transport = self.with_relays.clone();
         let outcome = match self.cluster_id {
             Some(cluster) => manage_cluster_over(transport, servers, cluster, action, left).await,
             None => manage_over(transport, servers, action, left).await,

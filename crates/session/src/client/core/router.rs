@@ -101,7 +101,8 @@ impl Router {
         let Servers { configuration, mut addresses } = told;
         addresses.truncate(limits::MEMBERS);
         // A server that lags behind reports an older configuration.
-        let is_outdated = self.reported > 0 && configuration <= self.configuration;
+        // Of the same one, an earlier server may have omitted addresses that led to another cluster then.
+        let is_outdated = (configuration, addresses.len()) <= (self.configuration, self.reported);
         if addresses.is_empty() || is_outdated {
             return;
         }

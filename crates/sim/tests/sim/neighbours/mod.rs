@@ -1,5 +1,7 @@
 //! A running service whose seeds also name servers of a second cluster.
 
+mod clones;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 

@@ -1,0 +1,146 @@
+//! Keeps a client in the cluster that it was sent to (U8).
+//!
+//! A renamed clone has its original's cluster id, and its configuration has the original's addresses. So the client
+//! asks each server for its cluster's name, and refuses a learned address whose name is not its informant's.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use async_trait::async_trait;
+use atomix_protocol::nameplate::Nameplate;
+use atomix_protocol::{Address, ClusterId, Incarnation, limits};
+use atomix_transport::{Connection, Listener, Transport, TransportError};
+use parking_lot::Mutex;
+
+use crate::name_request;
+
+/// A part of the error for a refused address.
+pub(crate) const OTHER_NAME: &str = "this client was sent to the cluster";
+
+/// Returns a transport that accepts any name at the `given` addresses, and only their name at all others.
+pub(crate) fn with_same_name(inner: Arc<dyn Transport>, given: Vec<Address>) -> Arc<dyn Transport> {
+    let informants = Arc::new(Mutex::new(Informants { given, accepted: VecDeque::new() }));
+    Arc::new(WithSameName { inner, informants })
+}
+
+/// A server that the client has accepted, and so may have learned addresses from.
+struct Informant {
+    address: Address,
+    directory: Incarnation,
+    cluster: ClusterId,
+    name: Option<String>,
+}
+
+struct Informants {
+    given: Vec<Address>,
+    /// The latest first, and one for each address and cluster.
+    accepted: VecDeque<Informant>,
+}
+
+impl Informants {
+    /// Accepts the server at an address, or returns why not. `directory` is `None` if it has refused the client.
+    fn check(
+        &mut self,
+        address: Address,
+        plate: Nameplate,
+        directory: Option<Incarnation>,
+    ) -> Result<(), String> {
+        let Nameplate { name, cluster: Some(cluster), .. } = plate else { return Ok(()) };
+        // The handshake tells clusters with different ids apart.
+        let latest = self.accepted.iter().find(|informant| informant.cluster == cluster);
+        // The same directory at the same address is no clone, so a new name there is the cluster's new name.
+        let is_known = |known: &Informant| known.address == address && Some(known.directory) == directory;
+        // A server without a name passes, because a rolling restart sets or removes the name.
+        if let Some((ours, theirs)) = latest.and_then(|latest| latest.name.as_ref()).zip(name.as_ref())
+            && ours != theirs
+            && !self.given.contains(&address)
+            && !self.accepted.iter().any(is_known)
+        {
+            return Err(format!("its cluster is named `{theirs}`, but {OTHER_NAME} `{ours}`"));
+        }
+        if let Some(directory) = directory {
+            self.accepted.retain(|informant| informant.address != address || informant.cluster != cluster);
+            self.accepted.truncate(limits::MEMBERS);
+            self.accepted.push_front(Informant { address, directory, cluster, name });
+        }
+        Ok(())
+    }
+}
+
+struct WithSameName {
+    inner: Arc<dyn Transport>,
+    informants: Arc<Mutex<Informants>>,
+}
+
+#[async_trait]
+impl Transport for WithSameName {
+    async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
+        let informants = self.informants.clone();
+        let dialed = Address::new(address);
+        let check = move |plate, directory| informants.lock().check(dialed, plate, directory);
+        name_request::connect(self.inner.clone(), address, check).await
+    }
+
+    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
+        self.inner.listen(address).await
+    }
+
+    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
+        self.inner.resolve(address).await
+    }
+
+    async fn is_shared(&self, address: &str) -> bool {
+        self.inner.is_shared(address).await
+    }
+
+    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
+        self.inner.addresses(written)
+    }
+
+    fn suits_any_runtime(&self) -> bool {
+        self.inner.suits_any_runtime()
+    }
+
+    fn frame_bytes(&self) -> usize {
+        self.inner.frame_bytes()
+    }
+
+    fn between_clients(&self) -> Option<Arc<dyn Transport>> {
+        Some(self.inner.between_clients().unwrap_or_else(|| self.inner.clone()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Each step has an address, the directory and the name there, and whether the client accepts that server. The
+    /// client was given the address `given`. A directory above 9 belongs to another cluster id.
+    #[track_caller]
+    fn check(steps: &[(&str, u128, &str, bool)]) {
+        let mut informants = Informants { given: vec!["given".into()], accepted: VecDeque::new() };
+        for step @ &(address, directory, name, is_accepted) in steps {
+            let name = (!name.is_empty()).then(|| name.into());
+            let plate = Nameplate { name, cluster: Some(ClusterId(directory / 10)), ..Nameplate::default() };
+            let verdict = informants.check(address.into(), plate, Some(Incarnation(directory)));
+            assert_eq!(verdict.is_ok(), is_accepted, "{step:?}: {verdict:?}");
+        }
+    }
+
+    #[test]
+    fn u8_a_learned_address_needs_the_name_of_its_informant() {
+        let clone = ("given", 1, "drill", true);
+        check(&[clone, ("a", 1, "shop", false), ("a", 1, "shop", false), ("b", 2, "drill", true)]);
+        check(&[clone, ("b", 2, "drill", true), ("b", 3, "shop", false)]);
+        check(&[clone, ("given", 11, "", true), ("a", 1, "shop", false)]);
+    }
+
+    #[test]
+    fn u8_a_client_follows_its_cluster_to_a_new_name() {
+        check(&[("given", 1, "", true), ("a", 2, "new", true), ("b", 3, "", true)]);
+        let (given, leader) = (("given", 1, "old", true), ("a", 2, "old", true));
+        check(&[given, leader, ("b", 3, "", true), ("c", 4, "new", true)]);
+        check(&[given, leader, ("b", 3, "new", false), ("a", 2, "new", true), ("b", 3, "new", true)]);
+        check(&[given, leader, ("given", 4, "new", true), ("b", 3, "new", true)]);
+    }
+}

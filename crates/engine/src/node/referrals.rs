@@ -1,0 +1,93 @@
+//! The addresses to which this server sends clients (U8).
+//!
+//! A clone's configuration has the addresses of the originals, and the same cluster id. Clients before 0.1.5 would
+//! take a server there for one of the clone's cluster.
+
+use atomix_protocol::client::{ClientResponse, Servers};
+use atomix_protocol::status::Status;
+use atomix_protocol::{Address, LinkId, Member, MemberKind, Term};
+
+use super::Node;
+use crate::connections::former_address;
+
+impl Node {
+    /// Returns the address at which clients should look for a member, unless it may lead to another cluster.
+    pub(crate) fn referral_to(&self, member: &Member) -> Option<Address> {
+        let is_moving = former_address::is_moving(self);
+        if Some(member.id) == self.server() {
+            return Some(
+                if is_moving { &self.options.client_address } else { &member.client_address }.clone(),
+            );
+        }
+        // A server that has moved may be a clone, so it vouches only for an address that has accepted it.
+        let is_doubtful = is_moving || self.roster.moved.contains_key(&member.id);
+        let is_unconfirmed = is_doubtful && self.peers.open_since(&member.peer_address).is_none();
+        let is_usable = !is_unconfirmed && !self.peers.leads_to_other_cluster(&member.peer_address);
+        is_usable.then(|| member.client_address.clone())
+    }
+
+    /// Takes the addresses of other clusters out of a status, unless its client has asked for the cluster's name and
+    /// so compares it. `atomix member` before 0.1.5 sends its change to any leader that it finds there.
+    pub(crate) fn omit_foreign_addresses(&self, id: LinkId, status: &mut Status) {
+        if self.options.cluster_name.is_none() || self.links.link(id).is_some_and(|link| link.naming.has_sent)
+        {
+            return;
+        }
+        for member in &mut status.members {
+            if former_address::is_moving(self) || self.peers.leads_to_other_cluster(&member.peer_address) {
+                member.client_address = self.referral_to(member).unwrap_or_default();
+            }
+        }
+    }
+
+    /// Sends clients the addresses of the members, since those that a client was started with may all be
+    /// replaced one day. A removed server sends them too.
+    pub(crate) fn tell_servers(&mut self, links: &[LinkId]) {
+        let Some(configuration) = self.roster.committed.as_ref().or(self.configuration()) else { return };
+        let of_kind = |kind| configuration.members.iter().filter(move |member| member.kind == kind);
+        // Reserve members do not know the leader.
+        let members = of_kind(MemberKind::Voter).chain(of_kind(MemberKind::Learner));
+        let addresses = members.filter_map(|member| self.referral_to(member)).collect();
+        let servers = ClientResponse::Servers(Servers { configuration: configuration.index, addresses });
+        for id in links {
+            self.respond(*id, servers.clone());
+        }
+    }
+
+    /// Returns the client address of the leader, if one is known. This server names itself only once it is
+    /// established.
+    pub(crate) fn leader_address(&self) -> Option<Address> {
+        if let Some(failed) = self.failed() {
+            return failed.leader.clone();
+        }
+        let raft = self.raft.as_ref()?;
+        let leader = raft.leader()?;
+        if leader == raft.server() && !self.is_established() {
+            return None;
+        }
+        self.referral_to(raft.configuration().member(leader)?)
+    }
+
+    pub(crate) fn not_leader(&self) -> ClientResponse {
+        let term = match (&self.raft, self.failed()) {
+            (Some(raft), _) => raft.term(),
+            (None, failed) => failed.map_or(Term::ZERO, |failed| failed.status.term),
+        };
+        ClientResponse::NotLeader { leader: self.leader_address(), term }
+    }
+
+    /// As [`Node::not_leader`], for the clients of a leader that steps down. In a hand-over, it names the
+    /// candidate that has this server's vote. Otherwise most clients would connect twice to find that one.
+    pub(crate) fn referral_to_successor(&self) -> ClientResponse {
+        if let Some(raft) =
+            self.raft.as_ref().filter(|raft| raft.began_by_transfer() && raft.leader().is_none())
+            && let Some(successor) =
+                raft.hard_state().voted_for.and_then(|vote| raft.configuration().member(vote))
+            // A leader that loses its quorum stays in the term in which it has voted for itself.
+            && successor.id != raft.server()
+        {
+            return ClientResponse::NotLeader { leader: self.referral_to(successor), term: raft.term() };
+        }
+        self.not_leader()
+    }
+}
