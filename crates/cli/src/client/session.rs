@@ -20,8 +20,8 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(5);
 pub(crate) const POLL: Duration = Duration::from_millis(5);
 /// Time to close a session that has probably ended already, or whose process was told to stop.
 pub(crate) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Filter for the log lines that say why a TLS handshake has failed.
-pub(crate) const TLS_WARNINGS: &str = "atomix_transport_tls=warn";
+/// Filter for the log lines that say why a TLS handshake has failed, and that the client is cut off.
+pub(crate) const CONNECTION_WARNINGS: &str = "atomix_transport_tls=warn,atomix_client::outage=info";
 
 impl At {
     /// Opens the resource, and creates it if there is none. Then runs a command.
@@ -139,10 +139,8 @@ pub(crate) async fn connect_with(builder: AtomixBuilder, cluster: &Cluster) -> R
     let builder = super::sizes::allow_input(builder, cluster).await?;
     let atomix =
         builder.connect(cluster.cluster.iter().map(String::as_str)).await.map_err(denial::of_any_client)?;
-    if cluster.identity.tls()?.is_some() {
-        // Otherwise a running command would not report that its certificate has expired.
-        print_warnings(TLS_WARNINGS);
-    }
+    // Otherwise a running command would not report that it is cut off, or that its certificate has expired.
+    print_warnings(CONNECTION_WARNINGS);
     Ok(atomix)
 }
 

@@ -99,6 +99,8 @@ pub(super) async fn as_child(
     // Elsewhere it ends with its standard input, unless the demo was killed while this process was stopped.
     #[cfg(target_os = "linux")]
     rustix::process::set_parent_process_death_signal(Some(Signal::KILL)).map_err(std::io::Error::from)?;
+    // The demo causes its outages on purpose.
+    session::print_warnings("off");
     let atomix = session::connect(cluster, session_timeout, false).await?;
     tokio::select! {
         end = work(&atomix) => end?,

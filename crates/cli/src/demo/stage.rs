@@ -41,6 +41,8 @@ impl Stage {
 
     /// Connects a new client.
     pub(super) async fn connect(&self) -> Result<Atomix> {
+        // The demo causes its outages on purpose.
+        session::print_warnings("off");
         session::connect(&args::Cluster::at(self.cluster.addresses()), session::TIMEOUT, false).await
     }
 

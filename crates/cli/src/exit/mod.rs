@@ -171,7 +171,7 @@ impl From<Error> for Failure {
             Error::DataDirectory { path, problem, .. } => (DataDirectory, &*advice(path, *problem)),
             Error::DuplicateIdentity(_) => (
                 DuplicateIdentity,
-                "stop the other process, or give this server an empty data directory of its own",
+                "give this server an empty data directory of its own; only if it replaces the other process, stop that one",
             ),
             Error::CannotListen { reason, .. } if reason.contains("Permission denied") => (
                 Refused,

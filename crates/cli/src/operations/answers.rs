@@ -66,7 +66,7 @@ pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
     let is_led = answered(answers).any(|status| status.leader.is_some());
     Some(match members.iter().find(is_there).map(|member| member.id) {
         Some(id) if is_led => {
-            let automatic = "with automatic roles, the leader does that by itself";
+            let automatic = "with automatic roles, the leader usually does that by itself";
             format!("{check}; if server {id} is gone for good, run `atomix member remove {id}` ({automatic})")
         }
         Some(id) => format!("{check}; no server leads, and without a majority server {id} can't be removed"),
@@ -80,6 +80,8 @@ pub(crate) fn check_for(reason: &str) -> &'static str {
     let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
     if has(&["TLS"]) {
         "check --tls-ca, --tls-cert and --tls-key, and the server's certificate"
+    } else if has(&["its cluster is named"]) {
+        "that server belongs to another cluster, so leave it alone"
     } else if has(&["too old"]) {
         "upgrade the servers, or run the command where the advertised addresses can be reached"
     } else if has(&["it is not connected to server"]) {

@@ -39,7 +39,7 @@ pub(super) async fn run(args: &ShardRun) -> Result {
     // These signals are for the commands. They must not end a member without shards.
     let _caught = Signals::to(&[Signal::USR1, Signal::USR2])?;
     let mut signals = Signals::to_pass_on(args.at.cluster.exit_with_stdin)?;
-    session::print_warnings(&format!("{WARNINGS},{}", session::TLS_WARNINGS));
+    session::print_warnings(&format!("{WARNINGS},{}", session::CONNECTION_WARNINGS));
     let atomix =
         signals.interrupt(session::connect(&args.at.cluster, args.job.session_timeout, true)).await?;
     let result = async {

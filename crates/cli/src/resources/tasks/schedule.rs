@@ -24,7 +24,7 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
     let schedule = schedule(args)?;
     let task = read(Some(&args.value), None, args.json)?;
     // The library logs when a tick waits because the queue is full.
-    session::print_warnings(&format!("{},atomix_collections=warn", session::TLS_WARNINGS));
+    session::print_warnings(&format!("{},atomix_collections=warn", session::CONNECTION_WARNINGS));
     session::with_client(cluster, true, async |atomix| {
         let mut signals = Signals::to(INTERRUPTS)?;
         let ticking = async {
