@@ -37,8 +37,10 @@ async fn leaderless(cluster: &mut Cluster, doors: &[TestGateway]) -> (usize, Etc
     let etcd = &doors[follower].etcd;
     etcd.put("a", "old").await;
     etcd.all(true).await.unwrap();
-    cluster.isolate(follower).unwrap();
     let mut statuses = cluster.replica(follower).unwrap().statuses();
+    // The follower of a new cluster may not have heard its leader yet, which would pass for the isolation.
+    statuses.wait_for(|status| status.is_serving()).await.unwrap();
+    cluster.isolate(follower).unwrap();
     statuses.wait_for(|status| status.leader.is_none()).await.unwrap();
     // This call gives the gateway the time to see that status too.
     etcd.all(true).await.unwrap();
