@@ -15,6 +15,7 @@ use atomix_protocol::session::{RaiseLevel, SessionEntry};
 use atomix_protocol::{Address, Configuration, Incarnation, LocalTime};
 
 use super::standing;
+use crate::connections::identity::WAS_REMOVED;
 use crate::node::Node;
 use crate::output::StopReason;
 
@@ -106,6 +107,11 @@ pub(crate) fn follow_referral(node: &mut Node, address: &Address, refusal: &Refu
         target.referral = leader;
         node.update_targets();
     }
+}
+
+/// Returns whether the text of a refusal says that this server was removed.
+pub(crate) fn is_reported_in(detail: &str) -> bool {
+    [AUTOMATIC, BY_OPERATOR, WAS_REMOVED].iter().any(|text| detail.contains(text))
 }
 
 /// Returns why this server must stop, if it has started from seeds and a refusal is the leader's verdict.

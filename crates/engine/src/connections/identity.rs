@@ -14,7 +14,7 @@ pub(super) const THIS_SERVER: &str = "that is this very server";
 /// The end of the refusal that a server gives to another process with its identity. All releases have this text.
 pub(super) const IS_TWIN: &str = "uses this data directory's identity";
 /// A part of the refusal that any member gives to a removed one.
-pub(super) const WAS_REMOVED: &str = "it was removed";
+pub(crate) const WAS_REMOVED: &str = "it was removed";
 
 /// What the other end of a link is to this server.
 pub(super) enum Remote {

@@ -8,6 +8,7 @@ use atomix_protocol::status::Status;
 use atomix_protocol::{Address, LinkId, Member, MemberKind, Term};
 
 use super::Node;
+use crate::autopilot::removal;
 use crate::connections::former_address;
 
 impl Node {
@@ -22,19 +23,28 @@ impl Node {
         // A server that has moved may be a clone, so it vouches only for an address that has accepted it.
         let is_doubtful = is_moving || self.roster.moved.contains_key(&member.id);
         let is_unconfirmed = is_doubtful && self.peers.open_since(&member.peer_address).is_none();
-        let is_usable = !is_unconfirmed && !self.peers.leads_to_other_cluster(&member.peer_address);
+        let is_usable = !is_unconfirmed
+            && !self.is_rival(member)
+            && !self.peers.leads_to_other_cluster(&member.peer_address);
         is_usable.then(|| member.client_address.clone())
     }
 
-    /// Takes the addresses of other clusters out of a status, unless its client has asked for the cluster's name and
-    /// so compares it. `atomix member` before 0.1.5 sends its change to any leader that it finds there.
+    /// Returns whether the server at a member's address takes this one for removed, although this one has a leader.
+    /// Clones of members that were replaced since find no twin, and meet their original cluster that way.
+    fn is_rival(&self, member: &Member) -> bool {
+        let mut refusals = self.peers.refusals().filter(|(address, _)| **address == member.peer_address);
+        self.known_leader().is_some() && refusals.any(|(_, detail)| removal::is_reported_in(detail))
+    }
+
+    /// Takes the addresses of other clusters out of a status, because `atomix member` sends its change to any leader
+    /// that it finds there. A client that has asked for the cluster's name recognises other names by itself.
     pub(crate) fn omit_foreign_addresses(&self, id: LinkId, status: &mut Status) {
-        if self.options.cluster_name.is_none() || self.links.link(id).is_some_and(|link| link.naming.has_sent)
-        {
-            return;
-        }
+        let ignores_name = self.options.cluster_name.is_some()
+            && self.links.link(id).is_some_and(|link| !link.naming.has_sent);
         for member in &mut status.members {
-            if former_address::is_moving(self) || self.peers.leads_to_other_cluster(&member.peer_address) {
+            let may_be_foreign =
+                former_address::is_moving(self) || self.peers.leads_to_other_cluster(&member.peer_address);
+            if (ignores_name && may_be_foreign) || self.is_rival(member) {
                 member.client_address = self.referral_to(member).unwrap_or_default();
             }
         }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_engine::{Notice, Options, StopReason};
+use atomix_engine::{Input, Notice, Options, StopReason};
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Refusal, RefusalReason};
@@ -148,4 +148,18 @@ fn u8_renamed_clones_work_and_never_name_an_original_to_a_client() {
         assert_eq!(world.status(0).sessions, 0);
         assert_eq!(world.status(3).sessions, u64::from(cloned.len() > 1), "{}", world.describe());
     }
+}
+
+#[test]
+fn u8_clones_of_removed_members_send_no_client_to_the_cluster_that_refuses_them() {
+    let mut world = World::service(3);
+    let clones = clone(&mut world, &[1, 2], UNNAMED);
+    world.depart(&[1, 2], || Input::Leave);
+    // Removed members may still connect for a while.
+    world.run(7 * SECOND);
+    clones.iter().for_each(|clone| world.start(*clone));
+    world.run(4 * SECOND);
+    let client = world.client_with(|_, options| options.servers = vec![address(3)]);
+    world.run(SECOND);
+    assert_eq!(world.clients[client].core.servers(), [address(3), address(4)]);
 }
