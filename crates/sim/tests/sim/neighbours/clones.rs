@@ -104,14 +104,21 @@ fn pause(world: &mut World) -> Duration {
 }
 
 /// Starts clones of any subset of the instances, and a client for the first one.
+///
+/// The disks are copied at one moment. A later copy could have a snapshot with writes that the other clones' leader
+/// lacks, and would rightly seal itself (R9).
 fn start_clones(world: &mut World, settings: Settings, is_fenced: bool) -> Vec<String> {
     let instances = world.instance_names();
     let originals = Vec::from_iter(instances.iter().map(String::as_str));
     let subset = world.random(1..1 << originals.len());
     let mut clones = Vec::new();
+    let mut boot = Duration::ZERO;
     for (_, original) in originals.iter().enumerate().filter(|(place, _)| subset >> place & 1 == 1) {
         let name = format!("clone-of-{original}");
-        world.add_clone(&name, original, async move |process| clone(process, settings).await);
+        world.add_clone(&name, original, async move |process| {
+            sleep(boot).await;
+            clone(process, settings).await
+        });
         if is_fenced {
             world.partition(&[&name], &originals, FOR_GOOD);
         }
@@ -125,9 +132,9 @@ fn start_clones(world: &mut World, settings: Settings, is_fenced: bool) -> Vec<S
             });
         }
         clones.push(name);
-        let time = pause(world);
-        world.run_for(time);
+        boot += pause(world);
     }
+    world.run_for(boot);
     clones
 }
 
