@@ -71,12 +71,20 @@ async fn contradicted(storage: &OwnStorage, refusal: StorageError) -> (Server, E
     let learner = start_learner(&network, storage).await.expect("it starts");
     within(learner.ready()).await.expect("it joins");
     within(voter.shutdown()).await.expect("it had not failed");
-    let older = copy_of(&disk);
+    let mut older = copy_of(&disk);
     let term = learner.status().term;
-    let voter = start(&network, &disk, alone()).await.expect("it starts");
     let mut statuses = learner.statuses();
-    within(statuses.wait_for(|status| status.term > term && status.is_ready())).await.expect("it runs");
-    within(voter.shutdown()).await.expect("it had not failed");
+    for _ in 0..2 {
+        // The copy will begin the last term at an earlier index. With equal ids, the learner could miss the difference.
+        let mut last = Index::ZERO;
+        let before = disk.clone().recover(&mut |entry| last = entry.id.index).expect("memory").hard_state;
+        older.write(&WriteBatch { hard_state: Some(before), ..WriteBatch::default() }).expect("memory");
+        let voter = start(&network, &disk, alone()).await.expect("it starts");
+        within(statuses.wait_for(|status| status.commit_index.min(status.durable_index) > last))
+            .await
+            .expect("it runs");
+        within(voter.shutdown()).await.expect("it had not failed");
+    }
     let entries = Remains::of(&mut disk).expect("a log").entries;
     let lost = entries.into_iter().find(|entry| entry.id.term > term).expect("a no-op");
 
