@@ -48,8 +48,8 @@ impl Settings {
     }
 }
 
-async fn original(process: Process, settings: Settings) -> Result {
-    let replica = settings.builder(&process).start(process.seeds()).await?;
+async fn original(process: Process, builder: ReplicaBuilder) -> Result {
+    let replica = builder.start(process.seeds()).await?;
     tokio::select! {
         error = replica.failed() => panic!("an original has stopped: {error}"),
         () = observe(&process, &replica) => {}
@@ -146,7 +146,7 @@ fn clones_and_their_clients_never_change_the_original() {
         let is_renamed = ours.zip(theirs).is_some_and(|(ours, theirs)| ours != theirs);
         let settings = Settings { name: ours, election: Duration::from_millis(300 << world.random(0..4)) };
         let count = world.random(3..6) as usize;
-        world.instances(count, async move |process| original(process, settings).await);
+        world.instances(count, async move |process| original(process, settings.builder(&process)).await);
         world.coarse_timers();
         settle(world);
 
@@ -191,7 +191,8 @@ fn a_connected_client_follows_its_cluster_to_a_new_name() {
             if is_rolling { &[Some("old"), None, Some("new")] } else { &[Some("old"), Some("new")] };
         world.instances(4, async move |process| {
             let name = names[process.restarts() as usize];
-            original(process, Settings { name, election: SECOND / 2 }).await
+            let builder = Settings { name, election: SECOND / 2 }.builder(&process);
+            original(process, builder.replace_after(3 * SECOND)).await
         });
         world.coarse_timers();
         settle(world);
