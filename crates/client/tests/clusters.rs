@@ -1,10 +1,14 @@
 //! Configured servers that belong to different clusters.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use crate::support::{Script, Server, options};
-use atomix_client::{Client, ClientError};
-use atomix_protocol::{Address, ClusterId};
+use atomix_client::{Client, ClientError, status, with_relays};
+use atomix_protocol::client::ClientResponse;
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::{Hello, NAMES};
+use atomix_protocol::{Address, ClusterId, GroupId};
 use atomix_transport::{Listener, MemoryNetwork, Transport};
 
 /// Starts one server in each of these clusters, and one that accepts connections but never responds.
@@ -47,5 +51,31 @@ async fn a_client_that_names_its_cluster_is_not_refused() {
         let mut options = options(&["a", "b"]);
         options.cluster = Some(ClusterId(cluster));
         Client::connect(options, Arc::new(network.clone())).await.expect("connected");
+    }
+}
+
+/// A server before 0.1.4 closes the connection when it is asked for its name. A later one must not pass that way.
+#[tokio::test]
+async fn u8_only_a_server_of_an_earlier_release_need_not_tell_its_name() {
+    for feature_level in [NAMES - 1, NAMES] {
+        let network = MemoryNetwork::new();
+        let mut listener = network.listen("old").await.expect("the address is free");
+        tokio::spawn(async move {
+            while let Ok(mut connection) = listener.accept().await {
+                let mut frames = Vec::new();
+                while connection.receiver.receive(&mut frames).await == Ok(true) {
+                    let answer = match Frame::decode(&frames.remove(0)) {
+                        Ok(Frame::Hello(hello)) => Frame::Hello(Hello { feature_level, ..hello }),
+                        Ok(_) => Frame::Response(ClientResponse::Status(Box::default())),
+                        Err(_) => break,
+                    };
+                    _ = connection.sender.send(&mut vec![answer.encode(GroupId::DEFAULT)]).await;
+                }
+            }
+        });
+        let servers = ["old".into()];
+        let transport = with_relays(Arc::new(network), &servers);
+        let answer = status(transport, &servers[0], Duration::from_secs(20)).await;
+        assert_eq!(answer.is_ok(), feature_level < NAMES, "{answer:?}");
     }
 }
