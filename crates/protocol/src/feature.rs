@@ -21,6 +21,7 @@ const V0_1_1: Release = Release { version: "0.1.1", handshake_level: handshake::
 const V0_1_2: Release = Release { version: "0.1.2", handshake_level: handshake::OPERATORS };
 const V0_1_3: Release = Release { version: "0.1.3", handshake_level: handshake::UPGRADES };
 const V0_1_4: Release = Release { version: "0.1.4", handshake_level: handshake::ABSENT_CALLERS };
+const V0_1_5: Release = Release { version: "0.1.5", handshake_level: handshake::LAST_ATTEMPTS };
 
 /// Which programs offer a feature. The others can apply it, but have no use for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,6 +128,12 @@ features! {
     Evidence: "(0.1.4 evidence)", V0_1_4, Registry;
     /// A transaction of etcd's API may have more than 128 steps in a branch.
     EtcdSteps: "(0.1.4 etcd steps)", V0_1_4, Registry;
+    /// The last attempt of a task that has failed only at one worker waits for another worker.
+    LastAttempts: "(0.1.5 last attempts)", V0_1_5, Registry;
+    /// An instance that keeps failing holds at most one share of the shards, under all its names together.
+    OneShare: "(0.1.5 one share)", V0_1_5, Registry;
+    /// Tokens above 2^53 are odd, so a token that a JSON parser has rounded never equals another token.
+    OddTokens: "(0.1.5 odd tokens)", V0_1_5, Registry;
 }
 
 /// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.

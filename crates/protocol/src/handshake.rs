@@ -14,7 +14,11 @@ pub const MAGIC: u32 = 0x4154_4d58;
 pub const VERSIONS: (u16, u16) = (1, 1);
 
 /// Set of frames that this code understands. Each level includes the lower ones.
-pub const FEATURE_LEVEL: u32 = ABSENT_CALLERS;
+pub const FEATURE_LEVEL: u32 = LAST_ATTEMPTS;
+
+/// The first feature level at which a task queue keeps a task's last attempt for another worker.
+#[doc(hidden)]
+pub const LAST_ATTEMPTS: u32 = 8;
 
 /// The first feature level at which a server can pass over the absent callers of a gateway.
 pub const ABSENT_CALLERS: u32 = 7;
