@@ -156,17 +156,22 @@ fn draw_shards(dice: &mut Dice, cause: Cause, instances: u32) -> shards::Load {
 }
 
 /// Random numbers by SplitMix64. Those of a world can't serve, because two runs and their report need the same.
-struct Dice(u64);
+pub(super) struct Dice(pub(super) u64);
 
 impl Dice {
-    fn below(&mut self, end: u32) -> u32 {
+    pub(super) fn below(&mut self, end: u32) -> u32 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed >> 32) as u32 % end
     }
 
-    fn pick<T: Copy, const N: usize>(&mut self, choices: [T; N]) -> T {
+    /// Returns 1 to 1,024 times `min`. Each doubling is equally likely.
+    pub(super) fn time(&mut self, min: Duration) -> Duration {
+        min * (1 << self.below(10)) * (100 + self.below(101)) / 100
+    }
+
+    pub(super) fn pick<T: Copy, const N: usize>(&mut self, choices: [T; N]) -> T {
         choices[self.below(N as u32) as usize]
     }
 }
