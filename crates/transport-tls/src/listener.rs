@@ -9,12 +9,12 @@
 use std::collections::HashMap;
 use std::future::poll_fn;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::task::Poll;
 use std::time::{Duration, SystemTime};
 
 use async_trait::async_trait;
-use atomix_transport::{Connection, Listener, TransportError};
+use atomix_transport::{AcceptBacklog, Connection, Listener, TransportError};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::task::coop::consume_budget;
@@ -22,16 +22,20 @@ use tokio::task::{Id, JoinHandle, JoinSet};
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, sleep_until, timeout};
 
 use crate::certificate::host;
+use crate::dials::DIALS;
 use crate::failure::{Cause, FailureLog};
 use crate::handshake::{
     FIRST_FRAME_STALL, HANDSHAKE_TIMEOUT, Handshake, LATER_FRAME_STALL, Waiting, at_once,
 };
-use crate::transport::TlsTransport;
+use crate::transport::{BUSY_PAUSES, TlsTransport};
 use crate::workers::Workers;
 
 /// Maximum number of handshakes at once: a quarter of the usual limit of open files. Further connections wait in the inner
 /// listener.
 pub(crate) const HANDSHAKES: usize = 256;
+/// Number of unfinished handshakes that count as a backlog even while all of them wait for their dialers. A
+/// process dials only twice as many at once, so thousands of its sessions may wait behind them.
+pub(crate) const CROWD: usize = DIALS / 2;
 /// Maximum number of finished handshakes that wait for `accept`. Further ones keep their places.
 pub(crate) const FINISHED: usize = 16;
 /// Time for which connections may wait in the inner listener without a break, before all of them are refused.
@@ -56,6 +60,7 @@ pub(crate) struct TlsListener {
     name: Option<String>,
     chain_end: watch::Receiver<SystemTime>,
     accepted: mpsc::Receiver<Accepted>,
+    backlog: Arc<OnceLock<AcceptBacklog>>,
     /// Owns the inner listener. `task` only polls it: an aborted task ends later, but a drop must free the
     /// address at once.
     serving: Arc<Mutex<Option<Serving>>>,
@@ -68,9 +73,12 @@ impl TlsListener {
         let name = transport.store.current().holder().map(|holder| holder.peer.clone());
         let chain_end = transport.store.chain_end.subscribe();
         let (ready, accepted) = mpsc::channel(FINISHED);
+        // Not the workers of `transport`: a server's own dials must not wait behind its clients.
+        let workers = Workers::default();
+        let backlog = workers.backlog.clone();
         let serving: Serving = Box::pin(async move {
             tokio::select! {
-                error = serve(inner, &transport, &ready) => drop(ready.send(Err(error)).await),
+                error = serve(inner, &transport, workers, &ready) => drop(ready.send(Err(error)).await),
                 () = refresh(&transport) => {}
             }
         });
@@ -79,7 +87,7 @@ impl TlsListener {
         let task = tokio::spawn(poll_fn(move |cx| {
             shared.lock().as_mut().map_or(Poll::Ready(()), |serving| serving.as_mut().poll(cx))
         }));
-        TlsListener { address, name, chain_end, accepted, serving, task }
+        TlsListener { address, name, chain_end, accepted, backlog, serving, task }
     }
 }
 
@@ -93,6 +101,7 @@ impl Drop for TlsListener {
 #[async_trait]
 impl Listener for TlsListener {
     async fn accept(&mut self) -> Accepted {
+        self.backlog.get_or_init(AcceptBacklog::current);
         self.accepted
             .recv()
             .await
@@ -170,10 +179,9 @@ struct Pending {
 async fn serve(
     inner: Box<dyn Listener>,
     transport: &TlsTransport,
+    workers: Workers,
     ready: &mpsc::Sender<Accepted>,
 ) -> TransportError {
-    // Not the workers of `transport`: a server's own dials must not wait behind its clients.
-    let workers = Workers::default();
     let mut tasks = JoinSet::new();
     let mut refusals = JoinSet::new();
     let mut pending: HashMap<Id, Pending> = HashMap::new();
@@ -183,6 +191,7 @@ async fn serve(
     let mut backlog = Backlog { inner, since: None };
     loop {
         let has_room = tasks.len() < HANDSHAKES;
+        let _crowd = workers.backlog.get().filter(|_| pending.len() >= CROWD).map(AcceptBacklog::enter);
         tokio::select! {
             Some(ended) = tasks.join_next_with_id() => {
                 pending.remove(&ended.map_or_else(|error| error.id(), |(id, ())| id));
@@ -203,6 +212,9 @@ async fn serve(
                 };
                 if !has_room {
                     transport.failures.record(&handshake.inner.remote, &Cause::BUSY.with(""));
+                    if let Some(backlog) = workers.backlog.get() {
+                        backlog.refuse(BUSY_PAUSES[1]);
+                    }
                     refusals.spawn(handshake.turn_away());
                     continue;
                 }

@@ -158,7 +158,7 @@ pub(crate) enum DialError {
 
 /// Mean pauses before the retries at a listener that has no room. They are few, because another server may
 /// have room.
-const BUSY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(1)];
+pub(crate) const BUSY_PAUSES: [Duration; 2] = [Duration::from_millis(500), Duration::from_secs(1)];
 
 /// Changes a pause by up to half. A listener refuses many dials at once, and they must not return together.
 fn with_jitter(pause: Duration) -> Duration {

@@ -1,8 +1,9 @@
 //! Runs signature work and file access outside the runtime's threads, which must stay free for heartbeats.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
+use atomix_transport::AcceptBacklog;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
@@ -14,7 +15,11 @@ const THREADS: usize = 2;
 /// A queue of jobs, and the threads that empty it. With a semaphore, each job would wait for a turn of the
 /// busy runtime.
 #[derive(Clone, Default)]
-pub(crate) struct Workers(Arc<Mutex<Queue>>);
+pub(crate) struct Workers {
+    queue: Arc<Mutex<Queue>>,
+    /// The backlog of the server for whose listener these threads work. The first `accept` sets it.
+    pub(crate) backlog: Arc<OnceLock<AcceptBacklog>>,
+}
 
 #[derive(Default)]
 struct Queue {
@@ -29,6 +34,7 @@ impl Workers {
         &self,
         work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
+        let _entry = self.backlog.get().map(AcceptBacklog::enter);
         let (done, result) = oneshot::channel();
         self.push(Box::new(move || {
             if !done.is_closed() {
@@ -39,10 +45,10 @@ impl Workers {
     }
 
     fn push(&self, job: Box<dyn FnOnce() + Send>) {
-        let mut queue = self.0.lock();
+        let mut queue = self.queue.lock();
         queue.jobs.push_back(job);
         if Arc::strong_count(&queue.threads) <= THREADS {
-            let shared = self.0.clone();
+            let shared = self.queue.clone();
             let thread = queue.threads.clone();
             drop(queue);
             spawn_blocking(move || {

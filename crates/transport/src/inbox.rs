@@ -9,7 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 
-use crate::{Connection, TransportError};
+use crate::{BacklogEntry, Connection, TransportError};
 
 /// Reports of one link that may wait for the event loop. When there are more, its tasks pause.
 const CAPACITY: usize = 2;
@@ -31,7 +31,7 @@ pub(crate) enum Notice {
     /// Another thread has attempted the writes of these links.
     Attempted(Vec<u64>),
     /// A connection came in. The permit limits the number of these notices.
-    Accepted(Connection, OwnedSemaphorePermit),
+    Accepted(Connection, OwnedSemaphorePermit, BacklogEntry),
 }
 
 /// What waits for the event loop, either from preferred links or from the others.

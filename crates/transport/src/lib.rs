@@ -9,12 +9,15 @@
 //! |---|---|
 //! | [`Transport`], [`Listener`] | connect, and accept connections |
 //! | [`Connection`], [`FrameSender`], [`FrameReceiver`] | one connection and its two halves |
+//! | [`report_busy`], [`AcceptBacklog`] | tell client and server that handshakes must wait |
 //! | [`MemoryNetwork`] | a network within one process |
 //! | [`Links`] | many connections by number, with one flush per connection and batch |
 
 #![forbid(unsafe_code)]
 
+mod accepting;
 mod allowance;
+mod backlog;
 mod busy;
 mod delegated;
 mod error;
@@ -26,6 +29,7 @@ mod transport;
 mod waiting;
 
 pub use allowance::Allowance;
+pub use backlog::{AcceptBacklog, BacklogEntry};
 pub use busy::report_busy;
 pub use delegated::DelegatedWrites;
 pub use error::TransportError;

@@ -14,19 +14,16 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, watch};
+use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
+use crate::accepting::accept_all;
 use crate::allowance::Allowances;
 use crate::inbox::{Inbox, Notice, Queue, Report};
 use crate::link::{Link, Outgoing, Task, finish, read};
 use crate::waiting::Waiting;
-use crate::{Connection, DelegatedWrites, Listener, Transport, TransportError, busy};
+use crate::{AcceptBacklog, Connection, DelegatedWrites, Listener, Transport, TransportError, busy};
 
-/// Accepted connections that may wait for the event loop. When there are more, the listener pauses.
-const ACCEPTED: usize = 128;
-/// With a low limit of links, fewer may wait: each has a file descriptor, also one that will be dropped.
-const LINKS_PER_ACCEPTED: usize = 32;
 /// Links that a flush writes itself before it delegates, and most links of one [`DelegatedWrites`]. Their
 /// writes take far longer than the wake-up of a thread.
 const LINKS_PER_THREAD: usize = 64;
@@ -113,6 +110,7 @@ pub struct Links {
     /// The runtime of the accepted connections, if it is not that of the event loop.
     serving: Option<Handle>,
     listening: Option<Task>,
+    backlog: AcceptBacklog,
     certificate_expiry: Option<watch::Receiver<SystemTime>>,
     waiting: Waiting,
     allowances: Allowances,
@@ -142,6 +140,7 @@ impl Links {
             delegate: None,
             serving: None,
             listening: None,
+            backlog: AcceptBacklog::default(),
             certificate_expiry: None,
             waiting: Waiting::default(),
             allowances: Allowances::default(),
@@ -196,18 +195,17 @@ impl Links {
     }
 
     /// Accepts connections from `listener` from now on.
-    pub fn serve(&mut self, mut listener: Box<dyn Listener>) {
+    pub fn serve(&mut self, listener: Box<dyn Listener>) {
         self.certificate_expiry = listener.certificate_expiry();
-        let notifier = self.ordinary.notifier.clone();
-        let room = Arc::new(Semaphore::new((self.limits.links / LINKS_PER_ACCEPTED).clamp(1, ACCEPTED)));
-        self.listening = Some(Task::spawn_on(self.serving.as_ref(), async move {
-            while let Ok(connection) = listener.accept().await {
-                let Ok(permit) = room.clone().acquire_owned().await else { return };
-                if notifier.send(Notice::Accepted(connection, permit)).is_err() {
-                    return;
-                }
-            }
-        }));
+        let accepting = accept_all(listener, self.ordinary.notifier.clone(), self.limits.links);
+        self.listening = Some(Task::spawn_on(self.serving.as_ref(), self.backlog.scope(accepting)));
+    }
+
+    /// Returns the backlog of the listener and of the accepted connections.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn backlog(&self) -> &AcceptBacklog {
+        &self.backlog
     }
 
     /// Connects to `address`. The result is [`LinkEvent::Dialed`] or [`LinkEvent::Closed`]. The number must
@@ -369,7 +367,7 @@ impl Links {
                 }
                 // Frames may have waited for these writes.
                 Notice::Attempted(links) => self.flush_elsewhere(&links),
-                Notice::Accepted(connection, _permit) if self.links.len() < self.limits.links => {
+                Notice::Accepted(connection, _permit, _entry) if self.links.len() < self.limits.links => {
                     return Some(LinkEvent::Accepted(connection));
                 }
                 Notice::Accepted(..) => self.counters.dropped += 1,

@@ -79,6 +79,8 @@ pub trait Transport: Send + Sync + 'static {
 pub trait Listener: Send {
     /// Waits for the next connection. Cancel-safe. Failures of single connections are not reported.
     ///
+    /// A listener with expensive handshakes adds their time to the [`AcceptBacklog`](crate::AcceptBacklog).
+    ///
     /// # Errors
     /// If no more connections can arrive.
     async fn accept(&mut self) -> Result<Connection, TransportError>;

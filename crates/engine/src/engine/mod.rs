@@ -120,6 +120,14 @@ impl Engine {
         self.node.links.next_id()
     }
 
+    /// Notes that connections or frames of clients have waited for this server during a further `time`. A new
+    /// leader then gives their sessions longer to return (S7).
+    pub fn note_backlog(&mut self, time: core::time::Duration) {
+        if let Some(leader) = &mut self.leader {
+            leader.on_backlog(time);
+        }
+    }
+
     /// Handles one input. Outputs are collected until [`Engine::drain`].
     ///
     /// `now` must be read after the input arrived. The silence of a session is measured from it, and must not

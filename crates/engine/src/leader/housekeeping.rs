@@ -32,6 +32,10 @@ impl Leader {
         }
     }
 
+    pub(crate) fn on_backlog(&mut self, time: Duration) {
+        self.liveness.backlogged(time);
+    }
+
     /// Confirms the contacts of sessions after a quorum has answered a heartbeat round.
     pub(crate) fn on_round_confirmed(&mut self, node: &mut Node, term: Term, round: Round) {
         if !node.is_established() || term != self.term {

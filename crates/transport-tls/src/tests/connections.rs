@@ -6,15 +6,18 @@ use std::task::{Context, Poll, Waker};
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Hello, RefusalReason};
 use atomix_protocol::{BootNonce, GroupId};
+use atomix_transport::{LinkLimits, Links};
 use atomix_transport_tcp::TcpTransport;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, advance, timeout};
 
 use super::*;
 use crate::dials::DIALS;
 use crate::handshake::{HANDSHAKE_TIMEOUT, Handshake};
-use crate::listener::{FINISHED, HANDSHAKES, HANDSHAKES_PER_HOST};
+use crate::listener::{CROWD, FINISHED, HANDSHAKES, HANDSHAKES_PER_HOST};
 use crate::records::{FRAME_BYTES, outgoing};
+use crate::transport::BUSY_PAUSES;
+use crate::workers::Workers;
 
 #[tokio::test]
 async fn conforms_over_tcp() {
@@ -178,8 +181,9 @@ async fn all_transports_of_a_runtime_dial_one_address_in_turns() {
 async fn an_overloaded_listener_refuses_its_stale_backlog_and_the_retry_succeeds() {
     let world = World::new();
     let client = world.with(world.trust());
-    let mut listener = world.server().listen(ADDRESS).await.unwrap();
-    for _ in 0..FINISHED + HANDSHAKES {
+    let mut links = serving(&world).await;
+    // The accepting task and the event loop's queue hold one connection each.
+    for _ in 0..2 + FINISHED + HANDSHAKES {
         client.connect(ADDRESS).await.unwrap();
     }
     let dial = tokio::spawn(async move { client.connect(ADDRESS).await });
@@ -187,10 +191,18 @@ async fn an_overloaded_listener_refuses_its_stale_backlog_and_the_retry_succeeds
     let mut behind = world.network.connect(ADDRESS).await.unwrap();
     let refusal = timeout(HANDSHAKE_TIMEOUT, receive(&mut behind)).await.unwrap();
     assert_eq!(refusal.unwrap(), [&b"\xffbusy"[..]]);
-    tokio::spawn(async move { while listener.accept().await.is_ok() {} });
+    let backlog = links.backlog().clone();
+    let _earlier = backlog.take();
+    tokio::spawn(async move {
+        loop {
+            links.next().await;
+        }
+    });
     settle().await;
     assert!(!dial.is_finished(), "the dial pauses before its retry");
     dial.await.unwrap().unwrap();
+    tokio::time::sleep(HANDSHAKE_TIMEOUT).await;
+    assert_eq!(backlog.take(), BUSY_PAUSES[1], "the pause counts, although the listener is idle");
 }
 
 #[tokio::test(start_paused = true)]
@@ -205,4 +217,41 @@ async fn an_abandoned_dial_gets_no_flight_of_the_server() {
     let mut frames = Vec::new();
     receiver.receive(&mut frames).await.unwrap();
     assert_eq!(frames, [&b"\xffclosed"[..]]);
+}
+
+async fn serving(world: &World) -> Links {
+    let mut links = Links::new(world.network.clone(), LinkLimits { links: 1, ..LinkLimits::default() });
+    links.serve(world.server().listen(ADDRESS).await.unwrap());
+    settle().await;
+    links
+}
+
+// Rule: S7
+#[tokio::test(start_paused = true)]
+async fn slow_dialers_count_as_a_backlog_only_in_a_crowd() {
+    let wait = HANDSHAKE_TIMEOUT / 2;
+    for (dialers, expected) in [(CROWD - 1, Duration::ZERO), (CROWD, wait)] {
+        let world = World::new();
+        let links = serving(&world).await;
+        let mut silent = Vec::new();
+        for _ in 0..dialers {
+            silent.push(world.network.connect(ADDRESS).await.unwrap());
+        }
+        tokio::time::sleep(wait).await;
+        assert_eq!(links.backlog().take(), expected);
+    }
+}
+
+// Rule: S7
+#[tokio::test(start_paused = true)]
+async fn the_work_of_a_single_handshake_counts_as_a_backlog() {
+    let workers = Workers::default();
+    let backlog = workers.backlog.get_or_init(Default::default);
+    let (finish, finished) = std::sync::mpsc::channel();
+    let (worked, ()) = tokio::join!(biased; workers.run(move || Ok(finished.recv())), async {
+        advance(HANDSHAKE_TIMEOUT).await;
+        finish.send(()).unwrap();
+    });
+    assert!(worked.is_ok());
+    assert_eq!(backlog.take(), HANDSHAKE_TIMEOUT);
 }

@@ -8,9 +8,10 @@ use atomix_protocol::{Index, LocalTime, Round, SessionId};
 /// Maximum number of contacts of one session that wait for different rounds. Further ones are merged into the latest,
 /// which delays their confirmation.
 const CONTACTS_WAITING: usize = 8;
-/// Time for each returned session, by which a new leader may postpone the timeouts of the silent ones. So a
-/// few stragglers keep a dead client's lock only a little longer.
-const RETURN_CREDIT: Duration = Duration::from_millis(500);
+/// Time by which a new leader postpones the timeouts, as a multiple of the time of its backlog. The backlog of a
+/// crowd has gaps, in which the clients do their half of the work, or pass another server. So the timeouts stand
+/// still while the leader has a backlog for half of the time.
+const BACKLOG_WEIGHT: u32 = 2;
 
 /// Decides when the leader proposes to expire a session, and which keep-alives are confirmed. Only a
 /// committed entry ends a session.
@@ -23,8 +24,8 @@ const RETURN_CREDIT: Duration = Duration::from_millis(500);
 /// and takes a step with every heartbeat.
 ///
 /// After an election, all clients connect at once, and thousands of TLS handshakes can take longer than a
-/// session timeout. So the timeouts begin again with each session that returns, but one return
-/// postpones them by at most 500 ms.
+/// session timeout. So a leader that [has a backlog](Liveness::backlogged) postpones the timeouts while sessions
+/// return. Returns alone postpone nothing.
 #[derive(Debug)]
 pub struct Liveness {
     heartbeat: Duration,
@@ -40,6 +41,8 @@ pub struct Liveness {
     has_returns: bool,
     /// The time to which such returns have postponed the start of all timeouts, on the clock without stalls.
     extended_at: LocalTime,
+    /// Time for which the leader has had a backlog since the last return.
+    backlog: Duration,
 }
 
 /// The leader's clock without the time in which its process stalled.
@@ -142,6 +145,7 @@ impl Liveness {
             unconfirmed: BTreeSet::new(),
             has_returns: false,
             extended_at: LocalTime::ZERO,
+            backlog: Duration::ZERO,
         }
     }
 
@@ -226,8 +230,17 @@ impl Liveness {
         });
         if has_returned {
             self.has_returns = true;
-            self.extended_at = now.min(self.extended_at + RETURN_CREDIT);
+            let postponement = std::mem::take(&mut self.backlog).saturating_mul(BACKLOG_WEIGHT);
+            self.extended_at = self.extended_at + postponement.min(now.since(self.extended_at));
         }
+    }
+
+    /// Notes that connections or frames of clients have waited for this leader during a further `time`.
+    ///
+    /// The next session that returns moves the start of all timeouts forward by twice that time, but not beyond
+    /// the present. Each session returns only once, so even a lasting overload can't keep a dead session alive.
+    pub fn backlogged(&mut self, time: Duration) {
+        self.backlog = self.backlog.saturating_add(time);
     }
 
     /// Notes which urgent events a session has not acknowledged: those from `first` on, if any. `applied` is

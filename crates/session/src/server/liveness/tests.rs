@@ -47,10 +47,12 @@ fn s7_an_election_gives_everybody_a_full_timeout() {
     assert_eq!(run(&mut liveness, 2_000, 9_000), []);
 }
 
-/// Lets 50 sessions return with each heartbeat, and keeps them in contact. Returns the due sessions of 5 s.
+/// Lets 50 sessions return to an overloaded leader with each heartbeat, and keeps them in contact. Returns the due
+/// sessions of 5 s.
 fn admit(liveness: &mut Liveness, crowd: &[SessionId]) -> Vec<(u64, SessionId)> {
     let mut due = Vec::new();
     for (step, millis) in (50..=5_000).step_by(50).enumerate() {
+        liveness.backlogged(HEARTBEAT);
         for session in crowd.iter().take(50 * (step + 1)) {
             liveness.contact(at(millis), *session, None, Round(1));
         }
@@ -70,10 +72,22 @@ fn s7_no_session_is_due_while_a_crowd_returns_to_a_new_leader() {
 }
 
 #[test]
-fn s7_a_straggler_postpones_an_expiry_once_and_by_half_a_second_at_most() {
-    let mut liveness = elected(&[ONE, TWO]);
-    run(&mut liveness, 0, 900);
-    assert_eq!(talk(&mut liveness, 900, 3_000).0, [(1_500, TWO)]);
+fn s7_returns_postpone_an_expiry_by_twice_the_backlog_at_every_speed() {
+    // Session 1 is dead, and its timeout has 100 steps. One of 300 idle sessions returns with each step.
+    for step in [2, 20, 200, 2_000, 20_000].map(Duration::from_millis) {
+        for (backlog_percent, expected) in [(0, 100), (1, 103), (25, 200), (50, 400), (100, 400)] {
+            let mut liveness = Liveness::new(step);
+            let idle = (2..=301).map(|session| (SessionId(session), 1_000 * step));
+            liveness.elected(at(0), &mut idle.chain([(ONE, 100 * step)]));
+            let due_at = (1..1_000).find(|&steps| {
+                let now = at(0) + steps * step;
+                liveness.backlogged(step * backlog_percent / 100);
+                liveness.contact(now, SessionId(1 + u64::from(steps)), None, Round(1));
+                liveness.due(now) == [ONE]
+            });
+            assert_eq!(due_at, Some(expected), "{backlog_percent} % of {step:?}");
+        }
+    }
 }
 
 #[test]

@@ -11,7 +11,7 @@ use atomix_sim::{Fault, Process, Result, World, now};
 use tokio::task::spawn_local;
 use tokio::time::sleep;
 
-use super::{FOREVER, Plan, SESSION_TIMEOUT, handshakes};
+use super::{FOREVER, Plan, SESSION_TIMEOUT, handshakes, spread};
 
 /// The machine of all live holders. With a machine for each, their ticks would take most of the test's time.
 pub(super) const CROWD: &str = "crowd";
@@ -22,6 +22,7 @@ pub(super) type Connections = Rc<Vec<Cell<Option<Duration>>>>;
 /// A holder that the test kills.
 pub(super) struct Victim {
     pub(super) machine: &'static str,
+    pub(super) timeout: Duration,
     guard: RefCell<Weak<LockGuard>>,
     /// End of the validity that the guard had when its holder died.
     valid_until: Cell<Duration>,
@@ -30,16 +31,17 @@ pub(super) struct Victim {
 }
 
 impl Victim {
-    pub(super) fn start(world: &mut World, machine: &'static str) -> Rc<Victim> {
+    pub(super) fn start(world: &mut World, machine: &'static str, timeout: Duration) -> Rc<Victim> {
         let victim = Rc::new(Victim {
             machine,
+            timeout,
             guard: RefCell::default(),
             valid_until: Cell::new(Duration::MAX),
             freed_at: Cell::new(None),
         });
         let shared = victim.clone();
         world.processes([machine], async move |process| {
-            let atomix = connect(process, process.transport()).await?;
+            let atomix = connect(process, process.transport(), timeout).await?;
             let guard = Rc::new(lock(&atomix, machine).await?);
             *shared.guard.borrow_mut() = Rc::downgrade(&guard);
             pending().await
@@ -61,7 +63,7 @@ impl Victim {
 
     /// Waits for the victim's lock. This client needs no handshakes, so it learns of the grant at once.
     async fn inherit(&self, process: Process) -> Result {
-        let atomix = connect(process, process.transport()).await?;
+        let atomix = connect(process, process.transport(), SESSION_TIMEOUT).await?;
         let _guard = lock(&atomix, self.machine).await?;
         assert!(
             now() >= self.valid_until.get(),
@@ -86,8 +88,9 @@ pub(super) fn start_crowd(world: &mut World, plan: Plan, victims: [Rc<Victim>; 2
         for number in 0..shared.len() {
             let transport = transports[number % transports.len()].clone();
             let connections = shared.clone();
+            let timeout = spread(plan.timeouts, process.random(0..1_001));
             spawn_local(async move {
-                hold(process, transport, number, &connections[number]).await.expect("a holder runs");
+                hold(process, transport, timeout, number, &connections[number]).await.expect("a holder runs");
             });
         }
         pending().await
@@ -98,12 +101,13 @@ pub(super) fn start_crowd(world: &mut World, plan: Plan, victims: [Rc<Victim>; 2
 async fn hold(
     process: Process,
     transport: Arc<dyn Transport>,
+    timeout: Duration,
     number: usize,
     connected_since: &Cell<Option<Duration>>,
 ) -> Result {
     // Spreads the keep-alives over their interval, and so the moments at which clients notice a silent leader.
     sleep(SESSION_TIMEOUT / 3 * process.random(0..1_000) as u32 / 1_000).await;
-    let atomix = connect(process, transport).await?;
+    let atomix = connect(process, transport, timeout).await?;
     let _guard = lock(&atomix, &format!("live-{number}")).await?;
     let mut states = atomix.states();
     loop {
@@ -116,8 +120,8 @@ async fn hold(
     }
 }
 
-async fn connect(process: Process, transport: Arc<dyn Transport>) -> Result<Atomix> {
-    let builder = process.client().transport(transport).session_timeout(SESSION_TIMEOUT);
+async fn connect(process: Process, transport: Arc<dyn Transport>, timeout: Duration) -> Result<Atomix> {
+    let builder = process.client().transport(transport).session_timeout(timeout);
     Ok(builder.connect(process.servers()).await?)
 }
 

@@ -10,14 +10,14 @@
 use std::collections::BTreeMap;
 use std::future::ready;
 use std::pin::pin;
-use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU32};
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use atomix_sim::{Process, mark};
-use atomix_transport::{Connection, Listener, Transport, TransportError, report_busy};
+use atomix_transport::{AcceptBacklog, Connection, Listener, Transport, TransportError, report_busy};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{Semaphore, SemaphorePermit};
@@ -44,6 +44,12 @@ pub(super) static IS_SLOW: AtomicBool = AtomicBool::new(false);
 pub(super) static HANDSHAKES: AtomicU32 = AtomicU32::new(0);
 /// Number of dials that clients have given up before they had a result.
 pub(super) static ABANDONED: AtomicU32 = AtomicU32::new(0);
+/// For each server, the sum of its handshakes' times and of the pauses that it has imposed on dialers.
+pub(super) static BUSY_TIMES: Mutex<BTreeMap<String, Duration>> = Mutex::new(BTreeMap::new());
+
+fn add_busy_time(server: Process, time: Duration) {
+    *BUSY_TIMES.lock().entry(server.name().into()).or_default() += time;
+}
 
 /// The speed of a server. One slow handshake stands for many real ones, so the queues have fewer places.
 #[derive(Clone, Copy, Debug)]
@@ -63,7 +69,8 @@ impl Capacity {
 }
 
 /// Runs the handshakes of a server, one at a time.
-pub(super) async fn serve(process: Process, capacity: Capacity) -> Result<(), TransportError> {
+pub(super) async fn serve(transport: &SlowTransport) -> Result<(), TransportError> {
+    let SlowTransport { process, capacity, .. } = *transport;
     let listener = process.transport().listen(&format!("{}:{PORT}", process.name())).await?;
     let mut backlog = Backlog { listener, since: None };
     let processor = Arc::new(Semaphore::new(1));
@@ -74,16 +81,23 @@ pub(super) async fn serve(process: Process, capacity: Capacity) -> Result<(), Tr
             Some(_) = admitted.join_next() => continue,
             accepted = backlog.next(has_room) => accepted?,
         };
+        let reported = transport.backlog.get().expect("the server accepts connections");
         if !has_room {
             mark("a listener refuses a dial");
+            reported.refuse(BUSY_PAUSES[1]);
+            add_busy_time(process, BUSY_PAUSES[1]);
             answer(connection, BUSY).await;
             continue;
         }
         HANDSHAKES.fetch_add(1, Relaxed);
         let processor = processor.clone();
+        let entry = reported.enter();
         admitted.spawn(async move {
             let _turn = processor.acquire().await;
+            let begun = Instant::now();
             process.blocking_job(with_jitter(process, capacity.service_time, 20)).await;
+            add_busy_time(process, begun.elapsed());
+            drop(entry);
             answer(connection, ACCEPTED).await;
         });
     }
@@ -125,14 +139,15 @@ impl Backlog {
 }
 
 /// Returns a transport with its own queues of dials, as each real process has.
-pub(super) fn transport(process: Process, capacity: Capacity) -> Arc<dyn Transport> {
-    Arc::new(SlowTransport { process, capacity, queues: Mutex::default() })
+pub(super) fn transport(process: Process, capacity: Capacity) -> Arc<SlowTransport> {
+    Arc::new(SlowTransport { process, capacity, queues: Mutex::default(), backlog: Arc::default() })
 }
 
-struct SlowTransport {
+pub(super) struct SlowTransport {
     process: Process,
     capacity: Capacity,
     queues: Mutex<BTreeMap<String, Arc<Queue>>>,
+    backlog: Arc<OnceLock<AcceptBacklog>>,
 }
 
 impl SlowTransport {
@@ -195,7 +210,26 @@ impl Transport for SlowTransport {
     }
 
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
-        self.process.transport().listen(address).await
+        let inner = self.process.transport().listen(address).await?;
+        Ok(Box::new(ServerPort { inner, backlog: self.backlog.clone() }))
+    }
+}
+
+/// Passes the server's backlog to [`serve`].
+struct ServerPort {
+    inner: Box<dyn Listener>,
+    backlog: Arc<OnceLock<AcceptBacklog>>,
+}
+
+#[async_trait]
+impl Listener for ServerPort {
+    async fn accept(&mut self) -> Result<Connection, TransportError> {
+        self.backlog.get_or_init(AcceptBacklog::current);
+        self.inner.accept().await
+    }
+
+    fn address(&self) -> String {
+        self.inner.address()
     }
 }
 

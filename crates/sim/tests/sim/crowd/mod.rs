@@ -1,8 +1,9 @@
-//! A crowd of lock holders returns after a failover, through handshakes that together take up to three session
-//! timeouts.
+//! Only an overloaded leader postpones expiries. In one test, a crowd of lock holders returns after a failover,
+//! through handshakes that together take up to three session timeouts. In the other, idle holders with very
+//! different timeouts return one by one.
 //!
 //! Clients, servers and their drivers are real, and so is the way of a busy report from the transport to the
-//! session. TLS is not: [`handshakes`] models its queues. The test checks that
+//! session. TLS is not: [`handshakes`] models its queues. The tests check that
 //!
 //! - no session of a live client ends, although its guard may lapse while it waits;
 //! - the lock of a dead client is freed after its guard's validity, and by [`Scenario::expiry_deadline`];
@@ -21,15 +22,14 @@ use std::time::Duration;
 use atomix_sim::{Fault, Simulation, World, mark, now};
 
 use self::clients::{Connections, Victim};
-use self::handshakes::{ABANDONED, Capacity, HANDSHAKES, IS_SLOW, LATER_CHECK};
+use self::handshakes::{ABANDONED, BUSY_TIMES, Capacity, HANDSHAKES, IS_SLOW, LATER_CHECK};
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum time by which one returned session postpones expiries.
-const RETURN_CREDIT: Duration = Duration::from_millis(500);
+const MS: Duration = Duration::from_millis(1);
 /// Time to commit an expiry and to tell the next holder. It also covers the simulator's late timers, which the
 /// leader takes for stalls and does not count as silence.
 const SLACK: Duration = Duration::from_secs(1);
-/// Maximum mean time of a handshake. Sessions are safe only while they return faster than their credit runs out.
+/// Maximum mean time of a handshake. A client gives up a dial that takes longer.
 const MAX_SERVICE_TIME: Duration = Duration::from_millis(250);
 /// Maximum mean number of handshakes for one client and one failover, at all servers together.
 const HANDSHAKES_PER_CLIENT: u32 = 8;
@@ -41,11 +41,16 @@ const FOREVER: Duration = Duration::from_secs(3_600);
 
 const OUTLASTS_TIMEOUT: &str = "the return outlasts the session timeout";
 const OUTLASTS_TWO_TIMEOUTS: &str = "the return outlasts two session timeouts";
+const RETURNS_GO_ON: &str = "the locks are free while idle clients still return";
 
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     servers: u64,
     clients: u32,
+    /// Range of their session timeouts.
+    timeouts: (Duration, Duration),
+    /// Session timeouts of the two holders that die.
+    victim_timeouts: [Duration; 2],
     /// Number of transports that the clients share. Each stands for a process.
     transports: u32,
     capacity: Capacity,
@@ -57,17 +62,19 @@ struct Plan {
 impl Plan {
     fn draw(world: &mut World, clients: u32) -> Plan {
         let slowest = (SESSION_TIMEOUT * 5 / 2 / clients).min(MAX_SERVICE_TIME);
+        let plain = Plan {
+            servers: 3,
+            clients,
+            timeouts: (SESSION_TIMEOUT, SESSION_TIMEOUT),
+            victim_timeouts: [SESSION_TIMEOUT; 2],
+            transports: 1,
+            capacity: Capacity { service_time: slowest },
+            fault: Fault::Crash,
+            second_fault: None,
+        };
         // These seeds have the plainest long return, so that even a short range of seeds has one.
         if world.seed().is_multiple_of(20) {
-            let capacity = Capacity { service_time: slowest };
-            return Plan {
-                servers: 3,
-                clients,
-                transports: 1,
-                capacity,
-                fault: Fault::Crash,
-                second_fault: None,
-            };
+            return plain;
         }
         let service_time = slowest * choose(world, &[20, 40, 60, 80, 90, 100]) / 100;
         // A real process has so many dials under way that some succeed between any two checks of its queue.
@@ -82,13 +89,46 @@ impl Plan {
             1 if can_lose_server => Some(Fault::Crash),
             _ => None,
         };
-        Plan { servers, clients, transports, capacity: Capacity { service_time }, fault, second_fault }
+        Plan { servers, transports, capacity: Capacity { service_time }, fault, second_fault, ..plain }
+    }
+
+    /// Draws holders that notice a silent leader at very different times, each with its next keep-alive.
+    fn draw_idle(world: &mut World) -> Plan {
+        let plain = Plan {
+            servers: 3,
+            clients: 20,
+            timeouts: (10_000 * MS, 30_000 * MS),
+            victim_timeouts: [3_000 * MS; 2],
+            transports: 20,
+            capacity: Capacity { service_time: MS },
+            fault: Fault::Pause,
+            second_fault: None,
+        };
+        if world.seed().is_multiple_of(20) {
+            return plain;
+        }
+        let mut draw = |range| spread(range, world.random(0..1_001));
+        Plan {
+            timeouts: (3_000 * MS, draw((30_000 * MS, 3_000_000 * MS))),
+            victim_timeouts: [(); 2].map(|()| draw((1_000 * MS, 20_000 * MS))),
+            capacity: Capacity { service_time: draw((MS / 10, 100 * MS)) },
+            fault: choose(
+                world,
+                &[Fault::Pause, Fault::Pause, Fault::PowerCut, Fault::Crash, Fault::ChangeLeader],
+            ),
+            ..plain
+        }
     }
 
     /// Returns whether all dials wait in one queue that keeps moving. No client has a reason to leave it.
     fn has_steady_queue(&self) -> bool {
         self.transports == 1 && self.fault == Fault::Crash && self.second_fault.is_none()
     }
+}
+
+/// Returns the time at a position from 0 to 1,000 within a range, on a logarithmic scale.
+fn spread((shortest, longest): (Duration, Duration), position: u64) -> Duration {
+    shortest.mul_f64(longest.div_duration_f64(shortest).powf(position as f64 / 1_000.0))
 }
 
 fn choose<T: Copy>(world: &mut World, choices: &[T]) -> T {
@@ -111,15 +151,18 @@ impl<'a> Scenario<'a> {
     fn start(world: &'a mut World, plan: Plan) -> Self {
         world.coarse_timers();
         world.replicas((1..=plan.servers).map(|number| format!("server-{number}")), async move |process| {
-            let builder = process.replica().transport(handshakes::transport(process, plan.capacity));
+            let transport = handshakes::transport(process, plan.capacity);
+            let builder = process.replica().transport(transport.clone());
             // The simulator's default would take a snapshot of the whole crowd after every few entries.
             let replica = builder.snapshot_log_bytes(1 << 20).bootstrap(process.servers()).await?;
             tokio::select! {
                 error = replica.failed() => panic!("the server has stopped: {error}"),
-                result = handshakes::serve(process, plan.capacity) => Ok(result?),
+                result = handshakes::serve(&transport) => Ok(result?),
             }
         });
-        let victims = ["early-victim", "late-victim"].map(|machine| Victim::start(world, machine));
+        let [early, late] = plan.victim_timeouts;
+        let victims =
+            [Victim::start(world, "early-victim", early), Victim::start(world, "late-victim", late)];
         world.run_until(LIMIT, || victims.iter().all(|victim| victim.holds_lock()));
         let connections = clients::start_crowd(world, plan, victims.clone());
         let leader = world.leader();
@@ -193,21 +236,17 @@ impl<'a> Scenario<'a> {
         last.unwrap_or_default().saturating_sub(self.elected_at)
     }
 
-    /// Returns when the lock of a dead client must be free: one session timeout after the last election, plus the
-    /// time to the last return, but at most 500 ms for each returned session.
-    fn expiry_deadline(&self) -> Duration {
-        // Each victim has a waiter, which returns too.
-        let sessions = self.plan.clients + self.victims.len() as u32;
-        self.elected_at + SESSION_TIMEOUT + self.return_time().min(RETURN_CREDIT * sessions) + SLACK
+    /// Returns when the lock of a dead client must be free: its timeout after the last election, plus twice the
+    /// time for which the leader was busy with handshakes, but at most the time to the last return.
+    fn expiry_deadline(&self, victim: &Victim) -> Duration {
+        let busy_time = BUSY_TIMES.lock().get(&self.leader).copied().unwrap_or_default();
+        self.elected_at + victim.timeout + self.return_time().min(2 * busy_time) + SLACK
     }
 
     fn expect_free_locks(&mut self) {
         for victim in self.victims.clone() {
-            self.wait_for("the crowd to return", |scenario| {
-                let is_decided = victim.freed_at.get().is_some() || now() > scenario.expiry_deadline();
-                scenario.has_returned() && is_decided
-            });
-            let deadline = self.expiry_deadline();
+            self.wait_for("the lock of a dead client", |_| victim.freed_at.get().is_some());
+            let deadline = self.expiry_deadline(&victim);
             let is_in_time = victim.freed_at.get().is_some_and(|freed_at| freed_at <= deadline);
             assert!(is_in_time, "a dead client keeps its lock beyond {deadline:?}: {}", victim.machine);
         }
@@ -253,6 +292,26 @@ fn s7_a_slow_crowd_keeps_its_sessions_and_dead_clients_lose_their_locks() {
             }
         }
         mark(&format!("handshakes per client: up to {}", HANDSHAKES.load(Relaxed).div_ceil(clients)));
+    });
+    println!("{summary}");
+}
+
+#[test]
+fn s7_idle_clients_that_return_one_by_one_keep_no_dead_client_alive() {
+    let simulation = Simulation::seeds(0..test_sizes::pick(1, 20)).must_reach([RETURNS_GO_ON]);
+    let summary = simulation.check(|world| {
+        let plan = Plan::draw_idle(world);
+        tracing::info!("{plan:?}");
+        let mut scenario = Scenario::start(world, plan);
+        IS_SLOW.store(true, Relaxed);
+        for victim in scenario.victims.clone() {
+            victim.kill(scenario.world);
+        }
+        scenario.fail_over(plan.fault);
+        scenario.expect_free_locks();
+        if !scenario.has_returned() && scenario.return_time() > SLACK {
+            mark(RETURNS_GO_ON);
+        }
     });
     println!("{summary}");
 }

@@ -293,7 +293,7 @@ impl World {
 
     /// The sessions of stopped clients expire.
     pub(crate) fn expect_sessions_gone(&mut self) -> Check {
-        let deadline = self.now + self.session_end() + self.longest_postponement() + self.slack();
+        let deadline = self.now + self.session_end() + self.slack();
         self.expect_none(
             Invariant::SessionExpiry,
             deadline,

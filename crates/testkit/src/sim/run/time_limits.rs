@@ -59,11 +59,6 @@ impl World {
         self.now + 20 * self.settings.longest_election() + self.slack()
     }
 
-    /// Time by which a new leader may postpone expiries: 500 ms on a slow clock for each session that returns.
-    pub(crate) fn longest_postponement(&self) -> Time {
-        self.model.open.len() as Time * 500 * MILLISECOND * 11 / 10
-    }
-
     /// Time after which the session of a stopped client has expired.
     pub(crate) fn session_end(&self) -> Time {
         self.settings.session_timeout.1.max(200 * MILLISECOND) * 11 / 10

@@ -1,0 +1,146 @@
+//! Measures for how long incoming connections wait for a server.
+
+use std::mem;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+tokio::task_local! {
+    /// Belongs to the task, so that it passes all listeners that wrap the measuring one.
+    static CURRENT: AcceptBacklog;
+}
+
+/// Measures the time in which at least one incoming connection waits for a server.
+///
+/// After an election, all clients connect at once. The new leader postpones the expiry of sessions only as far
+/// as this backlog explains their silence. A server measures its own queues. A [`Listener`](crate::Listener)
+/// with expensive handshakes must add their time, as that of TLS does.
+///
+/// ```
+/// # use atomix_transport::AcceptBacklog;
+/// # async fn verify_signature() {}
+/// # async fn accept() {
+/// // Within `Listener::accept`:
+/// let waiting = AcceptBacklog::current().enter();
+/// verify_signature().await;
+/// drop(waiting);
+/// # }
+/// ```
+#[derive(Clone, Debug, Default)]
+pub struct AcceptBacklog(Arc<Mutex<State>>);
+
+#[derive(Debug, Default)]
+struct State {
+    entries: usize,
+    /// Time of the last retry that a refused dialer is expected to make.
+    last_retry: Option<Instant>,
+    /// Start of the time that `waited` lacks. `None` while no connection waits.
+    since: Option<Instant>,
+    waited: Duration,
+}
+
+/// A connection in an [`AcceptBacklog`]. Its wait ends when this is dropped.
+#[derive(Debug)]
+#[must_use = "the wait ends when the entry is dropped"]
+pub struct BacklogEntry(AcceptBacklog);
+
+impl AcceptBacklog {
+    /// Returns the backlog of the server whose task is calling [`Listener::accept`](crate::Listener::accept).
+    /// Other tasks may use a clone. Outside of such a call, it returns a backlog that no server reads.
+    #[must_use]
+    pub fn current() -> Self {
+        CURRENT.try_with(Clone::clone).unwrap_or_default()
+    }
+
+    /// Notes that a connection waits for work of this server. Leave out the time in which the server only
+    /// waits for the dialer: otherwise distant or silent clients would look like an overload.
+    pub fn enter(&self) -> BacklogEntry {
+        self.begin_wait().entries += 1;
+        BacklogEntry(self.clone())
+    }
+
+    /// Notes that a connection was refused for lack of room. Its dialer waits for `pause` before the retry.
+    pub fn refuse(&self, pause: Duration) {
+        let mut state = self.begin_wait();
+        state.last_retry = state.last_retry.max(Instant::now().checked_add(pause));
+    }
+
+    /// Returns the time in which connections have waited since the last call.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn take(&self) -> Duration {
+        mem::take(&mut self.updated().waited)
+    }
+
+    /// Makes this the [current](Self::current) backlog of `task`.
+    pub(crate) fn scope<F: Future>(&self, task: F) -> impl Future<Output = F::Output> + use<F> {
+        CURRENT.scope(self.clone(), task)
+    }
+
+    fn begin_wait(&self) -> MutexGuard<'_, State> {
+        let mut state = self.updated();
+        state.since.get_or_insert_with(Instant::now);
+        state
+    }
+
+    /// Returns the state, with all waiting so far added to `waited`. An empty backlog reads no clock.
+    fn updated(&self) -> MutexGuard<'_, State> {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(since) = state.since {
+            let now = Instant::now();
+            let end = if state.entries > 0 { now } else { state.last_retry.unwrap_or(since).min(now) };
+            state.waited += end.saturating_duration_since(since);
+            state.since = (end == now).then_some(now);
+        }
+        state
+    }
+}
+
+impl Drop for BacklogEntry {
+    fn drop(&mut self) {
+        self.0.updated().entries -= 1;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::time::advance;
+
+    use super::*;
+    use crate::{LinkEvent, LinkLimits, Links, MemoryNetwork, Transport};
+
+    const SECOND: Duration = Duration::from_secs(1);
+
+    #[tokio::test(start_paused = true)]
+    async fn waits_that_overlap_count_once_and_idle_time_does_not_count() {
+        let backlog = AcceptBacklog::default();
+        let first = backlog.enter();
+        advance(SECOND).await;
+        let second = backlog.enter();
+        backlog.refuse(4 * SECOND);
+        backlog.refuse(SECOND);
+        advance(SECOND).await;
+        assert_eq!(backlog.take(), 2 * SECOND);
+        drop((first, second));
+        advance(60 * SECOND).await;
+        let third = backlog.enter();
+        advance(SECOND).await;
+        drop(third);
+        advance(60 * SECOND).await;
+        assert_eq!([backlog.take(), backlog.take()], [4 * SECOND, Duration::ZERO]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_accepted_connection_waits_until_the_event_loop_takes_it() {
+        let network = Arc::new(MemoryNetwork::new());
+        let mut links = Links::new(network.clone(), LinkLimits::default());
+        links.serve(network.listen("a").await.unwrap());
+        tokio::time::sleep(60 * SECOND).await;
+        let _dialer = network.connect("a").await.unwrap();
+        tokio::time::sleep(SECOND).await;
+        assert!(matches!(links.next().await, LinkEvent::Accepted(_)));
+        advance(60 * SECOND).await;
+        assert_eq!(links.backlog().take(), SECOND);
+    }
+}
