@@ -20,20 +20,24 @@ pub(crate) fn families() -> Registry {
 
 /// Tells the workers of task queues about the error types that their crate can't name.
 #[cfg(feature = "collections")]
+#[expect(unsafe_code, reason = "no bound can say that a type has no lifetime")]
 pub(crate) fn register_errors() {
     use atomix_collections::queue::Failure;
-    Failure::recognize::<crate::Error>();
-    #[cfg(feature = "coordination")]
-    {
-        Failure::recognize::<crate::GroupError>();
-        Failure::recognize::<crate::LockError>();
-        Failure::recognize::<crate::shards::ShardsError>();
-    }
-    #[cfg(feature = "messaging")]
-    Failure::recognize::<crate::BusError>();
-    #[cfg(feature = "variables")]
-    {
-        Failure::recognize::<crate::CallError<crate::Overflow>>();
-        Failure::recognize::<crate::ValueError>();
+    // SAFETY: none of these types has a lifetime.
+    unsafe {
+        Failure::recognize::<crate::Error>();
+        #[cfg(feature = "coordination")]
+        {
+            Failure::recognize::<crate::GroupError>();
+            Failure::recognize::<crate::LockError>();
+            Failure::recognize::<crate::shards::ShardsError>();
+        }
+        #[cfg(feature = "messaging")]
+        Failure::recognize::<crate::BusError>();
+        #[cfg(feature = "variables")]
+        {
+            Failure::recognize::<crate::CallError<crate::Overflow>>();
+            Failure::recognize::<crate::ValueError>();
+        }
     }
 }

@@ -67,9 +67,14 @@ impl Failure {
         Failure { is_shortage, ..Failure::of_text(error.to_string()) }
     }
 
-    /// Lets [`Failure::new`] and `work` read the errors of a type, which must have no lifetime parameter.
+    /// Lets [`Failure::new`] and `work` read the errors of a type.
+    ///
+    /// # Safety
+    /// The type must contain no lifetime, not even `'static`. Types are compared without their lifetimes, so an
+    /// `E<'a>` would be read as an `E<'static>`, whose methods could keep the borrowed data.
     #[doc(hidden)]
-    pub fn recognize<E: Error + 'static>() {
+    #[expect(unsafe_code, reason = "no bound can say that a type has no lifetime")]
+    pub unsafe fn recognize<E: Error + 'static>() {
         fn cast<K: Error + 'static>(error: *const ()) -> *const (dyn Error + 'static) {
             error.cast::<K>()
         }
@@ -164,7 +169,7 @@ impl Failure {
         known.or_else(|| {
             let cast =
                 *FURTHER_TYPES.lock().unwrap_or_else(PoisonError::into_inner).get(&typeid::of::<E>())?;
-            // SAFETY: the cast is that of `E`, so it points to `error` with the right type.
+            // SAFETY: the cast is that of `E`, which has no lifetime, so it points to `error` with the right type.
             Some(Failure::with_sources(unsafe { &*cast(ptr::from_ref(error).cast()) }))
         })
     }
@@ -221,9 +226,11 @@ mod tests {
     }
 
     #[test]
+    #[expect(unsafe_code, reason = "the test registers a type")]
     fn only_a_lack_of_room_uses_no_attempt() {
         let over_quota = || ResourceError::NotDone(NotDone::OverQuota);
-        Failure::recognize::<Wrapper>();
+        // SAFETY: the type has no lifetime.
+        unsafe { Failure::recognize::<Wrapper>() };
         let shortages = [
             Failure::new(QueueError::Full),
             Failure::of_any(&Wrapper(QueueError::Full)),
