@@ -58,6 +58,7 @@ impl ReplicaBuilder {
         let transport = routes.guard(transport);
         self.client.embedded_kinds = self.registry.kinds().into_iter().map(|known| known.kind).collect();
         let longest_hand_over = if has_seeds { self.server.hand_over_timeout } else { Duration::ZERO };
+        let (_, longest_election_timeout) = self.server.election_timeout;
         let bootstrap = Arc::from(self.server.bootstrap.as_slice());
         let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
         let server = server.map_err(|error| Error::starting(self.data_dir.as_deref(), error))?;
@@ -79,6 +80,7 @@ impl ReplicaBuilder {
             client,
             renewal,
             longest_hand_over,
+            longest_election_timeout,
         })
     }
 }

@@ -79,6 +79,7 @@ pub struct Replica {
     client: OwnClient,
     renewal: Renewal,
     longest_hand_over: Duration,
+    longest_election_timeout: Duration,
 }
 
 /// # Starting, using and stopping
@@ -197,6 +198,13 @@ impl Replica {
     #[doc(alias = "hand_over_timeout")]
     pub fn longest_hand_over(&self) -> Duration {
         self.longest_hand_over
+    }
+
+    /// Returns the upper end of the [election timeout](ReplicaBuilder::election_timeout).
+    #[doc(hidden)]
+    #[must_use]
+    pub fn longest_election_timeout(&self) -> Duration {
+        self.longest_election_timeout
     }
 }
 

@@ -24,19 +24,22 @@ const VERSION: &str = "3.5.30";
 const CLUSTER_VERSION: &str = "3.5.0";
 const ACTIVATE: i32 = 1;
 const NOSPACE: i32 = 1;
-/// Time without a leader after which the gateway ends and refuses the calls that need one. It is about three
-/// election timeouts.
-const LEADERLESS: Duration = Duration::from_millis(1_500);
+/// Number of election timeouts without a leader after which the gateway ends and refuses the calls that need
+/// one. etcd waits for as many.
+const ELECTIONS: u32 = 3;
+/// Minimum of that wait. It is the whole wait at a server that hangs or has ended, which no election helps.
+const MIN_WAIT: Duration = Duration::from_millis(1_500);
 
 pub(super) struct Cluster {
     pub(super) statuses: watch::Receiver<Status>,
     /// Since when the server has known no leader.
     leaderless: watch::Sender<Option<Instant>>,
+    election_timeout: Duration,
 }
 
 impl Cluster {
-    pub(super) fn new(statuses: watch::Receiver<Status>) -> Self {
-        Cluster { statuses, leaderless: watch::Sender::new(Some(Instant::now())) }
+    pub(super) fn new(statuses: watch::Receiver<Status>, election_timeout: Duration) -> Self {
+        Cluster { statuses, leaderless: watch::Sender::new(Some(Instant::now())), election_timeout }
     }
 
     pub(super) fn header(&self, revision: i64) -> Header {
@@ -56,7 +59,16 @@ impl Cluster {
 
     /// Returns whether the server has lacked a leader for longer than an election takes.
     pub(super) fn is_cut_off(&self) -> bool {
-        self.leaderless_for().is_some_and(|time| time >= LEADERLESS)
+        self.leaderless_for().is_some_and(|time| time >= self.leader_timeout())
+    }
+
+    /// Returns for how long calls wait for a leader.
+    fn leader_timeout(&self) -> Duration {
+        if is_stuck(&self.statuses.borrow()) {
+            MIN_WAIT
+        } else {
+            MIN_WAIT.max(self.election_timeout * ELECTIONS)
+        }
     }
 
     /// Waits until the server knows a leader, or fails when it is cut off.
@@ -67,7 +79,7 @@ impl Cluster {
     pub(super) async fn require_leader(&self) -> Result<()> {
         let Some(since) = *self.leaderless.borrow() else { return Ok(()) };
         let mut leaderless = self.leaderless.subscribe();
-        let elected = timeout_at(since + LEADERLESS, leaderless.wait_for(Option::is_none)).await;
+        let elected = timeout_at(since + self.leader_timeout(), leaderless.wait_for(Option::is_none)).await;
         elected.map(drop).map_err(|_| refusals::no_leader())
     }
 
@@ -83,9 +95,7 @@ impl Cluster {
     }
 
     fn observe(&self, status: &Status, local: &Local) {
-        // A server that hangs or whose disk has failed applies nothing more, so its watches would be silent.
-        let hangs = status.disk_hangs() || status.resource_hangs();
-        let follows = status.leader.is_some() && !hangs && ending(status).is_none();
+        let follows = status.leader.is_some() && !is_stuck(status);
         local.has_leader.store(follows, Ordering::Relaxed);
         if follows == self.leaderless.borrow().is_some() {
             self.leaderless.send_replace((!follows).then(Instant::now));
@@ -96,6 +106,11 @@ impl Cluster {
             local.note_caught_up(status.commit_index);
         }
     }
+}
+
+/// Returns whether a server hangs or has ended. It then applies nothing more, so its watches would be silent.
+fn is_stuck(status: &Status) -> bool {
+    status.disk_hangs() || status.resource_hangs() || ending(status).is_some()
 }
 
 /// Returns the way in which a server has ended, in the style of etcd's reasons. `None` while it takes part.
@@ -172,4 +187,27 @@ pub(super) async fn nothing(call: Call, _: Empty) -> Result<HeaderOnly> {
 
 pub(super) fn version() -> Response {
     Form::Json.respond(json!({ "etcdserver": VERSION, "etcdcluster": CLUSTER_VERSION }).to_string().into())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn calls_wait_for_three_election_timeouts_unless_no_election_can_help() {
+        for (role, election_timeout, expected) in [
+            ("follower", 60, 1_500),
+            ("follower", 600, 1_800),
+            ("candidate", 60_000, 180_000),
+            ("failed", 60_000, 1_500),
+        ] {
+            let (_server, statuses) = watch::channel(Status { role: role.into(), ..Status::default() });
+            let cluster = Cluster::new(statuses, Duration::from_millis(election_timeout));
+            let expected = Duration::from_millis(expected);
+            tokio::time::sleep(expected - Duration::from_millis(1)).await;
+            assert!(!cluster.is_cut_off());
+            assert!(cluster.require_leader().await.is_err() && cluster.is_cut_off());
+            assert_eq!(cluster.leaderless_for(), Some(expected));
+        }
+    }
 }

@@ -92,6 +92,7 @@ impl Gateway {
             own: replica.client_builder(),
             reader: replica.local_reader(),
             statuses: replica.statuses(),
+            election_timeout: replica.longest_election_timeout(),
             advertised: None,
             quota: QUOTA,
             retention: None,
@@ -154,6 +155,7 @@ pub struct GatewayBuilder {
     own: (AtomixBuilder, Vec<Address>),
     reader: LocalReader,
     statuses: tokio::sync::watch::Receiver<Status>,
+    election_timeout: Duration,
     advertised: Option<String>,
     quota: u64,
     retention: Option<Duration>,
@@ -225,7 +227,7 @@ impl GatewayBuilder {
         let quota = Arc::new(AtomicU64::new(self.quota));
         let shared = Arc::new(Shared {
             quota: quota.clone(),
-            cluster: Cluster::new(self.statuses),
+            cluster: Cluster::new(self.statuses, self.election_timeout),
             callers: Callers::new(self.reception, self.own, local.clone()),
             local,
             hub: Hub::default(),
