@@ -2,8 +2,9 @@
 
 import dataclasses
 import json
-from collections.abc import Callable, Mapping, Sequence
-from datetime import date, datetime, time
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import suppress
+from datetime import date, datetime, time, timedelta
 from decimal import Decimal
 from enum import Enum
 from functools import cache
@@ -11,9 +12,12 @@ from pathlib import Path
 from types import NoneType, UnionType
 from typing import (
     TYPE_CHECKING,
+    Annotated,
     Any,
     Generic,
     Literal,
+    Protocol,
+    TypeAlias,
     Union,
     get_args,
     get_origin,
@@ -23,6 +27,7 @@ from typing import (
 from uuid import UUID
 
 from ._errors import Undecodable
+from ._round_trip import SCALARS, first_change
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
@@ -38,6 +43,8 @@ else:
 
 class Codec(Generic[V]):
     """A conversion of your own, in place of a type. Its other side is what `json.loads` returns.
+
+    The handle trusts that `decode` undoes `encode`.
 
     Example: `Codec(msgspec.to_builtins, lambda data: msgspec.convert(data, Price))`.
     """
@@ -58,22 +65,48 @@ class Codec(Generic[V]):
             raise Undecodable(f"stored data does not fit the handle's type: {error}") from error
 
 
-def codec_of(kind: type[V] | Codec[V] | None) -> Codec[V]:
+class _Alias(Protocol):
+    @property
+    def __value__(self) -> Any: ...
+
+
+ValueType: TypeAlias = type[V] | Codec[V] | UnionType | _Alias | None
+
+_MISFITS = (TypeError, ValueError, ArithmeticError)
+
+
+def codec_of(kind: ValueType[V]) -> Codec[V]:
     if isinstance(kind, Codec):
         return kind
+    if kind in (None, Any, object):
+        return Codec(_plain, _plain)
 
     def encode(value: V) -> Any:
         data = _plain(value)
-        if kind is None:
-            return data
         # A value of another type would otherwise fail in each reader, far from its cause.
         try:
-            _typed(kind, data)
-        except (TypeError, ValueError) as error:
+            copy = _typed(kind, data)
+        except _MISFITS as error:
             raise TypeError(f"the argument does not fit the handle's `type` or `key`: {error}") from error
+        if copy is not value and (change := first_change(value, copy)):
+            raise TypeError(_describe(*change))
         return data
 
-    return Codec(encode, lambda data: _typed(kind or Any, data))
+    return Codec(encode, lambda data: _typed(kind, data))
+
+
+def _describe(sent: Any, got: Any) -> str:
+    """Names only the types, because values may be secret."""
+    name = type(sent).__name__
+    if type(sent) is type(got):
+        return (
+            f"a value of type {name} in the argument would be read back with other content: check its keys, "
+            "and fields that a class changes or does not store, or give the handle a Codec"
+        )
+    return (
+        f"a value of type {name} in the argument would be read back as {type(got).__name__}: declare its "
+        "exact type, give similar classes in a union a `Literal` field, or give the handle a Codec"
+    )
 
 
 def dumps(data: Any) -> str:
@@ -81,28 +114,80 @@ def dumps(data: Any) -> str:
 
 
 def _plain(value: Any) -> Any:
+    """Returns exactly what a reader gets from `json.loads`."""
+    if type(value) in SCALARS:
+        return value
     if isinstance(value, Enum):
         return _plain(value.value)
-    if value is None or isinstance(value, str | int | float):
-        return value
+    if isinstance(value, str | int | float):
+        return json.loads(dumps(value))
     if hasattr(value, "model_dump"):
         return value.model_dump(mode="json", by_alias=True, round_trip=True)
     if dataclasses.is_dataclass(value):
         return {it.name: _plain(getattr(value, it.name)) for it in dataclasses.fields(value) if it.init}
     if isinstance(value, Mapping):
-        return {_plain(key): _plain(item) for key, item in value.items()}
+        fields = {_name(key): _plain(item) for key, item in value.items()}
+        if len(fields) < len(value):
+            raise TypeError("two keys of a dictionary are the same text in JSON, as 1 and '1' are")
+        return fields
     if isinstance(value, Sequence):
         return [_plain(item) for item in value]
     if isinstance(value, set | frozenset):
         return sorted(map(_plain, value), key=dumps)
     if isinstance(value, date | time):
         return value.isoformat()
+    if isinstance(value, timedelta):
+        return {"secs": value // timedelta(seconds=1), "nanos": value.microseconds * 1000}
     if isinstance(value, UUID | Decimal | Path):
         return str(value)
     raise TypeError(f"{type(value).__name__} has no form in JSON: give the handle a Codec")
 
 
+def _name(key: Any) -> str:
+    data = _plain(key)
+    if type(data) not in SCALARS:
+        raise TypeError(f"{type(key).__name__} can't be the key of a dictionary in JSON: use a list of pairs")
+    return data if isinstance(data, str) else dumps(data)
+
+
+def _key(kind: Any, name: str) -> Any:
+    if kind is int:
+        return int(name)
+    try:
+        return _typed(kind, name)
+    except _MISFITS:
+        with suppress(*_MISFITS):
+            return _typed(kind, json.loads(name))
+        raise
+
+
 _hints = cache(get_type_hints)
+
+
+def _bound(kind: Any, generic: Any, arguments: tuple[Any, ...]) -> Any:
+    """Replaces the type variables of a generic class or alias in one of its types."""
+    if not arguments:
+        return kind
+    given = dict(zip(generic.__parameters__, arguments, strict=False))
+    if isinstance(kind, TypeVar):
+        return given.get(kind, kind)
+    variables = getattr(kind, "__parameters__", ()) if get_origin(kind) else ()
+    return kind[tuple(given.get(it, it) for it in variables)] if variables else kind
+
+
+def _meaning(kind: Any) -> Any:
+    """Looks through aliases and annotations."""
+    origin = get_origin(kind) or kind
+    if origin is Annotated:
+        return _meaning(get_args(kind)[0])
+    if type(origin).__name__ == "TypeAliasType":
+        return _meaning(_bound(origin.__value__, origin, get_args(kind)))
+    return NoneType if kind is None else kind
+
+
+def _choices(union: Any) -> Iterator[Any]:
+    for kind in map(_meaning, get_args(union)):
+        yield from _choices(kind) if get_origin(kind) in (Union, UnionType) else [kind]
 
 
 def _expect(kind: type, data: Any) -> Any:
@@ -112,6 +197,9 @@ def _expect(kind: type, data: Any) -> Any:
 
 
 def _typed(kind: Any, data: Any) -> Any:
+    if kind is type(data) and kind in SCALARS:
+        return data
+    kind = _meaning(kind)
     origin = get_origin(kind) or kind
     arguments = get_args(kind)
     if kind in (Any, object) or isinstance(kind, TypeVar):
@@ -122,7 +210,8 @@ def _typed(kind: Any, data: Any) -> Any:
     if kind in (str, int, float, bool, NoneType):
         return _expect(kind, data)
     if origin in (Union, UnionType):
-        return _alternative(arguments, data)
+        is_exact = type(data) in SCALARS and type(data) in arguments
+        return data if is_exact else _alternative(_choices(kind), data)
     if origin is Literal:
         for choice in arguments:
             if _plain(choice) == data:
@@ -134,6 +223,10 @@ def _typed(kind: Any, data: Any) -> Any:
         return kind.model_validate_json(dumps(data))
     if kind in (datetime, date, time):
         return kind.fromisoformat(_expect(str, data).replace("Z", "+00:00"))
+    if kind is timedelta:
+        if _expect(dict, data).keys() != {"secs", "nanos"}:
+            raise TypeError("a timedelta has the fields `secs` and `nanos`")
+        return timedelta(seconds=_expect(int, data["secs"]), microseconds=_expect(int, data["nanos"]) // 1000)
     if kind in (UUID, Decimal, Path):
         return kind(_expect(str, data))
     if isinstance(origin, type) and issubclass(origin, Enum):
@@ -141,7 +234,7 @@ def _typed(kind: Any, data: Any) -> Any:
     return _container(origin, arguments, data)
 
 
-def _alternative(kinds: tuple[Any, ...], data: Any) -> Any:
+def _alternative(kinds: Iterator[Any], data: Any) -> Any:
     def misfit(kind: Any) -> int:
         """Counts the fields that a dataclass would drop. A scalar prefers its own type."""
         if dataclasses.is_dataclass(kind) and isinstance(data, dict):
@@ -152,9 +245,17 @@ def _alternative(kinds: tuple[Any, ...], data: Any) -> Any:
     for kind in sorted(kinds, key=misfit):
         try:
             return _typed(kind, data)
-        except (TypeError, ValueError) as error:
+        except _MISFITS as error:
             errors.append(str(error))
     raise TypeError("; or ".join(errors))
+
+
+def _field(kind: Any, owner: Any, arguments: tuple[Any, ...], data: Any) -> Any:
+    if arguments and (bound := _bound(kind, owner, arguments)) is not kind:
+        # Releases up to 0.1.4 have stored any value for a type variable.
+        with suppress(*_MISFITS):
+            return _typed(bound, data)
+    return _typed(kind, data)
 
 
 def _container(origin: Any, arguments: tuple[Any, ...], data: Any) -> Any:
@@ -163,13 +264,12 @@ def _container(origin: Any, arguments: tuple[Any, ...], data: Any) -> Any:
         fields = _expect(dict, data)
         if missing := set(getattr(origin, "__required_keys__", ())) - fields.keys():
             raise TypeError(f"{origin.__name__} needs the fields {sorted(missing)}")
-        return origin(
-            **{name: _typed(it, fields[name]) for name, it in _hints(origin).items() if name in fields}
-        )
+        known = [(name, kind) for name, kind in _hints(origin).items() if name in fields]
+        return origin(**{name: _field(kind, origin, arguments, fields[name]) for name, kind in known})
     if origin in (dict, Mapping):
         key, value = arguments or (Any, Any)
         pairs = _expect(dict, data).items()
-        return {int(name) if key is int else _typed(key, name): _typed(value, item) for name, item in pairs}
+        return {_key(key, name): _typed(value, item) for name, item in pairs}
     if hasattr(origin, "_fields"):
         return origin(*_container(tuple, tuple(_hints(origin).values()), data))
     if origin is tuple and arguments and arguments[-1] is not ...:

@@ -4,7 +4,7 @@ import os
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, TypeVar
 
-from .._codec import Codec, K, V, codec_of
+from .._codec import K, V, ValueType, codec_of
 from .._core.link import Link
 from .._core.settings import Credentials, File, Settings, parse_urls
 from .._core.transport import KEY_TIME, backoff
@@ -26,7 +26,8 @@ class Client:
     """A client that connects on first use. Threads, event loops and forked children may share it.
 
     A handle's `type` is a dataclass, a pydantic model, a built-in type such as `list[int]`, or a `Codec`.
-    Without one, values are what `json.loads` returns.
+    A write raises `TypeError` if a reader would get another value. A tuple may stand for a list, and a time
+    zone comes back as its offset. Without a type, values are what `json.loads` returns.
 
     Args:
         urls: The servers' HTTP addresses, or that of a load balancer. Default: `ATOMIX_URL`.
@@ -76,14 +77,12 @@ class Client:
     def __repr__(self) -> str:
         return f"<Client {','.join(self._link.settings.urls)}>"
 
-    def map(
-        self, path: str, type: type[V] | Codec[V] | None = None, *, key: type[K] | Codec[K] | None = None
-    ) -> Map[K, V]:
+    def map(self, path: str, type: ValueType[V] = None, *, key: ValueType[K] = None) -> Map[K, V]:
         """Returns a map with values of `type`. Its keys are texts, unless `key` names another type."""
         keys: Any = key or str
         return Map(self._link, path, codec_of(keys), codec_of(type))
 
-    def value(self, path: str, type: type[V] | Codec[V] | None = None) -> Value[V]:
+    def value(self, path: str, type: ValueType[V] = None) -> Value[V]:
         """Returns a single value."""
         return Value(self._link, path, codec_of(type))
 
@@ -101,19 +100,19 @@ class Client:
         """Returns a semaphore. A new one needs `permits`, and an existing one refuses another number."""
         return Semaphore(self._link, path, permits, timeout)
 
-    def election(self, path: str, type: type[V] | Codec[V] | None = None) -> Election[V]:
+    def election(self, path: str, type: ValueType[V] = None) -> Election[V]:
         """Returns an election whose candidates have data of `type`."""
         return Election(self._link, path, codec_of(type))
 
-    def group(self, path: str, type: type[V] | Codec[V] | None = None) -> Group[V]:
+    def group(self, path: str, type: ValueType[V] = None) -> Group[V]:
         """Returns a group whose members have data of `type`."""
         return Group(self._link, path, codec_of(type))
 
-    def task_queue(self, path: str, type: type[V] | Codec[V] | None = None) -> TaskQueue[V]:
+    def task_queue(self, path: str, type: ValueType[V] = None) -> TaskQueue[V]:
         """Returns a task queue."""
         return TaskQueue(self._link, path, codec_of(type))
 
-    def topic(self, path: str, type: type[V] | Codec[V] | None = None) -> Topic[V]:
+    def topic(self, path: str, type: ValueType[V] = None) -> Topic[V]:
         """Returns a topic."""
         return Topic(self._link, path, codec_of(type))
 
