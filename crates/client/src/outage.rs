@@ -80,7 +80,7 @@ impl OutageLog {
         self.own_server.as_ref().is_some_and(|own| (own.read_status)().server.is_some())
     }
 
-    /// Returns the present outage. Warns if it is a new one.
+    /// Returns the current outage. Warns if it is a new one.
     fn join_outage(&self, since: Instant, state: ClientState) -> Arc<Outage> {
         let core = self.shared.core();
         let (cluster, servers) = core.with(|core| (core.cluster(), core.servers().to_vec()));

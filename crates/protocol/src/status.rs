@@ -82,7 +82,7 @@ impl Status {
     /// First words of the part of [`Status::notice`] that reports corruption that a running server has found.
     #[doc(alias = "FILES_CORRUPT")]
     pub const FILES_DAMAGED: &str = "files are corrupt";
-    /// The part of [`Status::notice`] that reports a server with seeds that has kept up until the present election.
+    /// The part of [`Status::notice`] that reports a server with seeds that has kept up until the current election.
     #[doc(hidden)]
     pub const LEADER_CHANGES: &str = "the leader changes";
     /// Beginning of the notice of a server at which the code of a resource does not return.

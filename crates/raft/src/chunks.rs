@@ -29,7 +29,7 @@ pub(crate) struct SnapshotSender {
     answered: bool,
     /// The follower has reported its position in this transfer.
     known: bool,
-    /// A chunk was sent again because the follower reported it missing. All chunks behind it cause the same
+    /// A chunk was sent again because the follower reported it missing. All chunks after it cause the same
     /// report, so only the first report counts.
     repeated: bool,
     /// Latest round whose reply was accepted. Only a reply to a later round can show that the follower has
@@ -54,7 +54,7 @@ pub(crate) enum Reaction {
     Nothing,
     /// The follower has more than before.
     More,
-    /// The follower continues behind a part that an earlier transfer left.
+    /// The follower continues after a part that an earlier transfer left.
     Resumed,
     /// The follower has less than before, because it restarted.
     Less,
@@ -240,7 +240,7 @@ mod tests {
         assert_eq!(
             hear(&mut sender, 2, 5),
             Reaction::Nothing,
-            "the chunk behind the missing one causes the same reply"
+            "the chunk after the missing one causes the same reply"
         );
         assert_eq!(hear(&mut sender, 4, 5), Reaction::More);
         assert_eq!(pump(&mut sender), [4, 6, 8]);

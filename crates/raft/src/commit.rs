@@ -10,7 +10,7 @@ use crate::state::State;
 use crate::{Output, Raft};
 
 impl Server {
-    /// Follower: commits through the leader's commit index, but not behind `through`, the last entry that is
+    /// Follower: commits through the leader's commit index, but not beyond `through`, the last entry that is
     /// known to agree with the leader's log (Figure 3.1, AppendEntries rule 5). Commits nothing while a
     /// snapshot is received (R6).
     pub(crate) fn follow_commit(&mut self, leader_commit: Index, through: Index) {
@@ -28,7 +28,7 @@ impl Server {
             let entries = self.log.slice(self.handed.next(), self.commit_index, u64::MAX);
             assert!(
                 entries.len() as u64 == self.commit_index.since(self.handed),
-                "server {} term {}: memory lacks committed entries behind index {}",
+                "server {} term {}: memory lacks committed entries after index {}",
                 self.id,
                 self.hard_state.term,
                 self.handed
@@ -44,7 +44,7 @@ impl Server {
         if self.snapshots.applied.index == through {
             return 0;
         }
-        self.log.bytes_behind(self.snapshots.applied.index) - self.log.bytes_behind(through)
+        self.log.bytes_after(self.snapshots.applied.index) - self.log.bytes_after(through)
     }
 
     /// Drops entries from memory that are durable, committed and applied, oldest first, until the bytes are
@@ -101,7 +101,7 @@ impl Raft {
     /// Returns the bytes of the entries that are not applied yet.
     #[must_use]
     pub fn unapplied_bytes(&self) -> u64 {
-        self.server.log.bytes_behind(self.server.snapshots.applied.index)
+        self.server.log.bytes_after(self.server.snapshots.applied.index)
     }
 
     /// Reports that the state machine has applied all entries through `index`.
@@ -152,7 +152,7 @@ impl Raft {
         );
         if last > server.snapshots.published_index() {
             // Entries that were applied while the snapshot was written count towards the next one.
-            server.snapshots.bytes_since = server.log.bytes_behind(last) - server.log.bytes_behind(applied);
+            server.snapshots.bytes_since = server.log.bytes_after(last) - server.log.bytes_after(applied);
             let tail = server.log.tail(last, server.config.log_tail_bytes);
             server.snapshots.tail = tail.max(server.snapshots.tail);
             server.snapshots.published = Some(meta);

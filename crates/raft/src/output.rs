@@ -29,7 +29,7 @@ pub enum Output {
     },
     /// Apply these committed entries in order, then call [`Raft::applied`](crate::Raft::applied).
     Committed {
-        /// Consecutive entries, right behind those of the last output of this kind.
+        /// Consecutive entries, right after those of the last output of this kind.
         entries: Vec<Entry>,
     },
     /// Answer these confirmed reads once `index` is applied.

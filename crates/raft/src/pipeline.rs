@@ -36,7 +36,7 @@ impl Pipeline {
         self.sent.len() >= config.appends_in_flight || self.bytes >= config.append_bytes_in_flight
     }
 
-    /// Adds entries behind `prev` through `last`.
+    /// Adds entries after `prev` through `last`.
     pub(crate) fn push(&mut self, prev: Index, last: Index, bytes: u64) {
         self.sent.push_back(SentAppend { prev, last, bytes });
         self.bytes += bytes;

@@ -10,7 +10,7 @@ use crate::chunks::SnapshotSender;
 use crate::log::Log;
 use crate::pipeline::Pipeline;
 
-/// Number of the leader's own snapshots for which the log stays complete behind a snapshot that a follower
+/// Number of the leader's own snapshots for which the log stays complete after a snapshot that a follower
 /// has installed.
 ///
 /// Without this, fast writes could force the follower to install one snapshot after another forever.
@@ -86,7 +86,7 @@ pub(crate) struct Removal {
 }
 
 impl Progress {
-    /// Returns what a new leader knows of a follower: nothing. `next_index` is right behind the leader's last
+    /// Returns what a new leader knows of a follower: nothing. `next_index` is right after the leader's last
     /// entry (§3.3).
     pub(crate) fn new(last: Index, now: LocalTime) -> Self {
         Progress { next_index: last.next(), highest_sent: last, contact: now, ..Progress::default() }
@@ -254,7 +254,7 @@ impl Progress {
     pub(crate) fn installed(&mut self, index: Index) {
         self.replacement.take_if(|sender| sender.meta.last.index <= index);
         if self.durable(index) {
-            // A newer snapshot is on its way, but the entries behind the installed one may be enough.
+            // A newer snapshot is on its way, but the entries after the installed one may be enough.
             if matches!(self.mode, Mode::Snapshot(_)) {
                 self.clear_pipeline();
                 self.mode = Mode::Probe;
@@ -275,7 +275,7 @@ impl Progress {
         self.catching_up = self.catching_up.saturating_sub(1);
     }
 
-    /// Returns the index behind which the log must stay for this follower.
+    /// Returns the index after which the log must stay for this follower.
     pub(crate) fn held_back(&self) -> Option<Index> {
         match self.sender() {
             Some(sender) => Some(sender.meta.last.index),

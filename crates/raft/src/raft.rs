@@ -77,7 +77,7 @@ impl Raft {
             Input::ChunkWritten { last, outcome } => self.server.on_chunk_written(last, outcome),
             Input::Installed { last } => self.server.on_installed(now, last),
             Input::NotWritten { token } => self.server.on_not_written(token),
-            Input::Room(room) => self.server.on_room(room),
+            Input::Room(room) => self.server.on_disk_space(room),
             Input::Fetched { to, from, entries } if to == self.server.id => {
                 self.server.on_slice(from, entries)
             }

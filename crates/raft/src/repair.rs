@@ -36,7 +36,7 @@ impl Server {
         let (Some(until), Some(last)) = (self.repair_until, self.leader_view.leaders_last) else {
             return false;
         };
-        // Entries behind one of the leader's own term belong to that term as well, so all of them agree with
+        // Entries after one of the leader's own term belong to that term as well, so all of them agree with
         // the leader's log.
         let own_term_committed = self.log.term(self.commit_index) == Some(self.hard_state.term);
         own_term_committed && self.durability.index() >= until.min(last)

@@ -41,7 +41,7 @@ impl Server {
     /// Requests the next slice of committed entries, if the state machine will soon need it.
     pub(crate) fn fetch_slice(&mut self) {
         let bytes = self.config.append_bytes;
-        let ahead = self.log.bytes_behind(self.snapshots.applied.index) - self.log.bytes_behind(self.handed);
+        let ahead = self.log.bytes_after(self.snapshots.applied.index) - self.log.bytes_after(self.handed);
         if self.replay.fetching.is_none() && self.replay.failed.is_none() && ahead < SLICES_AHEAD * bytes {
             let from = self.handed.next();
             let through = self.commit_index.min(self.log.first_in_memory().previous());

@@ -119,7 +119,7 @@ impl Raft {
     /// of the voters, call [`Raft::begin_round`], and wait until [`Raft::plan_since`] has no refusal.
     ///
     /// The change is complete when [`Output::ConfigurationCommitted`](crate::Output::ConfigurationCommitted)
-    /// names a configuration that is not joint, at or behind the returned index.
+    /// names a configuration that is not joint, at or after the returned index.
     ///
     /// # Errors
     /// If nothing was changed.

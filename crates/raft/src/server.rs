@@ -152,7 +152,7 @@ impl Server {
         }
         let mut durability = Durability::new(durable, log.last().index, configuration.index);
         if rebuilds {
-            // The log on disk may end before the snapshot or contradict it, so it restarts behind the
+            // The log on disk may end before the snapshot or contradict it, so it restarts after the
             // snapshot.
             durability.reset(base);
         }
@@ -285,7 +285,7 @@ impl Server {
         }
     }
 
-    pub(crate) fn on_room(&mut self, room: bool) {
+    pub(crate) fn on_disk_space(&mut self, room: bool) {
         self.room = room;
         self.durability.allow_retry();
     }

@@ -48,7 +48,7 @@ pub(crate) struct SnapshotReceiver {
 /// Progress of a snapshot that is being received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiveStage {
-    /// The sender is gone. Another leader that sends the same snapshot continues behind what was written.
+    /// The sender is gone. Another leader that sends the same snapshot continues after what was written.
     Left,
     /// Chunks arrive.
     Gathering,
@@ -156,7 +156,7 @@ impl Server {
         }
     }
 
-    /// Continues behind a received snapshot, from which the state machine was restored (Figure 5.3, rules 6
+    /// Continues after a received snapshot, from which the state machine was restored (Figure 5.3, rules 6
     /// to 8) (R6).
     pub(crate) fn on_installed(&mut self, now: LocalTime, last: EntryId) {
         let ours = |r: &mut SnapshotReceiver| r.stage == ReceiveStage::Replacing && r.meta.last == last;
@@ -172,7 +172,7 @@ impl Server {
         );
         let configuration = meta.configuration.clone();
         if self.log.contains(last) {
-            // The log agrees with the snapshot, so the entries behind it stay.
+            // The log agrees with the snapshot, so the entries after it stay.
             self.log.rebase_configuration(last.index, configuration);
             self.durability.covered(last);
         } else {

@@ -52,7 +52,7 @@ pub(crate) struct Log {
     ends_corrupt: bool,
     /// The newest segment whose file was lost under a write, and how. A copy may have taken its name.
     lost: Option<(u64, String)>,
-    /// Whether the next batch begins a short segment, although it fits into the present one.
+    /// Whether the next batch begins a short segment, although it fits into the current one.
     pub(crate) ends_early: bool,
     /// A truncation that found no space. It is written with the next entries.
     deferred: Option<EntryId>,
@@ -426,7 +426,7 @@ impl Log {
         self.mark.repair(disk, self.synced())
     }
 
-    /// Keeps the present segments from being reused, and lets the newest one end early.
+    /// Keeps the current segments from being reused, and lets the newest one end early.
     pub(crate) fn distrust(&mut self) {
         self.trusted_from = self.next_segment;
     }

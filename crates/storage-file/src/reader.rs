@@ -11,7 +11,7 @@ use crate::catalog::{Catalog, Location, POINT_BYTES};
 use crate::disk::{failed, is_missing};
 use crate::format::Kind;
 use crate::scrub::Scrub;
-use crate::snapshot::{PIECE, SnapshotList, data_at};
+use crate::snapshot::{BLOCK_BYTES, SnapshotList, data_at};
 use crate::window::Window;
 use crate::{Disk, names};
 
@@ -100,23 +100,26 @@ impl StorageReader for FileReader {
     }
 
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError> {
-        let Some(pieces) = self.list.lock().pieces(last) else { return Ok(None) };
-        let Some(left) = pieces.size.checked_sub(offset) else { return Ok(None) };
-        // Read whole pieces, because only those can be verified. Bytes that were corrupted after they were
+        let Some(checksums) = self.list.lock().checksums(last) else { return Ok(None) };
+        let Some(left) = checksums.size.checked_sub(offset) else { return Ok(None) };
+        // Read whole blocks, because only those can be verified. Bytes that were corrupted after they were
         // written must never be returned.
-        let before = offset % PIECE as u64;
+        let before = offset % BLOCK_BYTES as u64;
         let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(bytes);
         if wanted == 0 {
             return Ok(Some(Bytes::new()));
         }
-        let end = (offset + wanted as u64).next_multiple_of(PIECE as u64).min(pieces.size);
+        let end = (offset + wanted as u64).next_multiple_of(BLOCK_BYTES as u64).min(checksums.size);
         let mut buffer = vec![0; usize::try_from(end - (offset - before)).unwrap_or(usize::MAX)];
         let name = names::snapshot(last);
         let read = self.disk.read_at(&name, data_at(offset - before), &mut buffer);
-        if !read.as_ref().is_ok_and(|read| *read == buffer.len() && pieces.hold(offset - before, &buffer)) {
+        if !read
+            .as_ref()
+            .is_ok_and(|read| *read == buffer.len() && checksums.verify(offset - before, &buffer))
+        {
             let mut list = self.list.lock();
             // Another snapshot may have replaced this one during the read. That is no corruption.
-            if !list.has(&(last, Some(pieces))) {
+            if !list.has(&(last, Some(checksums))) {
                 return Ok(None);
             }
             list.note_unreadable(last);

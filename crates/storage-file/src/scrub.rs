@@ -23,7 +23,7 @@ const READ_BYTES: u64 = 1 << 20;
 /// Fewest bytes of one read of records. A long record would otherwise need very many reads.
 const MIN_WINDOW: u64 = 64 << 10;
 
-/// The files of a storage, and the rest of the present pass over them (D11).
+/// The files of a storage, and the rest of the current pass over them (D11).
 pub(crate) struct Scrub {
     settled: Settled,
     segments: Segments,

@@ -19,29 +19,29 @@ use crate::window::ReadFile;
 use crate::{Disk, names};
 
 const MAGIC: [u8; 8] = *b"ATOMIXSN";
-/// Data is verified in pieces of this length, also when only a part of it is read.
-pub(crate) const PIECE: usize = 64 << 10;
+/// Data is verified in blocks of this length, also when only a part of it is read.
+pub(crate) const BLOCK_BYTES: usize = 64 << 10;
 /// Bytes between two syncs of a snapshot. A single sync at its end would delay the syncs of the log, for
 /// which commits wait.
 const SYNC_BYTES: u64 = 1 << 20;
 
-/// Length of a snapshot's data, and its CRC through the end of each piece. So one pass over the data serves
-/// the pieces and the whole.
+/// Length of a snapshot's data, and its CRC through the end of each block. So one pass over the data serves
+/// the blocks and the whole.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Pieces {
+pub(crate) struct BlockChecksums {
     pub(crate) size: u64,
     crcs: Vec<u32>,
     /// The first bytes, which show whether the snapshot has the [`mark`].
     head: Vec<u8>,
 }
 
-impl Pieces {
+impl BlockChecksums {
     /// Adds the next bytes.
     pub(crate) fn take(&mut self, mut data: &[u8]) {
         self.head.extend(data.iter().take(mark::SNAPSHOT_HEAD.len() - self.head.len()));
         while !data.is_empty() {
-            let filled = (self.size % PIECE as u64) as usize;
-            let (now, later) = data.split_at(data.len().min(PIECE - filled));
+            let filled = (self.size % BLOCK_BYTES as u64) as usize;
+            let (now, later) = data.split_at(data.len().min(BLOCK_BYTES - filled));
             if filled == 0 {
                 self.crcs.push(self.crc());
             }
@@ -58,36 +58,36 @@ impl Pieces {
         self.crcs.last().copied().unwrap_or(0)
     }
 
-    /// Whether `data` matches the CRCs of its pieces. It must start at a piece, at `offset`.
-    pub(crate) fn hold(&self, offset: u64, data: &[u8]) -> bool {
-        let first = usize::try_from(offset / PIECE as u64).unwrap_or(usize::MAX);
+    /// Whether `data` matches the CRCs of its blocks. It must start at a block, at `offset`.
+    pub(crate) fn verify(&self, offset: u64, data: &[u8]) -> bool {
+        let first = usize::try_from(offset / BLOCK_BYTES as u64).unwrap_or(usize::MAX);
         let mut wanted = self.crcs.get(first..).unwrap_or_default().iter();
         let mut crc = first.checked_sub(1).and_then(|before| self.crcs.get(before)).copied().unwrap_or(0);
-        data.chunks(PIECE).all(|piece| {
-            crc = crc32c::crc32c_append(crc, piece);
+        data.chunks(BLOCK_BYTES).all(|block| {
+            crc = crc32c::crc32c_append(crc, block);
             wanted.next() == Some(&crc)
         })
     }
 }
 
-/// The last entry of a published snapshot, and its pieces if they are known.
-pub(crate) type Published = (EntryId, Option<Arc<Pieces>>);
+/// The last entry of a published snapshot, and its checksums if they are known.
+pub(crate) type Published = (EntryId, Option<Arc<BlockChecksums>>);
 
 /// Snapshots as the storage thread, the snapshot writer and the reader share them.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotList {
-    /// Published snapshots, the newest last. One without pieces was not verified by recovery. It is kept in
-    /// case the newest one gets corrupted. Invariant: at most two, ascending.
+    /// Published snapshots, the newest last. One without checksums was not verified by recovery. It is kept
+    /// in case the newest one gets corrupted. Invariant: at most two, ascending.
     published: Vec<Published>,
     /// A complete and durable snapshot that is not published yet.
-    finished: Option<(SnapshotMeta, Arc<Pieces>)>,
+    finished: Option<(SnapshotMeta, Arc<BlockChecksums>)>,
     /// Published snapshots of which a read has failed.
     unreadable: Vec<EntryId>,
 }
 
 impl SnapshotList {
-    /// Returns the pieces of a published snapshot.
-    pub(crate) fn pieces(&self, last: EntryId) -> Option<Arc<Pieces>> {
+    /// Returns the checksums of a published snapshot.
+    pub(crate) fn checksums(&self, last: EntryId) -> Option<Arc<BlockChecksums>> {
         self.published.iter().find(|(id, _)| *id == last)?.1.clone()
     }
 
@@ -104,9 +104,9 @@ impl SnapshotList {
     }
 
     /// Whether a snapshot is still published, and no other one with the same name has replaced it.
-    pub(crate) fn has(&self, (last, pieces): &Published) -> bool {
-        let address = |pieces: &Option<Arc<Pieces>>| pieces.as_ref().map(Arc::as_ptr);
-        self.published.iter().any(|(id, present)| id == last && address(present) == address(pieces))
+    pub(crate) fn has(&self, (last, checksums): &Published) -> bool {
+        let address = |checksums: &Option<Arc<BlockChecksums>>| checksums.as_ref().map(Arc::as_ptr);
+        self.published.iter().any(|(id, listed)| id == last && address(listed) == address(checksums))
     }
 }
 
@@ -146,8 +146,8 @@ impl Snapshots {
                 break;
             }
             match verify(disk, *last, *length, consume)? {
-                Decoded::Valid((meta, pieces)) => {
-                    list.published.push((*last, Some(Arc::new(pieces))));
+                Decoded::Valid((meta, checksums)) => {
+                    list.published.push((*last, Some(Arc::new(checksums))));
                     newest = Some(meta);
                 }
                 Decoded::Foreign => foreign = Some(*last),
@@ -176,15 +176,15 @@ impl Snapshots {
 
     /// Returns the first bytes of the newest snapshot that verifies.
     pub(crate) fn newest_head(&self) -> Vec<u8> {
-        let pieces = self.usable().and_then(|last| self.list.lock().pieces(last));
-        pieces.map(|pieces| pieces.head.clone()).unwrap_or_default()
+        let checksums = self.usable().and_then(|last| self.list.lock().checksums(last));
+        checksums.map(|checksums| checksums.head.clone()).unwrap_or_default()
     }
 
     /// Returns the first bytes of the finished snapshot. Empty unless it has this description.
     pub(crate) fn head_of(&self, meta: &SnapshotMeta) -> Vec<u8> {
         let list = self.list.lock();
         let finished = list.finished.as_ref().filter(|(finished, _)| finished == meta);
-        finished.map(|(_, pieces)| pieces.head.clone()).unwrap_or_default()
+        finished.map(|(_, checksums)| checksums.head.clone()).unwrap_or_default()
     }
 
     /// See [`Storage::publish`](atomix_storage::Storage::publish).
@@ -193,7 +193,7 @@ impl Snapshots {
         // Hold the lock throughout, because the writer must not start another snapshot in the file that is
         // being renamed.
         let mut list = self.list.lock();
-        let Some((_, pieces)) = list.finished.clone().filter(|(finished, _)| finished == meta) else {
+        let Some((_, checksums)) = list.finished.clone().filter(|(finished, _)| finished == meta) else {
             return Err(StorageError::BadSnapshot(format!("no finished snapshot ends at {last}")));
         };
         // A follower that could not read a received snapshot may get an older one from the next leader.
@@ -211,7 +211,7 @@ impl Snapshots {
         disk.rename(names::UNPUBLISHED, &name).map_err(failed("rename to", &name))?;
         disk.sync_dir().map_err(failed("sync", "the data directory"))?;
         list.published.retain(|(id, _)| *id != last);
-        list.published.push((last, Some(pieces)));
+        list.published.push((last, Some(checksums)));
         if list.published.len() > 2 {
             list.published.remove(0);
         }
@@ -309,14 +309,14 @@ pub(crate) struct FileSnapshotWriter {
     disk: Box<dyn Disk>,
     list: Arc<Mutex<SnapshotList>>,
     begun: Option<EntryId>,
-    pieces: Pieces,
+    checksums: BlockChecksums,
     /// Bytes written since the last sync.
     unsynced: u64,
 }
 
 impl FileSnapshotWriter {
     pub(crate) fn new(disk: Box<dyn Disk>, list: Arc<Mutex<SnapshotList>>) -> Self {
-        FileSnapshotWriter { disk, list, begun: None, pieces: Pieces::default(), unsynced: 0 }
+        FileSnapshotWriter { disk, list, begun: None, checksums: BlockChecksums::default(), unsynced: 0 }
     }
 
     fn seal(&mut self, meta: &SnapshotMeta) -> io::Result<()> {
@@ -342,7 +342,7 @@ impl SnapshotWriter for FileSnapshotWriter {
         let mut list = self.list.lock();
         list.finished = None;
         self.begun = None;
-        self.pieces = Pieces::default();
+        self.checksums = BlockChecksums::default();
         self.unsynced = 0;
         let created = self.disk.allocate(names::UNPUBLISHED, HEADER as u64);
         note(&mut *self.disk, created, "create")?;
@@ -356,9 +356,9 @@ impl SnapshotWriter for FileSnapshotWriter {
             .begun
             .take()
             .ok_or_else(|| StorageError::BadSnapshot("`write` was called before `begin`".into()))?;
-        let written = self.disk.write_at(names::UNPUBLISHED, data_at(self.pieces.size), &[data]);
+        let written = self.disk.write_at(names::UNPUBLISHED, data_at(self.checksums.size), &[data]);
         note(&mut *self.disk, written, "write")?;
-        self.pieces.take(data);
+        self.checksums.take(data);
         self.unsynced += data.len() as u64;
         if self.unsynced >= SYNC_BYTES {
             let synced = self.disk.sync(names::UNPUBLISHED);
@@ -371,7 +371,7 @@ impl SnapshotWriter for FileSnapshotWriter {
 
     fn finish(&mut self, meta: &SnapshotMeta) -> Result<(), StorageError> {
         let begun = self.begun.take();
-        let verifies = (self.pieces.size, self.pieces.crc()) == (meta.size, meta.checksum);
+        let verifies = (self.checksums.size, self.checksums.crc()) == (meta.size, meta.checksum);
         if begun != Some(meta.last) || !verifies {
             return Err(StorageError::BadSnapshot(format!(
                 "the bytes written do not match the description of {}",
@@ -380,8 +380,8 @@ impl SnapshotWriter for FileSnapshotWriter {
         }
         let sealed = self.seal(meta);
         note(&mut *self.disk, sealed, "write")?;
-        let pieces = Arc::new(self.pieces.clone());
-        self.list.lock().finished = Some((meta.clone(), pieces));
+        let checksums = Arc::new(self.checksums.clone());
+        self.list.lock().finished = Some((meta.clone(), checksums));
         Ok(())
     }
 
@@ -390,6 +390,6 @@ impl SnapshotWriter for FileSnapshotWriter {
     }
 
     fn written(&self) -> (u64, u32) {
-        (self.pieces.size, self.pieces.crc())
+        (self.checksums.size, self.checksums.crc())
     }
 }

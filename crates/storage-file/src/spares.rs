@@ -110,7 +110,7 @@ impl Spares {
         length > short && Volume::of(disk).map_or(self.reserve.is_some(), has_room)
     }
 
-    /// Returns the bytes that the present segment should give up, so that the next snapshot fits and replaces
+    /// Returns the bytes that the current segment should give up, so that the next snapshot fits and replaces
     /// the log. The segment has `unused` bytes left, and the whole log has `log_bytes`.
     pub(crate) fn lacking_for_snapshot(
         &self,
@@ -118,7 +118,7 @@ impl Spares {
         unused: u64,
         log_bytes: u64,
     ) -> Option<u64> {
-        // One short segment follows the present one. As much again is for the small files, and for rounding.
+        // One short segment follows the current one. As much again is for the small files, and for rounding.
         let short = self.short_length();
         let lacking = self.kept_free.saturating_add(2 * short).saturating_sub(Volume::of(disk)?.beside(0));
         // Other files may take the space first, so the log keeps some. And the gain must refill the reserve.
@@ -154,7 +154,7 @@ impl Spares {
     }
 
     /// Returns the length of a new segment, if the volume allows one for `needed` bytes. The state may first
-    /// grow by the `unused` rest of the present segment (D9).
+    /// grow by the `unused` rest of the current segment (D9).
     fn allowed_length(&self, disk: &mut dyn Disk, segment: u64, needed: u64, unused: u64) -> Option<u64> {
         let (first, length) = self.doubles_from;
         let doubled = length.saturating_mul(1 << segment.saturating_sub(first).min(32));
@@ -162,7 +162,7 @@ impl Spares {
         (max >= needed.max(self.short_length())).then(|| doubled.min(self.segment_bytes).min(max))
     }
 
-    /// Announces the next segment to the disk, unless there is a spare one. The present segment has `unused`
+    /// Announces the next segment to the disk, unless there is a spare one. The current segment has `unused`
     /// bytes left.
     pub(crate) fn prepare(&mut self, disk: &mut dyn Disk, segment: u64, unused: u64) {
         if self.prepared.is_none() && !self.spare {
@@ -174,7 +174,7 @@ impl Spares {
         }
     }
 
-    /// Returns the space of the storage, if its present segment has `unused` bytes left.
+    /// Returns the space of the storage, if its current segment has `unused` bytes left.
     pub(crate) fn space(&self, disk: &mut dyn Disk, unused: u64) -> Option<Space> {
         let volume = Volume::of(disk)?;
         let allowance = volume.allowance(self.kept_free, reserve_bytes(self.segment_bytes));
@@ -247,7 +247,7 @@ impl Spares {
     }
 
     /// Returns whether there is a reserve, and creates one if possible. The state may then grow by the
-    /// `unused` rest of the present segment.
+    /// `unused` rest of the current segment.
     ///
     /// # Errors
     /// If the device refused for another reason than lack of space.

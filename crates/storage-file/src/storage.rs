@@ -253,8 +253,11 @@ impl OpenFiles {
         if self.log.mark.exists() {
             files.push((names::MARK.to_owned(), MARK_BYTES));
         }
-        for (last, pieces) in self.snapshots.list.lock().published() {
-            files.push((names::snapshot(*last), pieces.as_ref().map_or(0, |pieces| data_at(pieces.size))));
+        for (last, checksums) in self.snapshots.list.lock().published() {
+            files.push((
+                names::snapshot(*last),
+                checksums.as_ref().map_or(0, |checksums| data_at(checksums.size)),
+            ));
         }
         files.extend(
             self.log.segments.lock().iter().map(|segment| (names::segment(segment.number), segment.length)),

@@ -8,7 +8,7 @@ use atomix_storage::StorageError;
 
 use crate::disk::failed;
 use crate::format::Decoded;
-use crate::snapshot::{Pieces, data_at, describe};
+use crate::snapshot::{BlockChecksums, data_at, describe};
 use crate::window::ReadFile;
 use crate::{Disk, names};
 
@@ -18,7 +18,7 @@ const READ_BYTES: usize = 256 << 10;
 /// See [`Storage::recover_streaming`](atomix_storage::Storage::recover_streaming).
 pub(crate) type Consumer<'a> = dyn FnMut(&SnapshotMeta, &mut dyn Read) + 'a;
 
-/// Verifies a published snapshot, and returns its description and its pieces.
+/// Verifies a published snapshot, and returns its description and its checksums.
 ///
 /// # Errors
 /// If the device refused.
@@ -27,7 +27,7 @@ pub(crate) fn verify(
     last: EntryId,
     length: u64,
     consume: &mut Consumer<'_>,
-) -> Result<Decoded<(SnapshotMeta, Pieces)>, StorageError> {
+) -> Result<Decoded<(SnapshotMeta, BlockChecksums)>, StorageError> {
     let name = names::snapshot(last);
     let mut read =
         |offset, buffer: &mut [u8]| disk.read_at(&name, offset, buffer).map_err(failed("read", &name));
@@ -36,36 +36,37 @@ pub(crate) fn verify(
         Decoded::Foreign => return Ok(Decoded::Foreign),
         Decoded::Invalid => return Ok(Decoded::Invalid),
     };
-    let data = Data { read: &mut read, meta: &meta, pieces: Pieces::default(), is_valid: Ok(true) };
+    let data =
+        Data { read: &mut read, meta: &meta, checksums: BlockChecksums::default(), is_valid: Ok(true) };
     let mut data = BufReader::with_capacity(READ_BYTES, data);
     consume(&meta, &mut data);
     while let Ok(unread @ 1..) = data.fill_buf().map(<[u8]>::len) {
         data.consume(unread);
     }
-    let Data { pieces, is_valid, .. } = data.into_inner();
-    Ok(if is_valid? { Decoded::Valid((meta, pieces)) } else { Decoded::Invalid })
+    let Data { checksums, is_valid, .. } = data.into_inner();
+    Ok(if is_valid? { Decoded::Valid((meta, checksums)) } else { Decoded::Invalid })
 }
 
 struct Data<'a, 'r> {
     read: &'a mut ReadFile<'r>,
     meta: &'a SnapshotMeta,
     /// Of the bytes so far.
-    pieces: Pieces,
+    checksums: BlockChecksums,
     /// Whether nothing is known to be corrupted.
     is_valid: Result<bool, StorageError>,
 }
 
 impl Read for Data<'_, '_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
-        let left = usize::try_from(self.meta.size - self.pieces.size).unwrap_or(usize::MAX);
+        let left = usize::try_from(self.meta.size - self.checksums.size).unwrap_or(usize::MAX);
         let wanted = left.min(buffer.len());
         if wanted > 0 && self.is_valid == Ok(true) {
             let data = &mut buffer[..wanted];
-            self.is_valid = (self.read)(data_at(self.pieces.size), data).map(|read| read == wanted);
-            self.pieces.take(data);
+            self.is_valid = (self.read)(data_at(self.checksums.size), data).map(|read| read == wanted);
+            self.checksums.take(data);
         }
         if wanted == left && self.is_valid == Ok(true) {
-            self.is_valid = Ok(self.pieces.crc() == self.meta.checksum);
+            self.is_valid = Ok(self.checksums.crc() == self.meta.checksum);
         }
         if self.is_valid == Ok(true) { Ok(wanted) } else { Err(io::Error::other("the snapshot is corrupt")) }
     }

@@ -50,7 +50,7 @@ impl<'a, 'b> Window<'a, 'b> {
     /// Returns `length` bytes at `offset`, or `None` if the file ends before. Memory grows only with bytes
     /// that exist, not with a length that a corrupt header claims.
     pub(crate) fn bytes(&mut self, offset: u64, length: usize) -> Result<Option<&[u8]>, StorageError> {
-        match self.place(offset, length) {
+        match self.position(offset, length) {
             Some(at) => Ok(Some(&self.held[at..at + length])),
             None => {
                 self.load(offset, length)?;
@@ -60,7 +60,7 @@ impl<'a, 'b> Window<'a, 'b> {
     }
 
     /// Returns the position of these bytes in the buffer, if it contains them.
-    fn place(&self, offset: u64, length: usize) -> Option<usize> {
+    fn position(&self, offset: u64, length: usize) -> Option<usize> {
         let at = usize::try_from(offset.checked_sub(self.start)?).ok()?;
         (at.checked_add(length)? <= self.held.len()).then_some(at)
     }
@@ -163,10 +163,10 @@ impl<'a, 'b> Window<'a, 'b> {
     pub(crate) fn payload(&mut self, offset: u64, length: u32) -> Result<Bytes, StorageError> {
         let offset = offset + HEADER as u64;
         let length = length as usize;
-        if self.place(offset, length).is_none() {
+        if self.position(offset, length).is_none() {
             self.load(offset, length)?;
         }
-        let piece = self.place(offset, length).map(|at| self.held.slice(at..at + length));
+        let piece = self.position(offset, length).map(|at| self.held.slice(at..at + length));
         piece.ok_or_else(|| {
             StorageError::Corrupt(format!("log segment {} became shorter while it was read", self.segment))
         })

@@ -248,9 +248,9 @@ pub trait Storage: Send {
 
     /// Begins the repair of corruption that a running server has found. The stored state does not change.
     ///
-    /// The server then publishes a snapshot that covers the present log, permits its compaction, and calls
+    /// The server then publishes a snapshot that covers the current log, permits its compaction, and calls
     /// [`finish_repair`](Storage::finish_repair). So the storage only restores what a snapshot does not
-    /// replace, such as term and vote, and keeps later entries apart from the present ones. The call may be
+    /// replace, such as term and vote, and keeps later entries apart from the current ones. The call may be
     /// repeated. The default calls [`prepare_reclaim`](Storage::prepare_reclaim).
     ///
     /// # Errors

@@ -89,7 +89,7 @@ impl Task {
         Task(tokio::spawn(future))
     }
 
-    /// With `None`, the task runs on the present runtime.
+    /// With `None`, the task runs on the current runtime.
     pub(crate) fn spawn_on(
         runtime: Option<&Handle>,
         future: impl Future<Output = ()> + Send + 'static,

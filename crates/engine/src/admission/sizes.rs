@@ -24,7 +24,7 @@ const COMPLETE_PAUSE: Duration = Duration::from_secs(60);
 /// The measuring of changed resources, on another thread.
 #[derive(Debug, Default)]
 pub(crate) struct Measuring {
-    /// Start of the present measurement.
+    /// Start of the current measurement.
     since: Option<LocalTime>,
     /// End and duration of the last one.
     last: Option<(LocalTime, Duration)>,

@@ -87,7 +87,7 @@ pub(crate) fn is_duplicate(node: &Node, dialed: Option<&Address>) -> bool {
     if node.options.autopilot.is_none() || (former_address::recorded(node).is_some() && is_told_by_member) {
         return !has_leader(node);
     }
-    // An old copy may know none of the present members, but it does not run at the address of its original.
+    // An old copy may know none of the current members, but it does not run at the address of its original.
     let has_moved = !is_members_address(node, &node.options.address);
     is_stranded(node) && (has_moved || dialed.is_none_or(|address| is_members_address(node, address)))
 }

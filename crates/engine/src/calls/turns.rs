@@ -70,14 +70,14 @@ impl Turns {
         Some(source)
     }
 
-    /// Adds the time of a call to the present turn.
+    /// Adds the time of a call to the current turn.
     pub(crate) fn charge(&mut self, took: Duration) {
         if let Some((_, time)) = &mut self.current {
             *time += took;
         }
     }
 
-    /// Ends the present turn. Its source gets another one only after [`Turns::enter`].
+    /// Ends the current turn. Its source gets another one only after [`Turns::enter`].
     pub(crate) fn end_turn(&mut self, links: &mut Links) {
         let Some((source, time)) = self.current.take() else { return };
         let weight = match source {

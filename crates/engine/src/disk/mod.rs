@@ -107,7 +107,7 @@ pub(crate) fn on_log_written(node: &mut Node, token: u64) {
 }
 
 /// The disk has space again, or only its reserve is left.
-pub(crate) fn on_room(node: &mut Node, room: bool) {
+pub(crate) fn on_disk_space(node: &mut Node, room: bool) {
     let is_full = !room;
     if node.disk.full != is_full {
         node.notice(Notice::Full(is_full));

@@ -39,9 +39,9 @@ pub struct ScrubStep {
 #[derive(Debug, Default)]
 pub(crate) struct Scrub {
     stage: Stage,
-    /// Start of the present pass.
+    /// Start of the current pass.
     began: Option<LocalTime>,
-    /// Whether the present pass began before a repair, and so knows only files that are gone.
+    /// Whether the current pass began before a repair, and so knows only files that are gone.
     is_outdated: bool,
     pub(crate) passes: u64,
     pub(crate) bytes: u64,

@@ -134,7 +134,7 @@ impl Engine {
         self.node.is_lent()
     }
 
-    /// Charges the time since the last call to the present turn, and returns it.
+    /// Charges the time since the last call to the current turn, and returns it.
     fn count_time(&mut self, now: LocalTime) -> Duration {
         self.node.now = self.node.now.max(now);
         let took = self.node.now.since(core::mem::replace(&mut self.calls.since, self.node.now));

@@ -204,7 +204,7 @@ impl Engine {
             Input::DiskFailed(why) => self.on_disk_failed(&why),
             Input::NotWritten(token, batch) => disk::on_not_written(node, token, batch),
             Input::Room(room) => {
-                disk::on_room(node, room);
+                disk::on_disk_space(node, room);
                 if !room {
                     // Only a shorter log makes room.
                     snapshots::compact(node);

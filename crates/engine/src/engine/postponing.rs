@@ -26,7 +26,7 @@ const MAX_BYTES: usize = 16 << 20;
 /// Maximum number of attempts to attach that are remembered.
 const MAX_ATTEMPTS: usize = 1 << 17;
 
-/// What waits for the end of the present call.
+/// What waits for the end of the current call.
 #[derive(Default)]
 pub(super) struct Postponed {
     /// Results of jobs are limited by the jobs that the engine has given out.

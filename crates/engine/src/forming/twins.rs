@@ -26,7 +26,7 @@ pub(super) fn has_twin_in(node: &Node, configuration: &Configuration) -> bool {
 }
 
 impl Forming {
-    /// Gives a directory without data a new identity, unless this process has drawn the present one. Returns
+    /// Gives a directory without data a new identity, unless this process has drawn the current one. Returns
     /// whether it did. All links are then closed.
     pub(crate) fn renew_identity(&mut self, node: &mut Node) -> bool {
         let Membership::Empty { outside_of } = node.membership else { return false };

@@ -75,8 +75,8 @@ impl Leader {
         payload: Bytes,
     ) {
         let id = conditions.link;
-        let ruled = body.filter(|_| conditions.has_rules);
-        if let Some(body) = ruled
+        let body_to_authorize = body.filter(|_| conditions.has_rules);
+        if let Some(body) = body_to_authorize
             && self.lower_timeout_for(node, id, header.session, body)
         {
             // The link is closed, and the client sends the command again on the next one.
@@ -101,7 +101,7 @@ impl Leader {
             return;
         }
         attachment.since_gap = None;
-        let replacement = ruled.and_then(|body| confined(node, id, body));
+        let replacement = body_to_authorize.and_then(|body| confined(node, id, body));
         let is_confined = replacement.is_some();
         let payload = match replacement {
             Some(body) => SessionEntry::Command(header, body).encode(),

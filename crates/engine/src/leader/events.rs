@@ -140,7 +140,7 @@ impl Leader {
         }
     }
 
-    /// Keeps an acknowledgement until the present call has returned. The session's keep-alives must not wait
+    /// Keeps an acknowledgement until the current call has returned. The session's keep-alives must not wait
     /// that long, so they count again if it owes nothing more.
     fn postpone_acknowledgement(
         &mut self,

@@ -58,7 +58,7 @@ pub(crate) struct Leader {
     charges: VecDeque<(Index, Arc<str>, Amounts)>,
     queueing: Queueing,
     payloads: PayloadArena,
-    /// Acknowledgements that have arrived during the present call: of events, and of replies.
+    /// Acknowledgements that have arrived during the current call: of events, and of replies.
     acknowledgements: BTreeMap<SessionId, (Index, Option<Sequence>)>,
     /// When each session was last heard.
     liveness: Liveness,

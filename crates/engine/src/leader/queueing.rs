@@ -54,7 +54,7 @@ impl Command {
     }
 }
 
-/// The waiting commands of one session, which have all come on its present link.
+/// The waiting commands of one session, which have all come on its current link.
 #[derive(Debug, Default)]
 pub(super) struct CommandQueue {
     commands: VecDeque<Command>,

@@ -133,7 +133,7 @@ impl Members {
     }
 }
 
-/// Starts a transfer of leadership. Returns the present term.
+/// Starts a transfer of leadership. Returns the current term.
 fn transfer(node: &mut Node, to: Option<ServerId>) -> Result<Term, TransferRefused> {
     let now = node.now;
     let not_leader = TransferRefused::NotLeader { leader: node.leader_address() };

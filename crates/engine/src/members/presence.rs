@@ -34,7 +34,7 @@ struct Observation {
     is_reported: bool,
     /// Time for which the member's disk has been full.
     full: Option<Duration>,
-    /// Whether a new server has joined during the member's present absence.
+    /// Whether a new server has joined during the member's current absence.
     has_replacement: bool,
 }
 

@@ -269,7 +269,7 @@ impl Node {
         self.raft.as_ref().is_some_and(|raft| raft.is_established() && self.leads_in == Some(raft.term()))
     }
 
-    /// Returns whether this server has applied what the present leader had committed a moment ago.
+    /// Returns whether this server has applied what the current leader had committed a moment ago.
     pub(crate) fn is_current(&self) -> bool {
         if self.is_established() {
             return true;

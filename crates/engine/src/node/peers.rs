@@ -101,7 +101,7 @@ impl Peers {
         self.targets.get(address).is_some_and(|target| target.member)
     }
 
-    /// Returns when the handshake on the present link to an address ended.
+    /// Returns when the handshake on the current link to an address ended.
     pub(crate) fn open_since(&self, address: &Address) -> Option<LocalTime> {
         self.targets.get(address)?.open_since
     }
@@ -289,7 +289,7 @@ impl Peers {
     }
 
     /// Returns an address to dial now. It skips the second address of a member that is reached, because the member
-    /// would take the new link for a replacement, and close the present one.
+    /// would take the new link for a replacement, and close the current one.
     pub(crate) fn take_due(&mut self, now: LocalTime) -> Option<(Address, &mut Target)> {
         let Peers { targets, outgoing, .. } = self;
         targets.iter_mut().find_map(|(address, target)| {

@@ -7,7 +7,7 @@ use atomix_protocol::introduction::QueryCount;
 
 use super::links::ClientLink;
 
-/// Length of a period. A rate covers the present period and the one before.
+/// Length of a period. A rate covers the current period and the one before.
 const PERIOD: Duration = Duration::from_secs(5);
 /// Minimum time over which a rate is taken. Otherwise the first request of a client would seem a flood.
 const SHORTEST: Duration = Duration::from_secs(1);
@@ -19,7 +19,7 @@ const REPORT_EVERY: Duration = Duration::from_secs(1);
 pub(crate) struct Traffic {
     /// When the last frame of any kind arrived.
     pub(crate) heard: LocalTime,
-    /// Beginning of the present period. `None` before the first request.
+    /// Beginning of the current period. `None` before the first request.
     began: Option<LocalTime>,
     present: u64,
     /// Requests in the period before, if there was one.

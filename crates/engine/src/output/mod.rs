@@ -133,7 +133,7 @@ pub enum Output {
 pub enum SpaceTask {
     /// Keep this many bytes free for the next snapshot.
     KeepFree(u64),
-    /// Begin a new segment, because a snapshot will replace the present log.
+    /// Begin a new segment, because a snapshot will replace the current log.
     PrepareReclaim,
     /// Remove older snapshots, spare files and the compacted log.
     Reclaim,

@@ -16,7 +16,7 @@ use crate::reports::status;
 /// Time that an election with split votes may take: a multiple of the maximum election timeout.
 const ELECTIONS: u32 = 5;
 
-/// The present time without a leader.
+/// The current time without a leader.
 #[derive(Debug, Default)]
 pub(crate) struct Outage {
     since: Option<LocalTime>,

@@ -36,7 +36,7 @@ struct LogPosition {
 }
 
 impl Lag {
-    /// Notes the present state of consensus.
+    /// Notes the current state of consensus.
     pub(crate) fn observe(&mut self, now: LocalTime, raft: Option<&Raft>) {
         if raft.is_some_and(Raft::is_established) {
             *self = Lag { is_caught_up: true, goal: None };

@@ -1,7 +1,7 @@
 //! Votes that the cluster has had, still wants, and lacks (O3).
 //!
 //! A configuration does not tell a cluster that has shrunk from one that has yet to grow. So before the leader
-//! goes below the wanted voters, it logs their present number as a record among the levels, which all releases
+//! goes below the wanted voters, it logs their current number as a record among the levels, which all releases
 //! keep without reading it. If the change is lost, the record is still true.
 
 use atomix_protocol::ClusterId;

@@ -292,7 +292,7 @@ impl Snapshots {
         }
     }
 
-    /// A received snapshot was corrupted after its verification. The present state is unchanged.
+    /// A received snapshot was corrupted after its verification. The current state is unchanged.
     pub(crate) fn on_unreadable(&mut self, node: &mut Node, last: EntryId) {
         if matches!(&self.work, Work::Loading(meta) if meta.last == last) {
             self.unreadable = last.index;

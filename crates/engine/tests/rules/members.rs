@@ -94,7 +94,7 @@ fn r7_a_follower_names_the_leader_to_an_operator() {
     assert_eq!(outcome, ManageOutcome::TransferRefused(expected));
 }
 
-/// Returns the leader that the present one names to a session when `depose` has ended its leadership.
+/// Returns the leader that the current one names to a session when `depose` has ended its leadership.
 fn referral_after(world: &mut World, depose: fn(&mut World, usize)) -> Option<Address> {
     let leader = world.leader().expect("one");
     let desk = world.desk(leader);

@@ -96,7 +96,7 @@ impl Local {
         timeout(CALL_TIMEOUT, self.reach(index)).await.map_err(|_| refusals::timed_out())?
     }
 
-    /// Returns the present copy, without a majority. As in etcd, a client sees its writes through this
+    /// Returns the current copy, without a majority. As in etcd, a client sees its writes through this
     /// gateway.
     pub(super) async fn present(&self) -> Result<View> {
         if !*self.has_caught_up.borrow() {

@@ -41,7 +41,7 @@ pub(super) async fn read_page(
     source.call(RANGE, request).await.map_err(unreadable)
 }
 
-/// Returns the source's present revision, and its number of keys.
+/// Returns the source's current revision, and its number of keys.
 pub(super) async fn count(source: &Client) -> Result<(i64, u64), ImportError> {
     let request = RangeRequest { count_only: true, ..all_from(b"\0") };
     let response: RangeResponse = source.call(RANGE, request).await.map_err(unreadable)?;

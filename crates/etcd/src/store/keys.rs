@@ -1,4 +1,4 @@
-//! The present keys and their history.
+//! The current keys and their history.
 
 use std::cmp::Ordering;
 use std::iter;
@@ -63,7 +63,7 @@ impl Keys {
         self.live.get(key)
     }
 
-    /// Returns the present entries of a span, in the order of their keys.
+    /// Returns the current entries of a span, in the order of their keys.
     pub(crate) fn present<'a>(&'a self, span: &'a Span) -> impl Iterator<Item = &'a Entry> {
         self.live.range::<_, Bytes>(span.bounds()).map(|(_, entry)| entry)
     }

@@ -25,7 +25,7 @@ const SPREAD: u64 = 0x9e37_79b9_7f4a_7c15;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Lease {
     pub(super) seconds: i64,
-    /// Invariant: derived from the present keys.
+    /// Invariant: derived from the current keys.
     pub(crate) keys: OrdSet<Bytes>,
     /// The sum of their weights.
     pub(super) weight: usize,

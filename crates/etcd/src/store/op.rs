@@ -13,11 +13,11 @@ atomix::resource::operations! {
         1: Write(txn: Txn, quota: u64) -> Result<Done, Refusal>,
         /// Runs a transaction without puts. A full cluster still takes it.
         2: Remove(txn: Txn) -> Result<Done, Refusal> [frees],
-        /// Gives up the history before a revision. Replies with the present revision.
+        /// Gives up the history before a revision. Replies with the current revision.
         3: Compact(revision: i64, quota: u64) -> Result<i64, Refusal> [frees],
         /// Creates a lease. With the id zero, the store chooses one.
         4: Grant(id: i64, seconds: i64, quota: u64) -> Result<LeaseReport, Refusal>,
-        /// Ends a lease, and deletes its keys. Replies with the present revision.
+        /// Ends a lease, and deletes its keys. Replies with the current revision.
         5: Revoke(id: i64) -> Result<i64, Refusal> [frees],
         /// Gives a lease its whole time again. It passes in a full cluster too, or all leases would end.
         6: KeepAlive(id: i64) -> Result<LeaseReport, Refusal> [frees],
@@ -90,7 +90,7 @@ pub(crate) enum Output {
 /// The reply about a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LeaseReport {
-    /// The present revision of the store.
+    /// The current revision of the store.
     pub(crate) revision: i64,
     pub(crate) id: i64,
     /// Seconds that were granted, and whole seconds that are left. `None` if there is no such lease.

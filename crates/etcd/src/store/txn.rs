@@ -28,7 +28,7 @@ pub(crate) struct Record {
     pub(crate) lease: i64,
 }
 
-/// A record that the present keys, the history and readers share.
+/// A record that the current keys, the history and readers share.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Entry(Arc<Record>);
 

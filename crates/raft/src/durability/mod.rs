@@ -15,7 +15,7 @@ const WRITE_BYTES: u64 = 4 << 20;
 /// The same limit while the disk is full, so that its reserve lasts.
 const WRITE_BYTES_FULL: u64 = 64 << 10;
 /// Limit on the messages that wait for the disk. Beyond it the oldest is dropped, as a network could drop it.
-const HELD: usize = 256;
+const MAX_HELD_MESSAGES: usize = 256;
 
 /// What is durable, and what is being written.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ pub(crate) struct Durability {
     index: Index,
     /// Last index of the current log that was handed to storage.
     written: Index,
-    /// Last entry to keep in the next write: storage holds a different suffix behind `written`.
+    /// Last entry to keep in the next write: storage holds a different suffix after `written`.
     truncate: Option<EntryId>,
     /// Index of the configuration in the last write.
     configuration: Index,
@@ -120,7 +120,7 @@ impl Durability {
         }
     }
 
-    /// Records a durable snapshot through `id` that agrees with the log. Entries behind it stay.
+    /// Records a durable snapshot through `id` that agrees with the log. Entries after it stay.
     pub(crate) fn covered(&mut self, id: EntryId) {
         if self.written < id.index {
             self.reset(id);
@@ -258,7 +258,7 @@ impl Durability {
 
     /// Keeps a message until term and vote are durable.
     pub(crate) fn hold(&mut self, term: Term, to: ServerId, message: PeerMessage) {
-        if self.held.len() == HELD {
+        if self.held.len() == MAX_HELD_MESSAGES {
             self.held.pop_front();
         }
         self.held.push_back(HeldMessage { term, to, message });

@@ -241,5 +241,5 @@ fn messages_wait_for_their_term_and_die_with_it() {
     rig.complete();
     assert_eq!(rig.durability.release(rig.hard_state), [(ServerId(2), message(2))]);
     (0..1_000).for_each(|_| rig.durability.hold(Term(2), ServerId(2), message(2)));
-    assert_eq!(rig.durability.held.len(), HELD);
+    assert_eq!(rig.durability.held.len(), MAX_HELD_MESSAGES);
 }

@@ -114,7 +114,7 @@ impl Leader {
 impl LeaderContext<'_> {
     /// Begins one round for all reads since the last drain, except those that the lease confirms (R1, Q3).
     ///
-    /// The reads wait until an entry of this term is committed. Before that, the commit index may lie behind
+    /// The reads wait until an entry of this term is committed. Before that, the commit index may lag behind
     /// what an earlier leader answered (§6.4).
     pub(crate) fn begin_read_round(&mut self) {
         let has_lease = self.leader.lease_until(self.server).is_some_and(|until| self.now <= until);

@@ -23,7 +23,7 @@ impl Leader {
     }
 
     /// Returns the index through which the log may be compacted. Followers that receive or just received a
-    /// snapshot still need the entries behind it.
+    /// snapshot still need the entries after it.
     pub(crate) fn compactable_index(&self, server: &Server) -> Index {
         self.progress.values().filter_map(Progress::held_back).fold(server.snapshots.tail, Index::min)
     }
@@ -87,7 +87,7 @@ impl LeaderContext<'_> {
 
     /// Sends chunks again where replies are overdue.
     ///
-    /// A transfer ends if its follower stays silent or makes no progress. Otherwise the log behind that
+    /// A transfer ends if its follower stays silent or makes no progress. Otherwise the log after that
     /// snapshot could never be compacted.
     pub(super) fn resend_chunks(&mut self) {
         let max_silence = self.server.config.election_timeout.1 * MAX_SILENCE;
@@ -175,7 +175,7 @@ impl LeaderContext<'_> {
         self.read_chunk(from);
     }
 
-    /// Continues with entries behind a snapshot that a follower has installed.
+    /// Continues with entries after a snapshot that a follower has installed.
     ///
     /// A newer transfer may have begun meanwhile. What counts is that this log contains the snapshot's last
     /// entry.

@@ -21,7 +21,7 @@ const SETTLED: u32 = 5;
 /// Pause between two hand-overs for priority or for disk space, in multiples of the maximum election timeout.
 const PAUSE: u32 = 20;
 /// A disk is better than the leader's if it is this many times as fast. On equal disks, one write may take
-/// several times as long as another: it may begin a segment, or wait behind a snapshot and a compaction.
+/// several times as long as another: it may begin a segment, or wait for a snapshot and a compaction.
 const BETTER: u32 = 10;
 /// Writes of a slow successor for which a transfer waits: the rest of the log, and then term and vote.
 const SUCCESSOR_WRITES: u32 = 5;

@@ -7,7 +7,7 @@ use atomix_protocol::{Configuration, Entry, EntryKind, Index, codec};
 
 use super::Log;
 
-/// Known configurations, ascending by index. The first is committed, the others are in entries behind it.
+/// Known configurations, ascending by index. The first is committed, the others are in entries after it.
 #[derive(Debug)]
 pub(super) struct Configurations {
     /// The first was in use at the log's base, or is a later one. A server that joins learns the current
@@ -27,7 +27,7 @@ impl Configurations {
         }
     }
 
-    /// Removes the configurations behind an index, except the committed one.
+    /// Removes the configurations after an index, except the committed one.
     pub(super) fn truncate_after(&mut self, index: Index) {
         while self.known.len() > 1 && self.latest().index > index {
             self.known.pop();
@@ -66,7 +66,7 @@ impl Configurations {
         self.known.iter().rev().find(|c| c.index <= index).unwrap_or(self.first())
     }
 
-    /// Returns the committed configurations behind index `known`, if the log is committed through `commit`.
+    /// Returns the committed configurations after index `known`, if the log is committed through `commit`.
     pub(super) fn committed(&self, known: Index, commit: Index) -> impl Iterator<Item = &Configuration> {
         // The first one is committed even if the log does not reach it.
         let committed = move |(at, c): &(usize, &Configuration)| *at == 0 || c.index <= commit;
@@ -92,7 +92,7 @@ impl Log {
         self.configurations.at(index)
     }
 
-    /// Returns the committed configurations behind index `known`, ascending, if the log is committed through
+    /// Returns the committed configurations after index `known`, ascending, if the log is committed through
     /// `commit`.
     pub(crate) fn committed_configurations(
         &self,
@@ -109,7 +109,7 @@ impl Log {
 
     /// Adds a committed configuration, even if the log does not reach it yet.
     ///
-    /// If the log has a different entry at that index, the configurations behind it no longer count.
+    /// If the log has a different entry at that index, the configurations after it no longer count.
     pub(crate) fn learn_committed(&mut self, configuration: Configuration) {
         let logged = self.logged_at(configuration.index);
         let conflicts = logged.is_some_and(|logged| logged.as_ref() != Some(&configuration));
@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn configurations_behind_a_conflict_with_a_committed_one_count_no_more() {
+    fn configurations_after_a_conflict_with_a_committed_one_count_no_more() {
         let carry = |index: u64, next_server_id| Entry {
             id: EntryId::new(Term(1), Index(index)),
             time: ClusterTime(0),

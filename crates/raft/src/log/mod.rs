@@ -19,14 +19,14 @@ const FEW_ENTRIES: usize = 4_096;
 /// Entries, terms and configurations of one server's log.
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// First entry whose term is known. The known part of the log lies behind it. Invariant: covered by the
+    /// First entry whose term is known. The known part of the log lies after it. Invariant: covered by the
     /// snapshot.
     base: EntryId,
-    /// Cluster time of the entry behind which this log was created.
+    /// Cluster time of the entry after which this log was created.
     base_time: ClusterTime,
-    /// First index of each run of entries with the same term, behind `base`, ascending.
+    /// First index of each run of entries with the same term, after `base`, ascending.
     terms: Vec<(Index, Term)>,
-    /// The newest entries. Invariant: consecutive, behind `base`, ending with `last`.
+    /// The newest entries. Invariant: consecutive, after `base`, ending with `last`.
     entries: VecDeque<StoredEntry>,
     last: EntryId,
     /// Total bytes of all entries appended before the first one in memory.
@@ -53,7 +53,7 @@ struct StoredEntry {
 }
 
 impl Log {
-    /// Returns the log behind the entry `base`, which has this time and configuration.
+    /// Returns the log after the entry `base`, which has this time and configuration.
     pub(crate) fn new(
         base: EntryId,
         time: ClusterTime,
@@ -101,11 +101,11 @@ impl Log {
 
     /// Returns the bytes of the entries that memory must hold.
     pub(crate) fn pinned_bytes(&self) -> u64 {
-        self.bytes_behind(self.released)
+        self.bytes_after(self.released)
     }
 
-    /// Returns the bytes of the entries behind an index, as far as they are in memory or evicted.
-    pub(crate) fn bytes_behind(&self, index: Index) -> u64 {
+    /// Returns the bytes of the entries after an index, as far as they are in memory or evicted.
+    pub(crate) fn bytes_after(&self, index: Index) -> u64 {
         if index >= self.last.index {
             return 0;
         }
@@ -126,8 +126,8 @@ impl Log {
         self.first_counted().previous().plus(before as u64)
     }
 
-    /// Returns the total bytes through an index that is not behind the last one. An index before the counted
-    /// entries has all of them behind it.
+    /// Returns the total bytes through an index that is not after the last one. An index before the counted
+    /// entries has all of them after it.
     fn total_through(&self, index: Index) -> u64 {
         if let Some(stored) = self.stored(index) {
             return stored.end;
@@ -150,7 +150,7 @@ impl Log {
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// Returns the index of the first entry in memory. Without any it is the index behind the last entry.
+    /// Returns the index of the first entry in memory. Without any it is the index after the last entry.
     pub(crate) fn first_in_memory(&self) -> Index {
         Index(self.last.index.0 + 1 - self.entries.len() as u64)
     }
@@ -217,7 +217,7 @@ impl Log {
         self.entries.push_back(StoredEntry { entry, end });
     }
 
-    /// Removes the entries behind `index`, and the configurations in them (§4.1).
+    /// Removes the entries after `index`, and the configurations in them (§4.1).
     pub(crate) fn truncate_after(&mut self, index: Index) {
         while self.last.index > index && self.entries.pop_back().is_some() {
             self.last.index = self.last.index.previous();
@@ -230,7 +230,7 @@ impl Log {
         self.configurations.truncate_after(index);
     }
 
-    /// Replaces the log by an empty one behind a snapshot.
+    /// Replaces the log by an empty one after a snapshot.
     pub(crate) fn reset(&mut self, base: EntryId, time: ClusterTime, configuration: Configuration) {
         // The entries conflict with the snapshot, and so may their configurations. Only the first
         // configuration is committed.
@@ -271,7 +271,7 @@ impl Log {
         }
     }
 
-    /// Drops the first entry in memory, if it is not behind `through` and memory holds more than `bound`
+    /// Drops the first entry in memory, if it is not after `through` and memory holds more than `bound`
     /// bytes. Returns the total before it.
     fn drop_first(&mut self, through: Index, bound: u64) -> Option<u64> {
         let is_over = self.end() - self.start > bound;
@@ -287,7 +287,7 @@ impl Log {
         let run = self.terms.partition_point(|(first, _)| *first <= through);
         let next_begins_run = self.terms.get(run).is_some_and(|(first, _)| *first <= through.next());
         if through < self.last.index && !next_begins_run {
-            // The run of `through` goes on behind it, so that run is only shortened.
+            // The run of `through` goes on after it, so that run is only shortened.
             self.terms[run - 1].0 = through.next();
             self.terms.drain(..run - 1);
         } else {
@@ -378,11 +378,11 @@ mod tests {
         let mut log = log((0, 0), &[1, 1, 1, 1]);
         log.release(Index(2), 0);
         assert_eq!(
-            (log.first_in_memory(), log.pinned_bytes(), log.bytes_behind(Index(3))),
+            (log.first_in_memory(), log.pinned_bytes(), log.bytes_after(Index(3))),
             (Index(3), 128, 64)
         );
         log.truncate_after(Index(3));
-        assert_eq!((log.pinned_bytes(), log.bytes_behind(Index(0)), log.bytes_behind(Index(3))), (64, 64, 0));
+        assert_eq!((log.pinned_bytes(), log.bytes_after(Index(0)), log.bytes_after(Index(3))), (64, 64, 0));
         assert!(log.get(Index(2)).is_none());
         assert_eq!(log.slice(Index(3), Index(9), 1).len(), 1);
     }
@@ -410,7 +410,7 @@ mod tests {
             whole.release(Index(7), bound);
             short.release(Index(7), bound);
             for index in (0..9).map(Index) {
-                assert_eq!(short.bytes_behind(index), whole.bytes_behind(index), "{evicted} {bound} {index}");
+                assert_eq!(short.bytes_after(index), whole.bytes_after(index), "{evicted} {bound} {index}");
                 for bytes in [0, 63, 64, 129, 192, 9_999] {
                     assert_eq!(
                         short.tail(index, bytes),

@@ -70,7 +70,7 @@ impl Log {
         self.older = older;
     }
 
-    /// Removes the older entries behind an index. Memory holds no entry then.
+    /// Removes the older entries after an index. Memory holds no entry then.
     pub(super) fn truncate_older(&mut self, index: Index) {
         while self.last.index > index {
             self.start = self.evicted.pop_back().expect("only entries that are not applied can be removed");

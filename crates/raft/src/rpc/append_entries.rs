@@ -80,7 +80,7 @@ impl Server {
         is_compacted || prev == EntryId::ZERO
     }
 
-    /// Appends new entries. Only an entry that conflicts is removed, with all behind it (§3.5) (R5).
+    /// Appends new entries. Only an entry that conflicts is removed, with all after it (§3.5) (R5).
     ///
     /// Returns the last index that now agrees with the leader's log. When memory is at its bound, the
     /// remaining entries are dropped.
@@ -89,7 +89,7 @@ impl Server {
         for entry in entries {
             let index = entry.id.index;
             match self.log.term(index) {
-                // A delayed or repeated message must not remove the entries behind those that it has.
+                // A delayed or repeated message must not remove the entries after those that it has.
                 Some(term) if term == entry.id.term => {}
                 Some(_) => self.truncate_suffix(index.previous()),
                 // The entry is new, or a snapshot covers it.
@@ -100,7 +100,7 @@ impl Server {
                 // that wait for a commit, and dropping them could delay that commit forever. A server that
                 // waits for a new state commits nothing, so there they count too.
                 let waiting = if self.snapshots.waits { self.commit_index } else { self.durability.index() };
-                if self.log.bytes_behind(waiting).max(self.backlog_bytes()) >= self.config.log_memory_bytes {
+                if self.log.bytes_after(waiting).max(self.backlog_bytes()) >= self.config.log_memory_bytes {
                     self.stats.busy += 1;
                     break;
                 }
@@ -165,7 +165,7 @@ impl Server {
     }
 }
 
-/// Whether the entries are consecutive behind `prev`, with terms that a log can have.
+/// Whether the entries are consecutive after `prev`, with terms that a log can have.
 fn is_well_formed(message: &AppendEntries) -> bool {
     let mut last = message.prev;
     let prev_exists = last.index.0 > 0 && last.term.0 > 0;

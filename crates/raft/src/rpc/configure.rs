@@ -41,7 +41,7 @@ impl Raft {
         if term < self.server.hard_state.term || self.as_leader().is_some() {
             return;
         }
-        // The newer of the two ends every change behind it that the log contradicts and that was never
+        // The newer of the two ends every change after it that the log contradicts and that was never
         // committed.
         self.server.log.learn_committed(later(configuration, self.server.committed_configuration.clone()));
         // A candidate that has lost its vote ends its campaign.

@@ -155,7 +155,7 @@ fn pre_vote_keeps_the_vote() {
 /// A newer snapshot interrupts a transfer. The receiver's file still has chunks of the old snapshot. The
 /// receiver must not append the new chunks to them.
 #[test]
-fn chunk_behind_a_stale_one() {
+fn chunk_after_a_stale_one() {
     let config = Config { log_memory_bytes: 1, snapshot_chunk_bytes: 2, ..Config::default() };
     let mut cluster = cluster(3, config, &[]);
     cluster.elect_by(1, &[2]);

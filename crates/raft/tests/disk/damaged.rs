@@ -25,7 +25,7 @@ fn recovered(until: u64, terms: &[u64], configuration: Configuration) -> Machine
     Machine::recovered(Config::default(), 1, recovered)
 }
 
-/// Delivers entries of these terms behind `prev`, from the leader of this term. The leader's log ends at
+/// Delivers entries of these terms after `prev`, from the leader of this term. The leader's log ends at
 /// `last`, and `commit` is its commit index.
 fn send(term: u64, prev: EntryId, terms: &[u64], commit: u64, last: u64) -> PeerMessage {
     let entries = terms.iter().zip(prev.index.0 + 1..).map(|(term, index)| entry(*term, index)).collect();

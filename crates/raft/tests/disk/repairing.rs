@@ -60,7 +60,7 @@ fn d4_what_memory_has_dropped_is_read_from_storage() {
     assert_eq!(fetch, Some((server(3), Index(3), Index(6))));
 }
 
-/// Returns three voters that agree, under leader 1. Server 3 restarts without the entries behind `keep`.
+/// Returns three voters that agree, under leader 1. Server 3 restarts without the entries after `keep`.
 fn cluster(config: Config, keep: u64) -> Cluster {
     let mut cluster = Cluster::new(Settings { config, ..Settings::default() });
     cluster.campaign(LEADER);

@@ -196,7 +196,7 @@ fn a_follower_that_restarted_under_leases_takes_over_at_once() {
     }
 }
 
-/// etcd-io/etcd#12704: a heartbeat behind the TimeoutNow renewed the lease, and the successor was elected
+/// etcd-io/etcd#12704: a heartbeat after the TimeoutNow renewed the lease, and the successor was elected
 /// during that lease.
 #[test]
 fn etcd_12704_a_timeout_now_lifts_promises_through_the_round_it_names() {
@@ -327,7 +327,7 @@ fn a_lease_that_was_given_up_resumes_with_a_fresh_round() {
     assert!(cluster.raft(1).term() >= before);
 }
 
-/// Found by the simulator (seed 13514): a heartbeat behind the TimeoutNow made all followers promise again,
+/// Found by the simulator (seed 13514): a heartbeat after the TimeoutNow made all followers promise again,
 /// so the successor never got a vote.
 #[test]
 fn promises_do_not_hold_up_a_hand_over() {

@@ -141,7 +141,7 @@ fn what_is_recovered_is_the_latest_that_may_count() {
     let two = &[1, 2][..];
     let three = &[1, 2, 3][..];
     for (kept, snapshot, entries, used, committed) in [
-        // The log continues behind the stored configuration.
+        // The log continues after the stored configuration.
         (configuration(0, one), None, entries(1, 4, &[(3, two)]), 3, 0),
         (configuration(3, two), None, entries(1, 6, &[(3, two), (5, three)]), 5, 3),
         (configuration(3, two), None, entries(1, 6, &[(2, one), (3, two)]), 3, 3),

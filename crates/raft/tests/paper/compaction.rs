@@ -40,7 +40,7 @@ fn r6_a_snapshot_replaces_a_log_that_does_not_hold_its_last_entry() {
 }
 
 #[test]
-fn r6_entries_behind_a_snapshot_that_agrees_are_kept() {
+fn r6_entries_after_a_snapshot_that_agrees_are_kept() {
     let mut machine = installing(&[1, 1, 1, 1, 1, 1, 1, 1, 2, 2, 2]);
     machine.input(Input::Installed { last: id(2, 9) });
     assert_eq!((machine.raft.last(), machine.raft.durable_index()), (id(2, 11), Index(11)));
@@ -122,7 +122,7 @@ fn r6_a_snapshot_that_says_nothing_new_is_not_installed() {
 }
 
 #[test]
-fn r6_after_a_crash_between_publishing_and_resetting_the_log_it_goes_on_behind_the_snapshot() {
+fn r6_after_a_crash_between_publishing_and_resetting_the_log_it_goes_on_after_the_snapshot() {
     let meta = SnapshotMeta {
         last: id(2, 9),
         time: ClusterTime(77),
@@ -164,7 +164,7 @@ fn r6_a_transfer_holds_the_log_back_until_the_follower_is_silent_for_long() {
     assert_eq!(
         machine.raft.compactable_index(),
         first.last.index,
-        "server 3 needs the entries behind the first snapshot"
+        "server 3 needs the entries after the first snapshot"
     );
     for _ in 0..200 {
         machine.pass(50);

@@ -146,9 +146,9 @@ fn chunks_are_sent_ahead_within_the_window_and_heartbeats_pass_between_them() {
     step(&mut cluster, LEADER);
     assert_eq!(offsets(&cluster, LEADER), [10, 20, 30]);
     cluster.tick_one(LEADER);
-    let behind = cluster.queued(LEADER, AWAY).len() - offsets(&cluster, LEADER).len();
+    let heartbeats = cluster.queued(LEADER, AWAY).len() - offsets(&cluster, LEADER).len();
     assert_eq!(
-        (offsets(&cluster, LEADER).len(), behind),
+        (offsets(&cluster, LEADER).len(), heartbeats),
         (3, 1),
         "at most one window of chunks delays a heartbeat"
     );
@@ -328,7 +328,7 @@ fn fault_m11_writes_that_outrun_every_install_do_not_make_it_endless() {
 }
 
 #[test]
-fn the_log_behind_an_installed_snapshot_stays_while_its_follower_catches_up() {
+fn the_log_after_an_installed_snapshot_stays_while_its_follower_catches_up() {
     let mut cluster = away(small());
     begin(&mut cluster, LEADER);
     let mut first = Index::ZERO;
@@ -418,7 +418,7 @@ fn fault_n11_a_full_pipeline_under_which_the_log_is_compacted_ends_in_a_snapshot
 /// A heartbeat names a `prev` that the follower has compacted. The follower agrees, since that entry is
 /// committed.
 #[test]
-fn fault_n11_an_empty_append_behind_a_compaction_is_agreed_with() {
+fn fault_n11_an_empty_append_after_a_compaction_is_agreed_with() {
     let mut cluster = Cluster::new(Settings { config: small(), ..Settings::default() });
     elect(&mut cluster, LEADER);
     propose(&mut cluster, 3);

@@ -183,9 +183,9 @@ fn expect(cluster: &Cluster, words: &[&str]) -> Result<Vec<String>, String> {
 fn settings(voters: u64, words: &[&str]) -> Result<Settings, String> {
     let mut settings = Settings { voters, ..Settings::default() };
     let mut rest = words;
-    if let ["learners", learners, behind @ ..] = rest {
+    if let ["learners", learners, after @ ..] = rest {
         settings.learners = number(learners)?;
-        rest = behind;
+        rest = after;
     }
     for word in rest {
         let (name, value) = word.split_once('=').ok_or("a setting is NAME=NUMBER")?;

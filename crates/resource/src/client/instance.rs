@@ -128,7 +128,7 @@ pub(crate) enum InstanceRef {
 }
 
 impl InstanceRef {
-    /// The opening in the present session.
+    /// The opening in the current session.
     pub(crate) fn current(&self) -> Arc<OpenInstance> {
         match self {
             InstanceRef::Single(instance) => instance.resolved(),

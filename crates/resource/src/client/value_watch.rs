@@ -1,4 +1,4 @@
-//! The client side of a watch: the present value first, and then each later one.
+//! The client side of a watch: the current value first, and then each later one.
 
 use std::fmt;
 use std::future::poll_fn;
@@ -127,7 +127,7 @@ impl<T> ValueWatch<T> {
     }
 
     /// Makes the stream watch again after its client has recovered, or after it has lagged. If the stream
-    /// began with the present value, the present value also follows each gap.
+    /// began with the current value, the current value also follows each gap.
     pub fn resubscribing(self) -> Resubscribing<T, StreamEnd> {
         (self.resubscribe)(self.values)
     }
@@ -148,7 +148,7 @@ impl<T> Stream for ValueWatch<T> {
 }
 
 impl<T: Send + 'static> ValueWatch<T> {
-    /// Immediately registers a watch with the command `watch`, whose reply is the present value. `read`
+    /// Immediately registers a watch with the command `watch`, whose reply is the current value. `read`
     /// interprets events. The command `U` ends the watch.
     ///
     /// # Errors

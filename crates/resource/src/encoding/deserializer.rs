@@ -315,7 +315,7 @@ impl<'d, F: Read> Deserializer<'d> for &mut Decoder<'d, F> {
         visitor: V,
     ) -> Result<V::Value> {
         match self.token()? {
-            // Serde would take its elements for the fields in their present order.
+            // Serde would take its elements for the fields in their current order.
             Token::List(_) => Err(EncodingError::invalid_type(Unexpected::Seq, &visitor)),
             token => self.visit(token, visitor),
         }

@@ -22,7 +22,7 @@ const LARGE_SIZES: [usize; 4] = [1 << 30, 256 << 20, 64 << 20, 16 << 20];
 static UNUSED: Mutex<Vec<Stack>> = Mutex::new(Vec::new());
 
 thread_local! {
-    /// Address at which the reserve of the present stack begins. Zero on the thread's own stack.
+    /// Address at which the reserve of the current stack begins. Zero on the thread's own stack.
     static FLOOR: Cell<usize> = const { Cell::new(0) };
 }
 

@@ -5,7 +5,7 @@ use std::fmt;
 /// Size of a state from which freeing it takes longer than waking a thread.
 const LARGE: u64 = 64 << 10;
 
-/// The large values that the present entry has removed.
+/// The large values that the current entry has removed.
 #[derive(Default)]
 pub(crate) struct Garbage(
     /// `None` until a server has taken garbage for the first time. Other users of a registry never do.

@@ -38,7 +38,7 @@ pub struct Hooks<R: Resource> {
     pub state_size: Option<fn(&R) -> StateSize>,
     /// Returns whether the arguments of a command make it one that only removes data.
     pub is_removal: fn(u16, &Bytes) -> bool,
-    /// Returns what a command would do to the size of the present state. With `None`, a command that stores
+    /// Returns what a command would do to the size of the current state. With `None`, a command that stores
     /// counts with its length. A command that adds memory by this answer stores, whatever its flags say. Only the
     /// leader calls this, near a quota.
     pub size_change: PredictChange<R>,

@@ -44,7 +44,7 @@ impl Recorder {
         self.played.as_ref().is_some_and(|played| played.get() == self.answers.borrow().numbers.len())
     }
 
-    /// Records the present answer and returns it. In a replay, returns the recorded one instead.
+    /// Records the current answer and returns it. In a replay, returns the recorded one instead.
     pub(crate) fn number(&self, present: u64) -> u64 {
         let mut answers = self.answers.borrow_mut();
         match &self.played {

@@ -75,7 +75,7 @@ impl RunLocation {
     }
 }
 
-/// Returns whether the clock of the present runtime is paused. Tokio does not tell, so this compares it with the
+/// Returns whether the clock of the current runtime is paused. Tokio does not tell, so this compares it with the
 /// system's clock.
 #[doc(hidden)]
 #[must_use]

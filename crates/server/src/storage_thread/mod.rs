@@ -156,7 +156,7 @@ impl StorageLoop {
                         self.report(Input::NotWritten(token, batch));
                         // Lets the storage refill its reserve, if possible.
                         self.storage.has_room()?;
-                        self.report_room(false);
+                        self.report_disk_space(false);
                     }
                     Err(error) => return Err(error),
                 }
@@ -251,7 +251,7 @@ impl StorageLoop {
             self.room = false;
             self.report(Input::Room(false));
         } else {
-            self.report_room(room);
+            self.report_disk_space(room);
         }
         Ok(())
     }
@@ -265,7 +265,7 @@ impl StorageLoop {
         }
     }
 
-    fn report_room(&mut self, room: bool) {
+    fn report_disk_space(&mut self, room: bool) {
         if self.room != room {
             self.room = room;
             self.report(Input::Room(room));

@@ -35,12 +35,12 @@ impl<K: Ord + Copy, V> Ascending<K, V> {
     }
 
     pub(crate) fn get(&self, key: K) -> Option<&V> {
-        self.slots[self.place(key).ok()?].1.as_ref()
+        self.slots[self.position(key).ok()?].1.as_ref()
     }
 
     pub(crate) fn get_mut(&mut self, key: K) -> Option<&mut V> {
-        let place = self.place(key).ok()?;
-        self.slots[place].1.as_mut()
+        let position = self.position(key).ok()?;
+        self.slots[position].1.as_mut()
     }
 
     pub(crate) fn iter(&self) -> impl Iterator<Item = (K, &V)> {
@@ -49,16 +49,16 @@ impl<K: Ord + Copy, V> Ascending<K, V> {
 
     pub(crate) fn insert(&mut self, key: K, value: V) {
         self.len += 1;
-        match self.place(key) {
-            Ok(place) => self.len -= usize::from(self.slots[place].1.replace(value).is_some()),
-            Err(place) if place == self.slots.len() => self.slots.push_back((key, Some(value))),
-            Err(place) => self.slots.insert(place, (key, Some(value))),
+        match self.position(key) {
+            Ok(position) => self.len -= usize::from(self.slots[position].1.replace(value).is_some()),
+            Err(position) if position == self.slots.len() => self.slots.push_back((key, Some(value))),
+            Err(position) => self.slots.insert(position, (key, Some(value))),
         }
     }
 
     pub(crate) fn remove(&mut self, key: K) -> Option<V> {
-        let place = self.place(key).ok()?;
-        let value = self.slots[place].1.take()?;
+        let position = self.position(key).ok()?;
+        let value = self.slots[position].1.take()?;
         self.len -= 1;
         self.drop_empty_slots();
         Some(value)
@@ -78,7 +78,7 @@ impl<K: Ord + Copy, V> Ascending<K, V> {
     }
 
     #[inline]
-    fn place(&self, key: K) -> Result<usize, usize> {
+    fn position(&self, key: K) -> Result<usize, usize> {
         match (self.slots.front(), self.slots.back()) {
             (Some((first, _)), _) if *first == key => Ok(0),
             (_, Some((last, _))) if *last == key => Ok(self.slots.len() - 1),

@@ -40,7 +40,7 @@ pub trait Traced {
     }
 
     /// Returns the work that computes the checksums of some resources of any kind, from `first` on. It has a
-    /// copy of their present states, and can run on any thread. `None` if the servers can't be compared.
+    /// copy of their current states, and can run on any thread. `None` if the servers can't be compared.
     #[doc(hidden)]
     fn checksums(&self, _first: ResourceId) -> Option<Box<dyn FnOnce() -> Page + Send>> {
         None

@@ -87,7 +87,7 @@ impl DistributedLong {
         async move { Ok(set.await?.1 == old) }
     }
 
-    /// Follows the number. The stream begins with the present one.
+    /// Follows the number. The stream begins with the current one.
     #[doc = example!(r#"
 let stock = DistributedLong::open(&session, "/stock").await?;
 let mut numbers = stock.watch().await?;

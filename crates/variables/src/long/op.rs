@@ -13,7 +13,7 @@ operations! {
         1: Add(delta: i64) -> Result<i64, Overflow> [in_transactions],
         /// Sets the number, if it is `when` or there is no such condition. Replies with the number before.
         2: Set(value: i64, when: Option<i64>) -> i64 [in_transactions],
-        /// Registers the caller for later numbers. Replies with the present one.
+        /// Registers the caller for later numbers. Replies with the current one.
         3: Watch() -> i64 [for_readers],
         /// Ends a [`Watch`] made by the same instance.
         4: Unwatch(watch: Sequence) -> () [for_readers, frees],

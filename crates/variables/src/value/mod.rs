@@ -22,7 +22,7 @@ assert_eq!(leader.get().await?, None);
 //! deadline. [`DistributedValue::keeping_ttl`] keeps it, [`DistributedValue::ttl`] reads it,
 //! [`DistributedValue::renew`] moves it, and [`DistributedValue::persist`] ends it.
 //!
-//! **Watching.** [`Values`] begins with the present value, and then returns each later one, once and in
+//! **Watching.** [`Values`] begins with the current value, and then returns each later one, once and in
 //! order. A program that is too slow gets an error, and never a gap.
 
 mod error;

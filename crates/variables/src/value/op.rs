@@ -11,7 +11,7 @@ operations! {
     commands {
         /// Sets the value, or removes it. It is removed once `keep_ms` milliseconds have passed.
         1: Set(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written [in_transactions],
-        /// Registers the caller for later values. Replies with the present one.
+        /// Registers the caller for later values. Replies with the current one.
         2: Watch() -> Option<Bytes> [for_readers],
         /// Ends a [`Watch`] made by the same instance.
         3: Unwatch(watch: Sequence) -> () [for_readers, frees],

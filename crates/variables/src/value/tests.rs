@@ -21,7 +21,7 @@ struct Model {
     value: Option<u8>,
     /// Milliseconds until the value expires.
     left: Option<u64>,
-    /// Whether the present step has an event for watchers.
+    /// Whether the current step has an event for watchers.
     has_event: bool,
     greatest_token: Index,
     turns: TurnModel,

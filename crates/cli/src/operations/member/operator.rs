@@ -49,7 +49,7 @@ pub(super) struct Operator {
 }
 
 impl Operator {
-    /// Starts the time of the command.
+    /// Starts the `--timeout` deadline.
     pub(super) fn new(cluster: &Cluster) -> Result<Self> {
         let addresses = cluster.cluster.clone();
         let until = Instant::now() + cluster.timeout;

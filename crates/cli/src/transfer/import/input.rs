@@ -77,7 +77,7 @@ impl Input {
     pub(super) fn read(input: impl Read, name: &str, to: Option<&str>) -> Result<Input> {
         let text = DecodeReaderBytesBuilder::new().utf8_passthru(true).strip_bom(true).build(input);
         let mut text = BufReader::new(text);
-        let mut reading = Reading::new(to)?;
+        let mut parser = Parser::new(to)?;
         let mut line = Vec::new();
         loop {
             line.clear();
@@ -86,18 +86,18 @@ impl Input {
             {
                 break;
             }
-            reading.number += 1;
-            let number = reading.number;
+            parser.number += 1;
+            let number = parser.number;
             if line.len() <= JSON_BYTES {
                 sizes::check_unparsed(&line, number)?;
             }
-            let record = parse(&line).and_then(|line| line.map_or(Ok(None), |line| reading.understand(line)));
+            let record = parse(&line).and_then(|line| line.map_or(Ok(None), |line| parser.record_of(line)));
             let wrong = |fault| failure!(Usage, "{name}, line {number}: {fault}; nothing was imported");
             if let Some((path, record)) = record.map_err(wrong)? {
-                reading.keep(&path, &record)?;
+                parser.keep(&path, &record)?;
             }
         }
-        let input = reading.finish(name)?;
+        let input = parser.finish(name)?;
         for (path, resource) in input.resources.iter().filter(|(_, resource)| resource.may_repeat) {
             if let Some([first, second]) = input.repetition(resource)? {
                 bail!(
@@ -132,7 +132,7 @@ impl Input {
             let (line, record) = record?;
             if let Some((class, identity)) = record.identity() {
                 let hash = Sha256::new().chain_update([class]).chain_update(identity).finalize();
-                let hash: [u8; 11] = std::array::from_fn(|place| hash[place]);
+                let hash: [u8; 11] = std::array::from_fn(|index| hash[index]);
                 hashes.push((hash, u32::try_from(line).unwrap_or(u32::MAX), record.is_rerun()));
             }
         }
@@ -144,9 +144,9 @@ impl Input {
     }
 }
 
-struct Reading<'a> {
+struct Parser<'a> {
     to: Option<&'a str>,
-    /// Number of the present line.
+    /// Number of the current line.
     number: u64,
     /// The export that has begun and not ended.
     open: Option<Header>,
@@ -158,9 +158,9 @@ struct Reading<'a> {
     last: (u8, Vec<u8>),
 }
 
-impl<'a> Reading<'a> {
+impl<'a> Parser<'a> {
     fn new(to: Option<&'a str>) -> Result<Self> {
-        Ok(Reading {
+        Ok(Parser {
             to,
             number: 0,
             open: None,
@@ -172,7 +172,7 @@ impl<'a> Reading<'a> {
         })
     }
 
-    fn understand(&mut self, line: Line) -> Result<Option<(String, Record)>, String> {
+    fn record_of(&mut self, line: Line) -> Result<Option<(String, Record)>, String> {
         match &line {
             Line::Export(header) if header.format != FORMAT => {
                 return Err(format!("the export has format {}, which needs a later atomix", header.format));
@@ -206,7 +206,7 @@ impl<'a> Reading<'a> {
                 self.facts.signs.search_text(&path, self.facts.index);
                 let export = self.open.as_ref().map(|export| format!("{} {}", export.cluster, export.index));
                 let hash = Sha256::digest(export.unwrap_or_default() + &path);
-                let export_hash = std::array::from_fn(|place| hash[place]);
+                let export_hash = std::array::from_fn(|index| hash[index]);
                 let resource =
                     Resource { kind, records: 0, export_hash, places: Vec::new(), may_repeat: false };
                 self.resources.insert(target.clone(), resource);

@@ -38,7 +38,7 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Changes the value of a key: `change` gets the present value, and returns the new one. `None` stands
+    /// Changes the value of a key: `change` gets the current value, and returns the new one. `None` stands
     /// for no value. Returns the new value.
     ///
     /// If another client writes in between, `change` is called again. The write sets the deadline as `put`
@@ -52,7 +52,7 @@ assert_eq!(map.update("visits", |_| None).await?, None);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if the present value does not decode: nothing changed.
+    /// [`MapError::Unreadable`] if the current value does not decode: nothing changed.
     /// [`PartlyDone`](atomix_resource::ResourceError::PartlyDone) if `change` itself has written the key: it
     /// is not called again for that. Otherwise as [`DistributedMap::put`].
     pub async fn update<Q>(
@@ -105,7 +105,7 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
 
     /// Sets a key if it has the expected value. Returns whether the key was set.
     ///
-    /// Values are equal if their encodings are. If the program has changed its types, the present value is
+    /// Values are equal if their encodings are. If the program has changed its types, the current value is
     /// first read as the type `V`.
     ///
     #[doc = example!(r#"

@@ -1,4 +1,4 @@
-//! Opens a map of the present kind, or one of the first release.
+//! Opens a map of the current kind, or one of the first release.
 
 use std::sync::Arc;
 

@@ -19,7 +19,7 @@ where
     /// For example, once a lock has a later holder, the servers refuse these writes with
     /// [`MapError::Fenced`](crate::MapError::Fenced). This holds even if the earlier holder does not know yet
     /// that it has lost the lock: see [`fencing`](atomix_resource::fencing). Reads are not affected. The
-    /// returned map ends with the present session, also if the client recovers.
+    /// returned map ends with the current session, also if the client recovers.
     ///
     #[doc = example!(r#"
 # let session = Loopback::new(atomix_coordination::register(register(Default::default()))).session();

@@ -18,7 +18,7 @@ fn open(session: &Arc<dyn Session>, path: &str) -> DistributedMap<String, String
     ready(DistributedMap::open(session, path)).unwrap()
 }
 
-/// Opens a map of the present kind.
+/// Opens a map of the current kind.
 pub(super) fn table<V: Serialize + DeserializeOwned>(
     session: &Arc<dyn Session>,
 ) -> DistributedMap<String, V> {

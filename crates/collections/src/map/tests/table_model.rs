@@ -24,7 +24,7 @@ struct Model {
     /// Milliseconds until each key expires.
     left: BTreeMap<Bytes, u64>,
     watches: Vec<(SessionId, Sequence, Scope)>,
-    /// The events of the present step, each with the keys that it concerns.
+    /// The events of the current step, each with the keys that it concerns.
     events: Vec<(Vec<Bytes>, MapEvent)>,
     greatest_token: Index,
     turns: TurnModel,

@@ -19,7 +19,7 @@ use crate::shards::op::{Departure, JoinWith, Leave, ShardsEvent};
 use crate::shards::state::Shards;
 use crate::waiting::unless;
 
-/// A process. Dropping it leaves for a restart.
+/// One process's membership. Dropping it announces a restart.
 pub(super) struct Membership {
     requests: Arc<Requests<Shards>>,
     /// The `Join`. `None` until the session has taken it.

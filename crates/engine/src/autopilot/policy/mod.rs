@@ -85,7 +85,7 @@ pub(crate) struct MemberView<'a> {
     pub(crate) is_caught_up: bool,
     /// Whether a later member answers at its address.
     pub(crate) is_superseded: bool,
-    /// Whether a new server has joined during its present absence, as in a deployment.
+    /// Whether a new server has joined during its current absence, as in a deployment.
     pub(crate) has_replacement: bool,
 }
 

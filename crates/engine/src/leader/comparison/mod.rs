@@ -33,7 +33,7 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 /// What a leader keeps of its comparisons.
 #[derive(Debug)]
 pub(super) struct Comparison {
-    /// When the next round begins, or when the present one ends without the missing reports.
+    /// When the next round begins, or when the current one ends without the missing reports.
     pub(super) due: Option<LocalTime>,
     pass: Option<Pass>,
 }
@@ -43,9 +43,9 @@ struct Pass {
     begun: LocalTime,
     /// The members that have taken part in each round, with the leader.
     members: BTreeSet<ServerId>,
-    /// The resource at which the next or the present round begins.
+    /// The resource at which the next or the current round begins.
     first: ResourceId,
-    /// The entry of the present round, and its reports so far.
+    /// The entry of the current round, and its reports so far.
     round: Option<(Index, BTreeMap<ServerId, ChecksumReport>)>,
     /// The leader's time for its latest page, and for all.
     work: (Duration, Duration),
@@ -60,7 +60,7 @@ impl Comparison {
 }
 
 impl Leader {
-    /// Takes a member's report. Returns whether the present round has waited for it.
+    /// Takes a member's report. Returns whether the current round has waited for it.
     pub(crate) fn on_checksums(&mut self, from: ServerId, report: ChecksumReport) -> bool {
         let Some(Pass { members, first, round: Some((index, reports)), .. }) = &mut self.comparison.pass
         else {

@@ -10,7 +10,7 @@ thread_local! {
     static WORK: Cell<Duration> = const { Cell::new(Duration::ZERO) };
 }
 
-/// Lets the present call take this time, if a world runs it.
+/// Lets the current call take this time, if a world runs it.
 pub(crate) fn work(time: Duration) {
     WORK.set(time);
 }

@@ -116,7 +116,7 @@ impl<R: Resource> Handle<R> {
         Opening::new(session, path, configuration, sharing, LEVEL_TIMEOUT)
     }
 
-    /// Returns this handle in the client's present session. It ends with that session.
+    /// Returns this handle in the client's current session. It ends with that session.
     #[must_use]
     pub fn present(&self) -> Self {
         Handle::new(self.untyped.present())
@@ -160,7 +160,7 @@ impl<R: Resource> Handle<R> {
     /// Returns this handle with commands that carry the token of a lock's guard. Once the lock has a later
     /// holder, they fail with
     /// [`ResourceError::Fenced`]: see [`fencing`](crate::fencing). Queries are not affected.
-    /// The returned handle ends with the present session.
+    /// The returned handle ends with the current session.
     ///
     /// While a server has an earlier version, the commands fail with [`ResourceError::NotUnderstood`].
     #[must_use]
@@ -198,7 +198,7 @@ impl<R: Resource> Handle<R> {
         self.untyped.recovered().await
     }
 
-    /// Declares that the program holds a grant of the present session, such as a lock. The client opens no
+    /// Declares that the program holds a grant of the current session, such as a lock. The client opens no
     /// later session before the returned value is dropped.
     #[must_use]
     #[track_caller]

@@ -106,7 +106,7 @@ impl<R: Resource> Handle<R> {
     }
 
     /// Returns this handle for a write that goes through [`Handle::in_open_session`]. If the client holds a
-    /// guard, the guard may protect the write. Then the returned handle ends with the present session, so
+    /// guard, the guard may protect the write. Then the returned handle ends with the current session, so
     /// that no later one repeats the write.
     #[must_use]
     pub fn for_write(&self) -> Self {

@@ -67,11 +67,11 @@ impl Request<'_> {
 
 /// How a handle submits a command.
 pub(super) enum Submission<'a> {
-    /// In the present session, or in the next one if calls wait for a recovery.
+    /// In the current session, or in the next one if calls wait for a recovery.
     Plain,
-    /// In the present session. The closure gets the command's sequence number.
+    /// In the current session. The closure gets the command's sequence number.
     Numbered(&'a mut dyn FnMut(Sequence)),
-    /// In the present session. The command contains a fencing token.
+    /// In the current session. The command contains a fencing token.
     Fenced,
 }
 
@@ -261,7 +261,7 @@ impl UntypedHandle {
         instance.announcement.submit(&*instance.session, &self.path);
     }
 
-    /// Encodes an operation, and lets `send` submit it in the present session.
+    /// Encodes an operation, and lets `send` submit it in the current session.
     fn call(
         &self,
         request: &Request<'_>,
@@ -289,7 +289,7 @@ impl UntypedHandle {
         Some(UntypedCall { attempt: Some(attempt), ..call })
     }
 
-    /// As [`UntypedHandle::call`], and again in the next session if the present one has ended without doing
+    /// As [`UntypedHandle::call`], and again in the next session if the current one has ended without doing
     /// the operation.
     fn call_across_sessions(
         &self,

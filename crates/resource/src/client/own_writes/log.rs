@@ -157,7 +157,7 @@ pub(crate) struct ClosureLog(Mutex<Entries>);
 
 #[derive(Default)]
 struct Entries {
-    /// The reads of the present attempt.
+    /// The reads of the current attempt.
     reads: Vec<SeenRead>,
     /// Whether the attempt has submitted its commit, or was abandoned. A later write can't harm it any more.
     is_attempt_over: bool,

@@ -23,7 +23,7 @@ use crate::wire::transaction::{Call, Condition, Expectation, MOST_PARTS};
 /// Fewest bytes that a part needs beside its arguments.
 const PART_BYTES: usize = 8;
 
-/// Encodes a stored value as the program's present type writes it. `None` if it does not decode.
+/// Encodes a stored value as the program's current type writes it. `None` if it does not decode.
 pub(super) type Reencode = fn(&[u8]) -> Option<Bytes>;
 
 /// Returns the text for the reply with which a resource has refused an effect.

@@ -243,7 +243,7 @@ impl Draft {
         Some((completion, PendingRead { keys, at: None, needs_support: true }))
     }
 
-    /// Submits a request for all reads in the present state.
+    /// Submits a request for all reads in the current state.
     fn ask_all(&mut self) -> (Completion, PendingRead) {
         let reads = &mut self.reads;
         reads.snapshot = None;

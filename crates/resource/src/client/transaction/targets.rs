@@ -73,7 +73,7 @@ impl Targets {
         &self.0[call.operation.instance.0 as usize]
     }
 
-    /// Returns the present session. `None` if the transaction has used no handle.
+    /// Returns the current session. `None` if the transaction has used no handle.
     pub(super) fn session(&self) -> Option<Arc<dyn Session>> {
         Some(self.0.first()?.instance.current().session.clone())
     }
@@ -88,7 +88,7 @@ impl Targets {
         self.0.first()?.client.clone().filter(|_| self.0.iter().all(|target| target.client.is_some()))
     }
 
-    /// Returns the path of a resource that the present session could not open.
+    /// Returns the path of a resource that the current session could not open.
     pub(super) fn absent(&self) -> Option<Arc<str>> {
         let absent = self.0.iter().find(|target| target.instance.current().absence.is_some());
         absent.map(|target| target.path.clone())

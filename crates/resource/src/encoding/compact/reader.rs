@@ -126,7 +126,7 @@ struct Items<'r, 'd, 'a> {
     left: usize,
     /// Whether the bytes state the number, and not the type.
     is_claimed: bool,
-    /// Number of unread bytes before the present item.
+    /// Number of unread bytes before the current item.
     before: usize,
 }
 

@@ -205,7 +205,7 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
 pub(super) struct Items<'w, 'a> {
     writer: &'w mut Writer<'a>,
     is_level: bool,
-    /// Number of bytes before the present element or entry.
+    /// Number of bytes before the current element or entry.
     before: usize,
 }
 

@@ -170,7 +170,7 @@ impl Registry {
         }
     }
 
-    /// Takes the events that the present call has published to delegated sessions. An event only tells that the
+    /// Takes the events that the current call has published to delegated sessions. An event only tells that the
     /// standing of a holding may have changed.
     #[inline]
     pub(crate) fn follow_events(&mut self, cx: &mut EntryContext<'_>) {

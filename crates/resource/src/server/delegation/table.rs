@@ -28,7 +28,7 @@ pub(crate) struct Delegations {
     /// The absent requests of each session that has any. They stay while their session is taken out,
     /// because resources ask for them then. Invariant: between entries, derived from `sessions`.
     absent: OrdMap<SessionId, BTreeMap<InstanceId, Absence>>,
-    /// The session that the present entry ends. `None` between entries.
+    /// The session that the current entry ends. `None` between entries.
     ending: Option<(SessionId, EndReason)>,
 }
 

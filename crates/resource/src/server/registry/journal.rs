@@ -193,7 +193,7 @@ impl Journal {
     }
 }
 
-/// The journals of all resources. Invariant: each describes the present state of its resource.
+/// The journals of all resources. Invariant: each describes the current state of its resource.
 #[derive(Default)]
 pub(crate) struct Journals {
     all: BTreeMap<ResourceId, Journal>,
@@ -264,7 +264,7 @@ impl Journals {
         }
     }
 
-    /// Returns a journal that describes the present state of a resource, also after further calls.
+    /// Returns a journal that describes the current state of a resource, also after further calls.
     pub(super) fn present(&self, resource: ResourceId, machine: &AnyMachine) -> Journal {
         self.all.get(&resource).cloned().unwrap_or_else(|| Journal::at(machine))
     }

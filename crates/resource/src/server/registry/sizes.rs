@@ -44,7 +44,7 @@ pub(crate) struct Totals {
     memory: u64,
     /// Changes since the latest measurement began.
     changed: Changes,
-    /// Changes that the present measurement covers.
+    /// Changes that the current measurement covers.
     measuring: Changes,
 }
 

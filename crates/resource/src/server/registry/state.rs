@@ -87,7 +87,7 @@ pub(crate) struct State {
     pub(crate) delegations: Delegations,
     /// The agreed releases of a program's own kinds.
     pub(crate) releases: Releases,
-    /// The requests that the present transaction completes. Empty between entries.
+    /// The requests that the current transaction completes. Empty between entries.
     pub(crate) completions: Vec<Caller>,
     /// What undoes calls of a program's own resources. Not replicated.
     pub(crate) journals: Journals,

@@ -12,9 +12,9 @@ use crate::state::size::StateSize;
 
 /// A resource before the first change that may be undone.
 ///
-/// The mark of a resource with a journal is a position in it, and causes no clone (M9). Any other mark shares
-/// the state, so that the next change clones it.
-pub(crate) struct Mark {
+/// The savepoint of a resource with a journal is a position in it, and causes no clone (M9). Any other
+/// savepoint shares the state, so that the next change clones it.
+pub(crate) struct Savepoint {
     resource: ResourceId,
     path: Arc<str>,
     kind: &'static str,
@@ -24,18 +24,19 @@ pub(crate) struct Mark {
 }
 
 impl State {
-    /// Returns a mark for [`State::return_to`]. `None` if there is no such resource.
-    pub(crate) fn mark(&self, resource: ResourceId) -> Option<Mark> {
+    /// Returns a savepoint for [`State::return_to`]. `None` if there is no such resource.
+    pub(crate) fn savepoint(&self, resource: ResourceId) -> Option<Savepoint> {
         let Slot { path, kind, machine, size } = self.resources.get(&resource)?;
         let journal = self.journals.present(resource, machine);
         let was_unwritten = self.unwritten.contains(resource);
-        Some(Mark { resource, path: path.clone(), kind, size: *size, journal, was_unwritten })
+        Some(Savepoint { resource, path: path.clone(), kind, size: *size, journal, was_unwritten })
     }
 
-    /// Undoes the changes of a resource since a mark. A resource that has stopped meanwhile stays stopped.
+    /// Undoes the changes of a resource since a savepoint. A resource that has stopped meanwhile stays
+    /// stopped.
     /// One whose calls can't be repeated stops (M9).
-    pub(crate) fn return_to(&mut self, entry: &EntryContext<'_>, mark: Mark) {
-        let Mark { resource, path, kind, size, journal, was_unwritten } = mark;
+    pub(crate) fn return_to(&mut self, entry: &EntryContext<'_>, savepoint: Savepoint) {
+        let Savepoint { resource, path, kind, size, journal, was_unwritten } = savepoint;
         let is_restored = match self.resources.get(&resource) {
             Some(slot) if self.journals.is_unchanged(resource, &slot.machine, &journal) => true,
             Some(_) => self.restore(resource, journal),

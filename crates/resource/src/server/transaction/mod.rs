@@ -79,7 +79,7 @@ impl Registry {
         encode_decision(&decision)
     }
 
-    /// Answers the reads of a transaction, all from the present state. With `takes_snapshot`, the server keeps
+    /// Answers the reads of a transaction, all from the current state. With `takes_snapshot`, the server keeps
     /// that state for further reads.
     pub(crate) fn answer_reading(
         &self,
@@ -246,18 +246,18 @@ impl Registry {
         let savepoint = cx.savepoint();
         let timers = self.state.timers.clone();
         let tokens = self.state.tokens.clone();
-        let mut marks = BTreeMap::new();
+        let mut savepoints = BTreeMap::new();
         let mut results = Budget::of_results();
         let apply = |(position, effect): (usize, &Effect)| {
             let session = actors.of(position - commit.conditions.len());
             let resource = self.state.instance_of(session, effect.call.operation.instance);
-            let first_change = resource.filter(|resource| !marks.contains_key(resource));
-            marks.extend(first_change.map(|resource| (resource, self.state.mark(resource))));
+            let first_change = resource.filter(|resource| !savepoints.contains_key(resource));
+            savepoints.extend(first_change.map(|resource| (resource, self.state.savepoint(resource))));
             self.apply_effect(cx, session, effect, &held, &mut results).map_err(|cause| {
                 if let Some(resource) =
                     first_change.filter(|_| self.has_only_checked(session, &effect.call, &cause))
                 {
-                    marks.remove(&resource);
+                    savepoints.remove(&resource);
                 }
                 Failure { position, cause }
             })
@@ -265,8 +265,8 @@ impl Registry {
         let decision: Decision = (commit.conditions.len()..).zip(&commit.effects).map(apply).collect();
         self.state.completions.clear();
         if decision.is_err() {
-            for mark in marks.into_values().flatten() {
-                self.state.return_to(cx, mark);
+            for savepoint in savepoints.into_values().flatten() {
+                self.state.return_to(cx, savepoint);
             }
             self.state.timers = timers;
             self.state.tokens = tokens;

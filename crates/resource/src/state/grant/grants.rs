@@ -212,7 +212,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     /// use atomix_resource::Context;
     /// use atomix_resource::grant::{Capacity, Grants};
     ///
-    /// /// Replaces the capacity. `new` must count the present grants as taken.
+    /// /// Replaces the capacity. `new` must count the current grants as taken.
     /// fn replace<C: Capacity>(grants: &mut Grants<C>, cx: &mut Context<'_>, new: C) -> C {
     ///     grants.resize(cx, |capacity| std::mem::replace(capacity, new))
     /// }

@@ -29,7 +29,7 @@ pub(super) struct Closings {
     first: Sequence,
     /// Number of closings while that command was the first.
     count: u8,
-    /// Last command that the server of the present link had applied when the link was attached.
+    /// Last command that the server of the current link had applied when the link was attached.
     applied: Sequence,
     /// Number of those closings on links whose server had applied the command before. Only then the reply can
     /// be the cause.

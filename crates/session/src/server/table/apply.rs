@@ -241,7 +241,7 @@ impl Table {
         Effect::Reply { session, header, body, kept: false, atomic }
     }
 
-    /// Ends the delegated session that the state machine names, unless it has sent the present command.
+    /// Ends the delegated session that the state machine names, unless it has sent the current command.
     fn end_delegated(
         &mut self,
         sender: Option<SessionId>,

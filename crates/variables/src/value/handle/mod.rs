@@ -86,7 +86,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         async move { clear.await.map(drop) }
     }
 
-    /// Follows the value. The stream begins with the present one.
+    /// Follows the value. The stream begins with the current one.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -101,7 +101,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
 
 /// # Updating the value
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Changes the value: `change` gets the present one, and returns the new one. `None` stands for no value.
+    /// Changes the value: `change` gets the current one, and returns the new one. `None` stands for no value.
     /// Returns the new value.
     ///
     /// Unlike `set`, the call does nothing until it is awaited. If another client writes between its read and
@@ -109,7 +109,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// [`DistributedValue::keeping_ttl`].
     ///
     /// # Errors
-    /// [`ValueError::Unreadable`] if the present value does not decode: nothing changed.
+    /// [`ValueError::Unreadable`] if the current value does not decode: nothing changed.
     /// [`ResourceError::PartlyDone`] if `change` itself has written the value: it is not called again for
     /// that. Otherwise as [`DistributedValue::set`].
     pub async fn update(
@@ -146,7 +146,7 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
 
     /// Sets the value if it is `old`. `None` stands for no value. Returns whether the value was set.
     ///
-    /// Values are equal if their encodings are. If the program has changed its type, the present value is
+    /// Values are equal if their encodings are. If the program has changed its type, the current value is
     /// first read as the type `T`.
     ///
     /// # Errors
@@ -361,7 +361,7 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Returns the same value, but with writes that carry the fencing token of a lock's guard. Once the
     /// lock has a later holder, the servers refuse them with [`ValueError::Fenced`]. The
-    /// returned handle ends with the present session.
+    /// returned handle ends with the current session.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         let handle = self.handle.for_fencing();

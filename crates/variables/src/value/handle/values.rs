@@ -12,7 +12,7 @@ use serde::de::DeserializeOwned;
 use super::read;
 use crate::value::error::ValueError;
 
-/// The present value, and then each later one.
+/// The current value, and then each later one.
 /// [`DistributedValue::watch`](crate::value::DistributedValue::watch) returns it. Dropping it ends the watch.
 ///
 /// This is also a [`Stream`], whose last item is the error that ended it.
@@ -40,7 +40,7 @@ impl<T: DeserializeOwned> Values<T> {
         read(self.values.next().await?.as_ref())
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged. The present value
+    /// Makes the stream watch again after its client has recovered, or after it has lagged. The current value
     /// follows each gap.
     #[doc = example!(r#"
 # use atomix_resource::StreamItem;

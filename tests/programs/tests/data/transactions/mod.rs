@@ -26,7 +26,7 @@ use atomix_sim::{Process, World, mark};
 
 use self::bank::{Bank, Books, COMMITS, KEYS, MAX_ACCOUNTS, TOKEN};
 use self::history::{Call, Outcome, Part};
-use self::storm::{Storm, beat, insist};
+use self::storm::{Storm, beat, retry};
 use crate::data::program::{PATIENCE, Step, check, excuse};
 
 const MARKS: &str = "transfer.closure transfer.builder transfer.once transfer.guarded account.closed \
@@ -53,7 +53,7 @@ fn a_bank_is_strictly_serializable() {
         });
         world.run_until(PATIENCE, || books.is_open.get());
         let beats = if world.random(0..10) == 0 { 3 * BEATS } else { BEATS };
-        storm.rage(world, beats);
+        storm.inject_faults(world, beats);
         working.borrow_mut().clear();
         world.run_until(PATIENCE, || working.borrow().len() == PROGRAMS.len());
         close(world, &books);
@@ -104,10 +104,10 @@ async fn serve(
 fn close(world: &mut World, books: &Rc<Books>) {
     let shared = books.clone();
     let (journal, parts) = world.complete("auditor", PATIENCE, async move |process| {
-        let bank = insist(async || Bank::open(process, &process.atomix().await?, shared.clone()).await).await;
-        insist(async || bank.count_orders().await).await;
+        let bank = retry(async || Bank::open(process, &process.atomix().await?, shared.clone()).await).await;
+        retry(async || bank.count_orders().await).await;
         shared.is_closed.set(true);
-        Ok(insist(async || take_journal(&bank).await).await)
+        Ok(retry(async || take_journal(&bank).await).await)
     });
     let began = books.tick();
     let mut history = books.history.take();

@@ -55,7 +55,7 @@ impl Storm {
     }
 
     /// Begins a fault after every second beat on average. Returns when all are over.
-    pub(super) fn rage(&self, world: &mut World, beats: u32) {
+    pub(super) fn inject_faults(&self, world: &mut World, beats: u32) {
         let end = now() + BEAT * (beats + 1);
         for _ in 0..beats {
             let delay = Duration::from_micros(world.random(0..8_000));
@@ -81,7 +81,7 @@ fn pick<T: Clone>(world: &mut World, all: &[T]) -> T {
 }
 
 /// Repeats a step until it succeeds. The cluster may still be recovering from the last faults.
-pub(super) async fn insist<T>(step: impl AsyncFn() -> Step<T>) -> T {
+pub(super) async fn retry<T>(step: impl AsyncFn() -> Step<T>) -> T {
     loop {
         match step().await {
             Ok(result) => return result,

@@ -12,7 +12,7 @@ use atomix::{
 use atomix_sim::{Process, mark};
 use tokio::time::sleep;
 
-use super::storm::{Storm, beat, insist};
+use super::storm::{Storm, beat, retry};
 use crate::data::program::{PATIENCE, Step, check, excuse};
 
 const MARKS: &str = "task.done task.again task.lost task.fails_after_commit task.closure";
@@ -54,11 +54,11 @@ fn each_task_counts_once() {
             (1..=TASKS).for_each(|task| drop(service.tasks.within(&txn).submit(&task)));
             Ok(txn.commit().await?)
         });
-        storm.rage(world, BEATS);
+        storm.inject_faults(world, BEATS);
         let found = world.complete("auditor", PATIENCE, async move |process| {
             let audit =
                 async || Service::open(process, &process.atomix().await?, runs.clone()).await?.audit().await;
-            Ok(insist(audit).await)
+            Ok(retry(audit).await)
         });
         assert_eq!(found, (TASKS, (1..=TASKS).sum()), "a task does not count exactly once");
     });

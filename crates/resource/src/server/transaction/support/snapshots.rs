@@ -1,6 +1,6 @@
 //! Snapshots from which a transaction reads on, while others write.
 //!
-//! A snapshot shares its memory with the present state. It costs only what later commands replace.
+//! A snapshot shares its memory with the current state. It costs only what later commands replace.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -51,7 +51,7 @@ struct Snapshot {
 }
 
 impl Snapshots {
-    /// Keeps the present state of a session's resources. Returns `false` if there is no room.
+    /// Keeps the current state of a session's resources. Returns `false` if there is no room.
     pub(super) fn take(
         &mut self,
         registry: &Registry,

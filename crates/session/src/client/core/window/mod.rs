@@ -165,8 +165,8 @@ impl Window {
 
     /// Returns the first command that has no answer.
     pub(super) fn first_without_answer(&self) -> Option<Sequence> {
-        let place = self.commands.iter().position(|command| command.answer.is_none())?;
-        Some(Sequence(self.lowest.0 + place as u64))
+        let position = self.commands.iter().position(|command| command.answer.is_none())?;
+        Some(Sequence(self.lowest.0 + position as u64))
     }
 
     /// Returns whether the client sends a skip in place of a command.
@@ -199,8 +199,8 @@ impl Window {
         mut send: impl FnMut(CommandHeader, Option<&[u8]>),
     ) {
         let lowest_unanswered = self.lowest;
-        let end = self.place(through.next()).min(self.commands.len() - self.queued);
-        let first = self.place(from).min(end);
+        let end = self.position(through.next()).min(self.commands.len() - self.queued);
+        let first = self.position(from).min(end);
         for (sequence, command) in (self.lowest.0 + first as u64..).zip(self.commands.range_mut(first..end)) {
             if command.answer.is_some() {
                 continue;
@@ -380,11 +380,11 @@ impl Window {
     }
 
     fn command_mut(&mut self, sequence: Sequence) -> Option<&mut Command> {
-        let place = sequence.0.checked_sub(self.lowest.0)?;
-        self.commands.get_mut(usize::try_from(place).ok()?)
+        let position = sequence.0.checked_sub(self.lowest.0)?;
+        self.commands.get_mut(usize::try_from(position).ok()?)
     }
 
-    fn place(&self, sequence: Sequence) -> usize {
+    fn position(&self, sequence: Sequence) -> usize {
         usize::try_from(sequence.since(self.lowest)).unwrap_or(usize::MAX)
     }
 }
