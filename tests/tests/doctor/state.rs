@@ -72,6 +72,26 @@ async fn a_worker_that_fails_everything_is_named_once_another_one_does_its_tasks
     Ok(())
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_last_attempt_that_waits_for_a_hung_worker_is_named() -> Test {
+    let servers = Servers::with(1, |_, builder| builder).await;
+    let (hung, sick) = (servers.client("hung").await, servers.client("sick").await);
+    let settings = QueueSettings::default().attempts(2);
+    let at_hung = hung.task_queue::<u32>("/mails", settings).await?;
+    let at_sick = sick.task_queue::<u32>("/mails", settings).await?;
+    at_hung.submit_all(0..2).await?;
+    let _in_progress = at_hung.take().await?;
+    let task = at_sick.take().await?;
+    let peer = hung.session().await?.id();
+    let problem = format!("session {peer}, to make the last attempt of task {}", task.attempt().id());
+    task.fail("wrong password").await?;
+    let doctor = sick.doctor().long_wait(Duration::from_secs(10));
+    report_of(&doctor, &[]).await;
+    assert!(at_sick.take_for(Duration::from_secs(12)).await?.is_none());
+    says(&finding(&doctor, Warning, Subject::LongWait).await, &problem, "time limit");
+    Ok(())
+}
+
 async fn fail_at_shard_zero(shard: Shard) -> HandlerResult {
     if shard.id().number() == Some(0) {
         return Err("bad record".into());

@@ -44,6 +44,21 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
 
     let long = longest_waits(evidence).into_iter().filter(|waiter| waiter.duration.time >= thresholds.wait);
     add_first(long.map(|waiter| long_wait(evidence, waiter)), findings);
+    let long = evidence.participants.iter().filter(|waiter| waiter.duration.time >= thresholds.wait);
+    add_first(long.filter_map(waiting_last_attempt), findings);
+}
+
+fn waiting_last_attempt(waiter: &Participant) -> Option<Finding> {
+    let Participant { path, detail, .. } = waiter;
+    if waiter.kind != "queue" || !detail.starts_with("another worker") {
+        return None;
+    }
+    let problem = format!("{path} has waited {} for {detail}", time(waiter.duration.time));
+    let remedy = format!(
+        "`atomix holders {}` shows what that worker runs; if it hangs, stop it and give the queue a time limit, or else start more workers",
+        argument(path)
+    );
+    Some(Finding::new(Severity::Warning, Subject::LongWait, &problem, &remedy))
 }
 
 fn unhealthy_instance(participant: &Participant) -> Option<Finding> {

@@ -34,6 +34,7 @@ pub(crate) trait AnyEntryContext: fmt::Debug {
     fn index(&self) -> Index;
     fn time(&self) -> ClusterTime;
     fn is_on(&self, feature: Feature) -> bool;
+    fn timeout_of(&self, session: SessionId) -> Option<Duration>;
     fn timers(&mut self) -> &mut Timers;
     fn publish(&mut self, to: Instances, body: Bytes);
     fn publish_optional(&mut self, to: Instances, body: Bytes) -> Instances;
@@ -62,6 +63,10 @@ impl AnyEntryContext for atomix_session::Context<'_> {
 
     fn is_on(&self, feature: Feature) -> bool {
         self.level(feature.name()) > 0
+    }
+
+    fn timeout_of(&self, session: SessionId) -> Option<Duration> {
+        atomix_session::Context::timeout_of(self, session)
     }
 
     fn timers(&mut self) -> &mut Timers {
@@ -345,6 +350,13 @@ impl Context<'_> {
     #[must_use]
     pub fn is_on(&self, feature: Feature) -> bool {
         self.entry.is_on(feature)
+    }
+
+    /// Returns the timeout of a session, if it is open.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn timeout_of(&self, session: SessionId) -> Option<Duration> {
+        self.entry.timeout_of(session)
     }
 
     /// Returns the absence of a waiting request. `None` if it can use a grant.

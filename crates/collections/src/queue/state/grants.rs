@@ -16,7 +16,7 @@ use super::{BYTES_PER_ENTRY, Queue, decide};
 use crate::queue::op::{Assignment, Given, Item, Reader, Retry, Returned, Ticket};
 use crate::queue::settings::Timing;
 
-/// Pause before the queue checks again whether a session is congested or awaits a trial.
+/// Pause before the queue checks again whether a session is congested or awaits a trial of 0.1.4.
 const CONGESTION_PAUSE: Duration = Duration::from_millis(50);
 
 /// How often a task may be interrupted before that counts as an attempt. Otherwise a task that hangs would
@@ -77,14 +77,17 @@ impl Queue {
         claim: Option<Reader>,
     ) -> Verdict<Given> {
         let taker = cx.caller();
+        if let Some(reader) = claim {
+            self.note_presence(cx, taker.session, reader);
+        }
         // While a task is due, others wait only if one entry could not serve them all, if their sessions are
-        // congested or keep failing, or if they can't decode it.
+        // congested or keep failing, or if they can't decode it or leave it to another worker.
         let is_first = self.takers.first(cx).is_none()
             || (self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none());
         let asks_once = matches!(wait, Wait::No | Wait::Milliseconds(0));
         if is_first
             && (asks_once || !self.is_resting(taker.session, cx.time()))
-            && (asks_once || !self.awaits_trial(taker.session, cx.time()))
+            && (asks_once || !self.awaits_legacy_trial(cx, taker.session))
             && self.is_open(cx.time())
             && !cx.is_expelled(taker.session)
             && let Some(item) = self.hand_out(cx, taker, claim)
@@ -115,11 +118,11 @@ impl Queue {
     fn next_taker(&mut self, cx: &mut Context<'_>) -> Option<Caller> {
         self.takers.first(cx)?;
         self.takers.commands().find(|taker| {
-            let reader = self.extension.claims.get(taker).copied().unwrap_or(Reader::ANY);
+            let claim = self.extension.claims.get(taker).copied();
             is_reachable(cx, taker)
                 && !self.is_resting(taker.session, cx.time())
-                && !self.awaits_trial(taker.session, cx.time())
-                && self.waiting.next(reader, cx.time()).is_some()
+                && !self.awaits_legacy_trial(cx, taker.session)
+                && self.next_for(cx, *taker, claim).is_some()
         })
     }
 
@@ -131,7 +134,7 @@ impl Queue {
             let Some(taker) = self.next_taker(cx) else {
                 // An expelled session stays out of reach, so a later check would find the same.
                 let may_return = |taker: Caller| {
-                    (!is_reachable(cx, &taker) || self.awaits_trial(taker.session, cx.time()))
+                    (!is_reachable(cx, &taker) || self.awaits_legacy_trial(cx, taker.session))
                         && !cx.is_expelled(taker.session)
                 };
                 let needs_check = self.takers.commands().any(may_return);
@@ -172,14 +175,13 @@ impl Queue {
     /// Gives the next task to a request. A late owner of the task loses it (L15).
     fn hand_out(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
         let now = cx.time();
-        let reader = claim.unwrap_or(Reader::ANY);
-        let id = self.waiting.next(reader, now)?;
+        let id = self.next_for(cx, taker, claim)?;
         let mut task = self.waiting.remove(id)?;
         self.revoke(cx, id);
         self.note_attempt(taker.session, now);
         task.item.attempts = task.item.attempts.saturating_add(1);
         let limit = self.settings.get_time_limit().map(|limit| now.plus(limit));
-        let lease = claim.map(|_| Lease { token: self.next_number(cx), since: now, limit });
+        let lease = claim.map(|_| Lease { token: self.next_token(cx), since: now, limit });
         self.grant(taker, Grant { task: id, lease, handed_out: Some(now) });
         let limit = lease.and_then(|lease| lease.left(now));
         if let Some(time) = self.settings.get_patience().into_iter().chain(limit).min() {
@@ -188,7 +190,7 @@ impl Queue {
         let mut item = task.item.clone();
         if let Some(Lease { token, .. }) = lease {
             let is_last = self.has_no_attempt_left(&task);
-            let has_more = self.is_open(now) && self.waiting.next(reader, now).is_some();
+            let has_more = self.is_open(now) && self.next_for(cx, taker, claim).is_some();
             let key = task.key().map(str::to_owned);
             let tick = task.tick();
             let ticket = Ticket {
@@ -274,6 +276,9 @@ impl Queue {
         // The task of a late owner has returned already.
         let Some(mut task) = self.in_hand.remove(&grant.task) else { return true };
         task.item.returned = Some(because);
+        if grant.is_claim() {
+            self.note_presence(cx, owner.session, Reader::ANY);
+        }
         let is_interrupted = because == Returned::GivenBack && grant.is_claim();
         let runs_once = self.settings.limits.attempts == Some(1) && cx.is_on(Feature::Evidence);
         let is_free_interruption = is_interrupted && !runs_once && task.interrupt() <= FREE_INTERRUPTIONS;
@@ -282,6 +287,7 @@ impl Queue {
             task.item.attempts = task.item.attempts.saturating_sub(1);
             self.waiting.insert(grant.task, task);
         } else if grant.is_claim() {
+            self.note_spent_attempt(cx, owner.session, grant.task, &task);
             task.record(cx.time(), because, String::new());
             self.retry(cx, grant.task, task, Retry::AfterBackoff);
         } else if self.has_no_attempt_left(&task) {
@@ -304,6 +310,7 @@ impl Queue {
             } else {
                 self.note_legacy_failure(cx, owner.session, &task);
             }
+            self.note_spent_attempt(cx, owner.session, id, &task);
             task.record(cx.time(), Returned::TooSlow, String::new());
             self.retry(cx, id, task, Retry::AfterBackoff);
         }

@@ -2,9 +2,6 @@
 //!
 //! Each such task is a *proof*, and adds to the worker's penalty. Pauses use the penalty up, so they cease
 //! without new proofs. One success clears the worker.
-//!
-//! A worker that fails fast could use up all attempts before the first proof. So the last attempt of a task that it
-//! has failed is a *trial*, for which other workers have precedence.
 
 use std::time::Duration;
 
@@ -18,8 +15,6 @@ const MIN_PROOFS: u32 = 3;
 const PENALTY_FACTOR: u32 = 4;
 /// Each pause takes half of the penalty, so a repaired worker waits for half of this at most.
 const MAX_PENALTY: Duration = Duration::from_secs(10);
-/// Time for which a due trial waits for another worker.
-pub(super) const TRIAL_WAIT: Duration = Duration::from_secs(5);
 /// A queue does not hear of the end of a session that has closed its handle, so the oldest streak makes room.
 const MAX_STREAKS: usize = 128;
 
@@ -40,7 +35,7 @@ pub(super) struct Streak {
     pub(super) proofs: u32,
     /// Whether it has failed again after enough proofs. Otherwise a shared dependency may have recovered.
     is_sick: bool,
-    /// Whether it has failed a last attempt. That ends the trials, so bad tasks can't keep it waiting.
+    /// Whether it has failed a last attempt. That ends the trials of 0.1.4.
     has_killed: bool,
     penalty: Duration,
     resumes_at: ClusterTime,
@@ -51,11 +46,15 @@ impl Health {
         self.streaks.get(&worker).is_some_and(|streak| now < streak.resumes_at)
     }
 
+    pub(super) fn is_sick(&self, worker: SessionId) -> bool {
+        self.streaks.get(&worker).is_some_and(|streak| streak.is_sick)
+    }
+
     pub(super) fn has_streak(&self, worker: SessionId) -> bool {
         self.streaks.contains_key(&worker)
     }
 
-    /// Returns whether another worker's success at the task would be a proof that is worth a wait.
+    /// Returns whether another worker's success at the task would be a proof for which 0.1.4 waits.
     pub(super) fn needs_trial(&self, worker: SessionId, task: Index) -> bool {
         let Some(&(other, entry)) = self.failures.get(&task) else { return false };
         other == worker

@@ -1,7 +1,7 @@
 //! The operations that plain queues and task queues share. Released servers know them all.
 
 use std::collections::BTreeSet;
-use std::mem::{replace, take};
+use std::mem::replace;
 use std::ops::Bound::{Excluded, Unbounded};
 
 use atomix_resource::grant::{Refusal, Verdict};
@@ -105,7 +105,11 @@ impl Apply<Done> for Queue {
         let run_time = lease.map(|lease| now.since(lease.since)).unwrap_or_default();
         self.health.note_success(owner.session, id, run_time);
         self.pacing.legacy.note_success(owner.session, now);
-        let may_unblock = ends_pause || self.blocks_others(id, &task);
+        if lease.is_some() {
+            self.note_presence(cx, owner.session, Reader::ANY);
+            self.workers.note_success(owner.session, cx.index());
+        }
+        let may_unblock = ends_pause || self.waiting.has_last_attempts() || self.blocks_others(id, &task);
         self.remove(cx, id, task, Outcome::Done);
         self.serve_after(cx, may_unblock);
         true
@@ -119,7 +123,7 @@ impl Apply<Leave> for Queue {
             self.serve(cx);
             return true;
         }
-        self.extension.claims.remove(&request);
+        self.end_claim(cx, request);
         let has_left = self.takers.leave(cx, request).is_some() || self.forget(request);
         self.set_alarm(cx);
         has_left
@@ -135,7 +139,7 @@ impl Apply<Remove> for Queue {
 
 impl Apply<Clear> for Queue {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
-        let removed = take(&mut self.waiting);
+        let removed = self.waiting.take_all(self.in_hand.keys().copied());
         cx.audit_emptying("clear", removed.len());
         let are_many = removed.len() > self.owners.len() + self.submitters.len();
         for (id, task) in removed.tasks() {

@@ -1,5 +1,5 @@
-//! How 0.1.3 slows workers down. These rules are frozen: they apply to the entries before
-//! [`Feature::Evidence`].
+//! Frozen rules: how 0.1.3 slows workers down, for the entries before [`Feature::Evidence`], and how 0.1.4 holds
+//! a last attempt back as a *trial*, for those before [`Feature::LastAttempts`].
 
 use std::time::Duration;
 
@@ -11,7 +11,10 @@ use serde::{Deserialize, Serialize};
 
 use super::Queue;
 use super::task::Task;
+use crate::queue::op::Reader;
 
+/// Time for which a due trial waits for another worker.
+const TRIAL_WAIT: Duration = Duration::from_secs(5);
 /// Tasks in a row whose first attempts a worker must fail before it slows down.
 const FAILURES_BEFORE_PAUSE: u32 = 5;
 const MIN_PAUSE: Duration = Duration::from_millis(100);
@@ -116,6 +119,22 @@ impl Streaks {
 }
 
 impl Queue {
+    /// Returns whether a worker leaves the next task to the others for now, because it has failed that task, and
+    /// one attempt is left.
+    pub(super) fn awaits_legacy_trial(&self, cx: &Context<'_>, worker: SessionId) -> bool {
+        let now = cx.time();
+        if !self.health.has_streak(worker) || cx.is_on(Feature::LastAttempts) {
+            return false;
+        }
+        let Some(id) = self.waiting.next(Reader::ANY, now) else { return false };
+        let may_wait =
+            |task: &Task| self.attempts_left(task) == Some(1) && now < task.details.due.plus(TRIAL_WAIT);
+        let mut requests = self.extension.claims.keys().chain(self.grants.keys());
+        self.health.needs_trial(worker, id)
+            && self.waiting.tasks().get(&id).is_some_and(may_wait)
+            && requests.any(|request| !self.health.has_streak(request.session))
+    }
+
     /// Ends the pauses of 0.1.3 once its rules are off. The caller must then serve the requests that wait.
     pub(super) fn retire_legacy_streaks(&mut self, cx: &Context<'_>) {
         if !self.pacing.legacy.failing.is_empty() && cx.is_on(Feature::Evidence) {

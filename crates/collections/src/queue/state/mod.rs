@@ -14,6 +14,7 @@ mod hooks;
 mod import;
 mod items;
 mod keys;
+mod last_attempts;
 mod legacy;
 mod pacing;
 mod participants;
@@ -29,8 +30,8 @@ use atomix_resource::delegation::{Commands, Holdable};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
 use atomix_resource::{
-    BadConfiguration, Caller, Context, Deletion, Hooks, Index, InstanceId, Operation, Participants, Resource,
-    Sequence, SessionId, Slice, TimerId,
+    BadConfiguration, Caller, Context, Deletion, Feature, Hooks, Index, InstanceId, Operation, Participants,
+    Resource, Sequence, SessionId, Slice, TimerId,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -40,6 +41,7 @@ use self::groups::Groups;
 use self::health::Health;
 use self::import::Origins;
 use self::keys::TaskKeys;
+use self::last_attempts::Workers;
 use self::pacing::Pacing;
 use self::task::Task;
 use self::task_map::TaskMap;
@@ -54,6 +56,8 @@ use super::settings::QueueSettings;
 const BYTES_PER_ENTRY: usize = 256 << 10;
 /// Maximum number of items of an ended session that return with one log entry.
 const PER_SLICE: usize = 128;
+/// Lowest integer that a float of 64 bits can't tell from the next one.
+const FIRST_ROUNDED: u64 = 1 << f64::MANTISSA_DIGITS;
 
 /// The items of a queue, and the clients that wait for them.
 #[derive(Clone, Debug, Default)]
@@ -75,6 +79,7 @@ pub struct Queue {
     groups: Groups,
     pacing: Pacing,
     health: Health,
+    workers: Workers,
     /// The local times that each schedule has covered.
     local_ticks: OrdMap<String, Vec<Span>>,
     /// The last imports, newest first, each with the number of records that it has added.
@@ -171,6 +176,7 @@ impl Resource for Queue {
             self.extension.claims.remove(claim);
         }
         self.health.forget_worker(session);
+        self.workers.forget(session);
         self.pacing.legacy.forget(session);
         let waits = self.takers.end_session(cx, session);
         let watches = self.watchers.end_session(session);
@@ -187,7 +193,7 @@ impl Resource for Queue {
         if self.rest == Some(timer) {
             self.rest = None;
         } else if let Some(taker) = self.takers.timed_out(cx, timer) {
-            self.extension.claims.remove(&taker);
+            self.end_claim(cx, taker);
             decide(cx, taker, Verdict::Refused(Refusal::TimedOut));
         }
         while let Some(owner) = self.late.next_due(cx, timer) {
@@ -224,9 +230,12 @@ impl Resource for Queue {
 
 /// Returns the first requests of a session, as many as one log entry handles.
 fn of_session<V>(requests: &OrdMap<Caller, V>, session: SessionId) -> Vec<Caller> {
+    requests_of(requests, session).map(|(request, _)| *request).take(PER_SLICE).collect()
+}
+
+fn requests_of<V>(requests: &OrdMap<Caller, V>, session: SessionId) -> impl Iterator<Item = (&Caller, &V)> {
     let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
-    let requests = requests.range(first..).map(|(request, _)| *request);
-    requests.take_while(|request| request.session == session).take(PER_SLICE).collect()
+    requests.range(first..).take_while(move |(request, _)| request.session == session)
 }
 
 fn decide(cx: &mut Context<'_>, request: Caller, verdict: Verdict<Given>) {
@@ -249,6 +258,14 @@ impl Queue {
         let Some(last) = &mut self.extension.last_number else { return cx.index() };
         *last = last.plus(1).max(Index(cx.index().0.saturating_mul(BATCH_TASKS as u64)));
         *last
+    }
+
+    /// Returns the next fencing token. A rounded token names no task, because large tokens are odd: a float of
+    /// that size is even, and ends in a zero if it is printed with fewer digits.
+    fn next_token(&mut self, cx: &Context<'_>) -> Index {
+        let token = self.next_number(cx);
+        let looks_rounded = token.0 >= FIRST_ROUNDED && token.0.is_multiple_of(2);
+        if looks_rounded && cx.is_on(Feature::OddTokens) { self.next_number(cx) } else { token }
     }
 
     /// Returns the number of all tasks.
@@ -291,6 +308,7 @@ impl Queue {
     /// the wait for its outcome.
     fn settle(&mut self, cx: &mut Context<'_>, id: Index, task: &Task, outcome: Outcome) {
         self.health.forget_task(id);
+        self.waiting.unmark(id);
         self.free_key(id, task);
         self.leave_group(cx, id, task);
         self.revoke(cx, id);

@@ -7,10 +7,8 @@ use atomix_resource::{ClusterTime, Context, Index, SessionId};
 use serde::{Deserialize, Serialize};
 
 use super::Queue;
-use super::health::TRIAL_WAIT;
 use super::legacy::Streaks;
 use super::task::Task;
-use crate::queue::op::Reader;
 use crate::queue::settings::Rate;
 
 /// The rate limit remembers attempts in this many parts of its period.
@@ -56,32 +54,18 @@ impl Queue {
             && self.settings.rate.is_none_or(|rate| self.pacing.rate_allows_at(rate) <= now)
     }
 
-    /// Returns the next time at which the rate limit or a worker's pause ends.
+    /// Returns the next time at which the rate limit, a worker's pause or its presence ends.
     pub(super) fn next_opening(&self, now: ClusterTime) -> Option<ClusterTime> {
         let by_rate = self.settings.rate.map(|rate| self.pacing.rate_allows_at(rate));
         let by_workers = self.health.pause_ends().chain(self.pacing.legacy.pause_ends());
-        by_rate.into_iter().chain(by_workers).filter(|time| *time > now).min()
+        by_rate.into_iter().chain(by_workers).chain(self.presence_ends()).filter(|time| *time > now).min()
     }
 
     pub(super) fn is_resting(&self, worker: SessionId, now: ClusterTime) -> bool {
         self.health.is_resting(worker, now) || self.pacing.legacy.is_resting(worker, now)
     }
 
-    /// Returns whether a worker leaves the next task to the others for now, as a trial.
-    pub(super) fn awaits_trial(&self, worker: SessionId, now: ClusterTime) -> bool {
-        if !self.health.has_streak(worker) {
-            return false;
-        }
-        let Some(id) = self.waiting.next(Reader::ANY, now) else { return false };
-        let may_wait =
-            |task: &Task| self.attempts_left(task) == Some(1) && now < task.details.due.plus(TRIAL_WAIT);
-        let mut requests = self.extension.claims.keys().chain(self.grants.keys());
-        self.health.needs_trial(worker, id)
-            && self.waiting.tasks().get(&id).is_some_and(may_wait)
-            && requests.any(|request| !self.health.has_streak(request.session))
-    }
-
-    fn attempts_left(&self, task: &Task) -> Option<u32> {
+    pub(super) fn attempts_left(&self, task: &Task) -> Option<u32> {
         self.settings.limits.attempts.map(|attempts| attempts.saturating_sub(task.item.attempts))
     }
 

@@ -2,6 +2,7 @@
 
 use atomix_resource::{FAILING, Participants};
 
+use super::waiting::Withheld;
 use super::{Queue, of_session};
 
 impl Queue {
@@ -40,7 +41,30 @@ impl Queue {
             );
             list.waiter(*worker).detail(detail).since_entry(streak.since);
         }
+        if !self.pacing.is_paused {
+            self.list_last_attempts(list);
+        }
         self.pacing.legacy.list_in(list);
         self.watchers.list_in(list);
+    }
+
+    /// Adds the oldest last attempts that a worker leaves to another one. `atomix doctor` reads the detail.
+    fn list_last_attempts(&self, list: &mut Participants) {
+        for (id, task) in self.waiting.first_last_attempts() {
+            let due = task.details.due;
+            let only_at = self.waiting.failed_only_at(id);
+            let mut workers = self.extension.claims.keys().map(|taker| taker.session).chain(only_at);
+            let wait =
+                workers.find_map(|worker| match self.peer_of(worker, task.decliners(), due, |_| true)? {
+                    (peer, Withheld::All) => Some((worker, peer)),
+                    (peer, Withheld::Own) if only_at == Some(worker) => Some((worker, peer)),
+                    _ => None,
+                });
+            if let Some((worker, peer)) = wait {
+                let detail =
+                    format!("another worker, such as session {peer}, to make the last attempt of task {id}");
+                list.waiter(worker).detail(detail).item(id.0).since_time(due);
+            }
+        }
     }
 }

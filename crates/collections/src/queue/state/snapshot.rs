@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
-use atomix_resource::{Caller, Index, TimerId, ordered};
+use atomix_resource::{Caller, Index, SessionId, TimerId, ordered};
 use imbl::OrdMap;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -14,8 +14,10 @@ use super::groups::Groups;
 use super::health::Health;
 use super::import::Origins;
 use super::keys::TaskKeys;
+use super::last_attempts::WorkerRecord;
 use super::pacing::Pacing;
 use super::task::{Additions, Details, Task};
+use super::waiting::FailureMark;
 use super::{Extension, Queue};
 use crate::queue::op::{ImportId, Item, Span};
 use crate::queue::settings::{Limits, QueueSettings, Rate, Timing};
@@ -69,6 +71,34 @@ struct AdditionsForm<'a> {
     /// Needs both fields before it.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     health: Option<Health>,
+    /// Needs the three fields before it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    last_attempts: Option<LastAttemptsForm>,
+}
+
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct LastAttemptsForm {
+    #[serde(with = "ordered")]
+    workers: OrdMap<SessionId, WorkerRecord>,
+    #[serde(with = "ordered")]
+    marks: OrdMap<Index, FailureMark>,
+}
+
+impl LastAttemptsForm {
+    fn of(queue: &Queue) -> Option<Self> {
+        let form = Self { workers: queue.workers.records().clone(), marks: queue.waiting.marks().clone() };
+        (form != Self::default()).then_some(form)
+    }
+
+    /// Comes before the waiting tasks, because their marks decide their lanes.
+    fn restore(self, queue: &mut Queue) {
+        for (worker, stored) in self.workers {
+            queue.workers.change(worker, |record| *record = stored);
+        }
+        for (id, mark) in self.marks {
+            queue.waiting.mark(id, mark);
+        }
+    }
 }
 
 fn additions_of(tasks: &OrdMap<Index, Task>) -> Vec<(Index, Cow<'_, Additions>)> {
@@ -106,7 +136,8 @@ impl Serialize for Queue {
             Some((*owner, (grant.task, self.in_hand.get(&grant.task)?.item.clone())))
         });
         let leases = self.grants.iter().filter(|(_, grant)| grant.is_claim());
-        let has_health = self.health != Health::default();
+        let last_attempts = LastAttemptsForm::of(self);
+        let has_health = last_attempts.is_some() || self.health != Health::default();
         let extended = self.is_extended().then(|| ExtensionForm {
             timing: self.settings.timing,
             extension: self.extension.clone(),
@@ -120,6 +151,7 @@ impl Serialize for Queue {
                 imports: (has_health || self.has_imported()).then(|| self.imports.clone()),
                 origins: (has_health || !self.origins.is_empty()).then(|| self.origins.clone()),
                 health: has_health.then(|| self.health.clone()),
+                last_attempts,
             })
             .filter(|additions| *additions != AdditionsForm::default()),
         });
@@ -164,6 +196,7 @@ impl<'de> Deserialize<'de> for Queue {
             imports,
             origins,
             health,
+            last_attempts,
         } = additions.unwrap_or_default();
         let mut queue = Queue {
             settings: QueueSettings { limits: written.settings, timing, rate },
@@ -183,6 +216,7 @@ impl<'de> Deserialize<'de> for Queue {
             health: health.unwrap_or_default(),
             ..Queue::default()
         };
+        last_attempts.unwrap_or_default().restore(&mut queue);
         for (id, task) in tasks(written.ready.0, of_waiting, to_waiting) {
             queue.waiting.insert(id, task);
         }

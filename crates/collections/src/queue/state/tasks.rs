@@ -15,7 +15,7 @@ use super::keys::Admission;
 use super::task::Task;
 use crate::queue::op::{
     Acquit, Add, BATCH_TASKS, Cancel, Claim, Count, Enqueue, Extend, Extras, Fail, Find, FindExtras, Given,
-    List, ListExtras, NewTask, Rejected, Retry, Returned, Selector, Submitted, Summary, TaskCounts,
+    List, ListExtras, NewTask, Reader, Rejected, Retry, Returned, Selector, Submitted, Summary, TaskCounts,
     TaskState,
 };
 
@@ -174,6 +174,11 @@ impl Apply<Fail> for Queue {
             Retry::AfterBackoff => self.note_failure(cx, owner.session, id, &task),
             // A handler that chooses the retry has judged its task, so the worker is not at fault.
             _ => {}
+        }
+        match retry {
+            Retry::AfterBackoff | Retry::After(_) => self.note_spent_attempt(cx, owner.session, id, &task),
+            Retry::Unreadable(reader) => self.note_presence(cx, owner.session, reader),
+            Retry::Never | Retry::Postponed(_) => self.note_presence(cx, owner.session, Reader::ANY),
         }
         task.record(cx.time(), reason, error);
         self.retry(cx, id, task, retry);

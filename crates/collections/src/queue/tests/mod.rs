@@ -3,6 +3,7 @@
 mod expelled;
 mod extras;
 mod import;
+mod last_attempts;
 mod pacing;
 mod released;
 mod task_model;

@@ -5,7 +5,7 @@ use std::future::pending;
 use std::pin::pin;
 use std::time::Duration;
 
-use atomix_resource::Registry;
+use atomix_resource::{Feature, Registry};
 use atomix_testkit::loopback::{Loopback, ready};
 
 use super::tasks::{MS, SECOND, defaults, numbers, take, without_evidence};
@@ -181,8 +181,8 @@ fn l28_a_worker_slows_down_only_if_its_failed_tasks_succeed_elsewhere() {
 }
 
 #[test]
-fn a_last_attempt_waits_for_another_worker_but_only_briefly_and_once() {
-    let loopback = loopback();
+fn in_logs_of_0_1_4_a_last_attempt_waits_only_briefly_and_once() {
+    let loopback = Loopback::new(register(Registry::new()).as_of(Feature::LastAttempts.name(), 0));
     let settings = defaults().attempts(2).backoff(Duration::ZERO, Duration::ZERO);
     let [worker, other] = [(); 2].map(|()| numbers(&loopback, settings));
     ready(worker.submit_all([0, 1])).unwrap();

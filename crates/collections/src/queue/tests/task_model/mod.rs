@@ -8,8 +8,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix_resource::encoding::encode_value;
+use atomix_resource::fencing::{Fencing, FencingToken};
 use atomix_resource::grant::{GrantEvent, Refusal, Verdict, Wait};
-use atomix_resource::{Index, Registry, Sequence};
+use atomix_resource::{Index, Registry, Sequence, Transaction};
 use atomix_testkit::loopback::{Loopback, ready};
 use bytes::Bytes;
 use test_histories::{Client, PATH, Step};
@@ -80,6 +81,8 @@ struct World {
     waiter: Client<Queue>,
     /// The request of `waiter`.
     claim: Option<Sequence>,
+    /// The token of each claim of the handle, with the number of its hand-out.
+    tokens: Vec<(usize, FencingToken)>,
     settings: QueueSettings,
     is_paused: bool,
     values: [Bytes; 3],
@@ -120,6 +123,7 @@ impl World {
             waiter: Client::open(&loopback, &None),
             loopback,
             claim: None,
+            tokens: Vec::new(),
             settings,
             is_paused: false,
             values: [0, 1, longest_value].map(|length| encode_value(&"v".repeat(length)).unwrap()),
@@ -320,6 +324,7 @@ fn a_task_queue_does_what_its_model_does() {
             world.pass_turns();
             world.serve_waiter();
             world.compare();
+            world.try_token(step);
             world.compare_events();
             if !is_large && step.one_in(4) {
                 world.loopback.snapshot_and_restore(register(Registry::new()));

@@ -32,7 +32,22 @@ impl World {
         let number = self.hand_outs.len();
         task.state = TaskState::InHand;
         task.owner = Some(Owner { number, patience_ends: self.now + PATIENCE, limit: self.now + TIME_LIMIT });
+        self.tokens.push((number, taken.attempt().fencing_token()));
         self.taken.push((number, taken));
+    }
+
+    /// Fences a write with a stale or current token, with one of its neighbours, or with a future one.
+    pub(super) fn try_token(&self, step: &Step) {
+        let Some((_, known)) = self.tokens.iter().nth_back(step.index(3)) else { return };
+        let number = known.token.0;
+        let token = Index(step.pick(&[number, number, number, number - 1, number + 1, 1 << 40]));
+        let token = FencingToken { token, ..*known };
+        let is_held =
+            self.tokens.iter().any(|(number, own)| *own == token && self.owned_by(*number).is_some());
+        let txn = Transaction::new();
+        txn.require_held(&token);
+        self.queue.within(&txn).cancel(Index::ZERO);
+        assert_eq!(ready(txn.commit()).is_ok(), is_held, "{token:?}");
     }
 
     /// Takes an item as a plain queue does, and returns it at once.
@@ -55,6 +70,7 @@ impl World {
     pub(super) fn toggle_waiter(&mut self) {
         if let Some(request) = self.claim.take() {
             assert!(self.waiter.run(Leave::from(request)));
+            self.replace_waiter();
         } else if self.available().is_empty() {
             assert_eq!(self.waiter.run(Claim { wait: Wait::Forever, reader: Reader::ANY }), Verdict::Waiting);
             self.claim = Some(self.waiter.sequence());
@@ -77,7 +93,14 @@ impl World {
         let at = available.into_iter().find(|at| self.tasks[*at].id == ticket.id).expect("the task may run");
         self.hand_outs.push(self.now);
         assert!(self.waiter.run(Done { request }));
+        self.replace_waiter();
         self.remove(at, Outcome::Done);
+    }
+
+    /// Ends the waiter's session, so that no last attempt waits for it. That rule has its own histories.
+    fn replace_waiter(&mut self) {
+        self.loopback.close(self.waiter.session());
+        self.waiter = Client::open(&self.loopback, &None);
     }
 
     pub(super) fn owned_by(&self, number: usize) -> Option<usize> {

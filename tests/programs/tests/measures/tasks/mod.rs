@@ -1,5 +1,7 @@
 //! A service of workers. Its unit of work is a healthy task whose handler has succeeded at least once.
 
+mod last_attempts;
+
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::iter::repeat_n;
