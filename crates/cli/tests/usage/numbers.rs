@@ -172,3 +172,37 @@ async fn the_text_of_an_id_names_one_task_of_a_batch() {
         }
     }
 }
+
+/// Returns what a number becomes in a float: printed as JavaScript does, with all digits, and as Lua does.
+fn rounded(number: &Value) -> [String; 3] {
+    let float = number.as_f64().expect("a number");
+    let short: f64 = format!("{float:.13e}").parse().expect("a float");
+    [float.to_string(), format!("{float:.0}"), short.to_string()]
+}
+
+// Rule: L17
+#[tokio::test]
+async fn a_rounded_token_names_no_task() {
+    let address = &free_addresses(1).expect("a port").remove(0);
+    let (_cluster, shell) = restored(&["--http", address.as_str()]).await;
+    let session = open_session(address, r#"{"ttl_ms":600000}"#).await;
+    shell.write("lines", &"a\n".repeat(20));
+    shell.out("tasks submit /t --lines lines").await;
+    let reply = ask(address, &format!("POST /v1/tasks/cancel/t?id={}", 1u64 << 54), "", "").await;
+    assert!(reply.contains("`id_text`"), "{reply}");
+    for key in 0..2 {
+        let headers = format!("atomix-session: {session}\r\nidempotency-key: {key}\r\n");
+        let task = checked(address, "POST /v1/tasks/take/t?wait_ms=30000", &headers, "").await;
+        let done = |token: &str| format!(r#"{{"then":[{{"op":"tasks done","path":"/t","token":{token}}}]}}"#);
+        // Otherwise tokens would fall when an earlier release restores a backup.
+        let [id, token] = ["id", "token"].map(|field| task[field].as_u64().expect("a number"));
+        assert!(token - id < 1_000_000, "the token does not follow the index");
+        for token in rounded(&task["token"]) {
+            let reply = ask(address, "POST /v1/transactions", "", &done(&token)).await;
+            assert!(reply.contains("`token_text`"), "a rounded number names a task: {reply}");
+        }
+        // The Python package sends the exact number.
+        let exact = &task[["token", "token_text"][key]];
+        checked(address, "POST /v1/transactions", "", &done(&exact.to_string())).await;
+    }
+}

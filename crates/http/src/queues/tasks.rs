@@ -14,6 +14,7 @@ use utoipa_axum::routes;
 use super::TaskQueue;
 use crate::callers::Caller;
 use crate::gateway::Routes;
+use crate::json::MAX_EXACT;
 use crate::problem::{Code, Problem, Result};
 use crate::request::json::{Data, Json};
 use crate::request::{At, Params};
@@ -149,8 +150,22 @@ struct SubmittedTask {
     is_new: bool,
 }
 
-fn found(is_found: bool, otherwise: String) -> Result<StatusCode> {
-    if is_found { Ok(StatusCode::NO_CONTENT) } else { Err(Problem::new(Code::NotFound, otherwise)) }
+/// Returns advice for a task that was not found, if its id looks like a rounded one.
+fn rounding_hint(task: &Selector) -> &'static str {
+    match task {
+        Selector::Id(Index(id)) if *id > MAX_EXACT && id.is_multiple_of(2) => {
+            "; if a parser has rounded the id, send the task's `id_text`"
+        }
+        _ => "",
+    }
+}
+
+fn found(is_found: bool, task: &Selector, otherwise: String) -> Result<StatusCode> {
+    if is_found {
+        Ok(StatusCode::NO_CONTENT)
+    } else {
+        Err(Problem::new(Code::NotFound, otherwise + rounding_hint(task)))
+    }
 }
 
 /// Adds a task. Creates the queue with the default settings if there is none.
@@ -189,7 +204,11 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
         })
     };
     let is_cancelled = caller.create(&path, cancel).await?;
-    found(is_cancelled, format!("no such task waits in {path}: it may be in progress, dead or done"))
+    found(
+        is_cancelled,
+        selector,
+        format!("no such task waits in {path}: it may be in progress, dead or done"),
+    )
 }
 
 /// Returns a dead task to its place, with all its attempts. With `all`, those stay dead whose keys are taken.
@@ -206,6 +225,7 @@ async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -
     let is_revived = caller.create(&path, revive).await?;
     found(
         is_revived,
+        &Selector::Id(Index(id)),
         format!("{path} has no dead task {id}, or a task with the same key waits or is in progress"),
     )
 }
@@ -222,5 +242,5 @@ async fn discard_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) 
     };
     let discard = |tasks: TaskQueue| async move { Ok(tasks.discard(Index(id)).await?) };
     let is_discarded = caller.create(&path, discard).await?;
-    found(is_discarded, format!("{path} has no dead task {id}"))
+    found(is_discarded, &Selector::Id(Index(id)), format!("{path} has no dead task {id}"))
 }

@@ -58,7 +58,8 @@ struct Run<'a> {
 
 /// Checks conditions, reads, and applies effects on several resources: all in one step, or nothing.
 ///
-/// The effect `tasks done` completes a task, by the `token` of its take. So the other effects happen exactly once.
+/// The effect `tasks done` completes a task, if its `token` is the `token_text` of the take. So the other
+/// effects happen exactly once.
 #[utoipa::path(post, path = "/v1/transactions", tag = "transactions", params(FenceHeader),
     request_body = TransactionBody, responses(
     (status = 200, description = "The transaction is done", body = TransactionResult),
@@ -78,7 +79,7 @@ async fn run_transaction(
         Ok(Outcome::Done(report)) => done(&report, keyed),
         Ok(Outcome::Unmet(place)) => {
             let cause = if place.completes_task() {
-                "names a task that is lost or has ended, or not the `token` of its take"
+                "names a task that is lost or has ended, or has a rounded `token`: send the `token_text` of the take"
             } else {
                 "does not hold"
             };

@@ -63,7 +63,11 @@ fn field(operation: &str, name: &str) -> ObjectBuilder {
             .description(Some("A whole number. It may have quotes."))
     };
     match name {
-        "version" | "token" | "id" | "priority" => integer(),
+        "token" if operation.starts_with("tasks") => {
+            integer().description(Some("The `token_text` of the take. JavaScript may round its `token`."))
+        }
+        "id" => integer().description(Some("The `id_text` of the task. JavaScript may round its `id`.")),
+        "version" | "token" | "priority" => integer(),
         "value" if operation.starts_with("long") => integer(),
         "ttl" | "delay" => {
             of_type(Type::String).pattern(Some("^ *[0-9]+ *(ms|s|m|h|d) *$")).examples(["30s"])
