@@ -8,6 +8,33 @@ groups:
         labels: {severity: critical}
         annotations:
           summary: "{{ $labels.instance }} does not answer. Start it before another server fails."
+      # With service discovery, a deleted server is not down: its series end. The first part remembers each
+      # cluster for a day, and the second fires for as long as there is none at all.
+      - alert: AtomixClusterVanished
+        expr: (group by (job) (last_over_time(up{job=~"atomix.*"}[1d])) unless on (job) up{job=~"atomix.*"}) or on () absent(up{job=~"atomix.*"})
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: 'Prometheus finds no server of {{ or $labels.job "Atomix" }}. Check that the servers exist, and that it discovers them.'
+      - alert: AtomixClusterNotReady
+        expr: max by (job) (atomix_ready) == 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.job }} has no ready server. Read the notices in `atomix status`."
+      # A reserve member with a fixed role is never ready.
+      - alert: AtomixServerNotReady
+        expr: atomix_ready == 0 and (atomix_automatic_roles == 1 or atomix_has_leader == 1) and on (job) atomix_ready == 1
+        for: 15m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready. Read its notice in `atomix status`."
+      - alert: AtomixSecondCluster
+        expr: max by (job) (atomix_foreign_seeds) > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "Another cluster answers at the seeds of {{ $labels.job }}, which may be a split brain. `atomix doctor` names it."
       - alert: AtomixNoLeader
         expr: max by (job) (atomix_has_leader) == 0
         for: 1m
