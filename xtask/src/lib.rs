@@ -9,6 +9,7 @@ extern crate harness;
 mod api;
 mod bench;
 mod campaign;
+mod chart;
 mod check;
 mod ci;
 pub mod copy;
@@ -64,6 +65,8 @@ enum Task {
     },
     /// Check the types, the lints and the format of the dashboard's files
     Dashboard,
+    /// Lint the Helm chart, and generate the Kubernetes manifests from it (needs Helm)
+    Chart,
     /// Check the licences of everything that is linked
     Licences,
     /// Package every crate, and compile clients for Windows and macOS
@@ -72,7 +75,7 @@ enum Task {
         #[arg(long)]
         verify: bool,
     },
-    /// Build a tarball and a Debian package of the binary (needs cargo-deb)
+    /// Build a tarball, a Debian package and wheels of the binary (needs cargo-deb)
     Dist(dist::Arguments),
     /// Check the Python scripts and the package (needs ruff and mypy)
     Python {
@@ -133,6 +136,7 @@ fn run(task: Task) -> Result<End> {
         Task::Layers { plant } => layers::run(plant),
         Task::Api { check } => api::run(check),
         Task::Dashboard => dashboard::run(),
+        Task::Chart => chart::run(),
         Task::Licences => licences::run(),
         Task::Packages { verify } => packages::run(verify),
         Task::Dist(arguments) => dist::run(&arguments),

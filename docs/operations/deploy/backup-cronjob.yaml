@@ -1,19 +1,29 @@
+# Generated from the Helm chart by `cargo xtask chart` (checksum c1fb8d44). Edit a copy.
+---
+# Source: atomix/templates/backup.yaml
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:
   name: atomix-backups
+  labels:
+    app.kubernetes.io/instance: "atomix"
+  annotations: { helm.sh/resource-policy: keep }
 spec:
   accessModes: [ReadWriteOnce]
   resources:
     requests: { storage: 20Gi }
 ---
+# Source: atomix/templates/backup.yaml
 apiVersion: batch/v1
 kind: CronJob
 metadata:
   name: atomix-backup
+  labels:
+    app.kubernetes.io/instance: "atomix"
 spec:
   schedule: "0 3 * * *"
   timeZone: Etc/UTC
+  suspend: false
   concurrencyPolicy: Forbid
   jobTemplate:
     spec:
@@ -36,6 +46,10 @@ spec:
           containers:
             - name: backup
               image: atomix:0.1.5
+              securityContext:
+                allowPrivilegeEscalation: false
+                readOnlyRootFilesystem: true
+                capabilities: { drop: [ALL] }
               # Writes a new file, verifies it, and only then removes the oldest.
               args: [backup, /backups, --keep, "14", --timeout, 5m]
               env:
@@ -48,10 +62,6 @@ spec:
               resources:
                 requests: { cpu: 100m, memory: 3Gi }
                 limits: { memory: 3Gi }
-              securityContext:
-                allowPrivilegeEscalation: false
-                readOnlyRootFilesystem: true
-                capabilities: { drop: [ALL] }
               volumeMounts:
                 - { name: backups, mountPath: /backups }
                 - { name: tls, mountPath: /etc/atomix/backup, readOnly: true }
@@ -59,4 +69,4 @@ spec:
             - name: backups
               persistentVolumeClaim: { claimName: atomix-backups }
             - name: tls
-              secret: { secretName: atomix-backup, defaultMode: 0440 }
+              secret: { secretName: "atomix-backup", defaultMode: 0440 }

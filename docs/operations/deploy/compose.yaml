@@ -8,6 +8,16 @@ x-server: &server
   mem_limit: 3g
   # A voter may take 25 s to hand its vote to a standby.
   stop_grace_period: 30s
+  # Healthy means ready. The image has no curl, so bash sends the request.
+  healthcheck:
+    test:
+      - CMD
+      - bash
+      - -c
+      - exec 3<>/dev/tcp/127.0.0.1/9701 && printf 'GET /ready HTTP/1.0\r\n\r\n' >&3 && grep '^HTTP/1.. 200' <&3
+    interval: 5s
+    timeout: 5s
+    start_period: 5m
 
 x-settings: &settings
   ATOMIX_LISTEN: "0.0.0.0:8701"
@@ -24,31 +34,33 @@ x-settings: &settings
   ATOMIX_TLS_CERT: "/etc/atomix/tls/server.pem"
   ATOMIX_TLS_KEY: "/etc/atomix/tls/server.key"
 
+# `atomix export` and `atomix import` need /tmp. It is a volume, because a tmpfs would count against mem_limit.
 services:
   atomix-0:
     <<: *server
     environment:
       <<: *settings
       ATOMIX_ADVERTISE: "atomix-0:8701"
-    volumes: ["data-0:/var/lib/atomix", "./tls/0:/etc/atomix/tls:ro"]
+    volumes: ["data-0:/var/lib/atomix", "./tls/0:/etc/atomix/tls:ro", /tmp]
   atomix-1:
     <<: *server
     environment:
       <<: *settings
       ATOMIX_ADVERTISE: "atomix-1:8701"
-    volumes: ["data-1:/var/lib/atomix", "./tls/1:/etc/atomix/tls:ro"]
+    volumes: ["data-1:/var/lib/atomix", "./tls/1:/etc/atomix/tls:ro", /tmp]
   atomix-2:
     <<: *server
     environment:
       <<: *settings
       ATOMIX_ADVERTISE: "atomix-2:8701"
-    volumes: ["data-2:/var/lib/atomix", "./tls/2:/etc/atomix/tls:ro"]
+    volumes: ["data-2:/var/lib/atomix", "./tls/2:/etc/atomix/tls:ro", /tmp]
 
   # Makes one backup: docker compose run --rm backup
   backup:
     <<: *server
     profiles: [backup]
     restart: "no"
+    healthcheck: { disable: true }
     # Writes a new file, verifies it, and only then removes the oldest.
     command: [backup, /var/lib/atomix, --keep, "14", --timeout, 5m]
     environment:

@@ -1,7 +1,24 @@
+# Generated from the Helm chart by `cargo xtask chart` (checksum 39a805a5). Edit a copy.
+---
+# Source: atomix/templates/servers.yaml
+apiVersion: policy/v1
+kind: PodDisruptionBudget
+metadata:
+  name: atomix
+  labels:
+    app.kubernetes.io/instance: "atomix"
+spec:
+  maxUnavailable: 1
+  selector:
+    matchLabels: { app.kubernetes.io/name: atomix }
+---
+# Source: atomix/templates/servers.yaml
 apiVersion: v1
 kind: Service
 metadata:
   name: atomix
+  labels:
+    app.kubernetes.io/instance: "atomix"
 spec:
   clusterIP: None
   # Servers must find each other before any of them is ready.
@@ -11,19 +28,13 @@ spec:
     - { name: atomix, port: 8701 }
     - { name: admin, port: 9701 }
 ---
-apiVersion: policy/v1
-kind: PodDisruptionBudget
-metadata:
-  name: atomix
-spec:
-  maxUnavailable: 1
-  selector:
-    matchLabels: { app.kubernetes.io/name: atomix }
----
+# Source: atomix/templates/servers.yaml
 apiVersion: apps/v1
 kind: StatefulSet
 metadata:
   name: atomix
+  labels:
+    app.kubernetes.io/instance: "atomix"
 spec:
   serviceName: atomix
   replicas: 3
@@ -39,16 +50,16 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      # A voter may take 25 s to hand its vote to a standby.
-      terminationGracePeriodSeconds: 30
       securityContext:
         runAsNonRoot: true
         runAsUser: 10001
         fsGroup: 10001
         fsGroupChangePolicy: OnRootMismatch
         seccompProfile: { type: RuntimeDefault }
+      # A voter may take 25 s to hand its vote to a standby.
+      terminationGracePeriodSeconds: 30
+      # A node that lacks one of these labels gets no server.
       topologySpreadConstraints:
-        # Remove this constraint if your nodes have no zones.
         - maxSkew: 1
           topologyKey: topology.kubernetes.io/zone
           whenUnsatisfiable: DoNotSchedule
@@ -62,50 +73,56 @@ spec:
       containers:
         - name: atomix
           image: atomix:0.1.5
-          args: [serve]
+          securityContext:
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           env:
             - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
             - { name: NS, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
-            - { name: ATOMIX_LISTEN, value: "0.0.0.0:8701" }
+            - { name: ATOMIX_ADMIN, value: "[::]:9701" }
             - { name: ATOMIX_ADVERTISE, value: "$(POD).atomix.$(NS).svc:8701" }
             - { name: ATOMIX_CLUSTER_NAME, value: "atomix.$(NS)" }
-            - { name: ATOMIX_SEEDS, value: "atomix-0.atomix.$(NS).svc:8701,atomix-1.atomix.$(NS).svc:8701,atomix-2.atomix.$(NS).svc:8701" }
-            # Where Kubernetes does not copy this label from the node to the pod, the server has no zone.
-            - name: ATOMIX_ZONE
-              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
-            # A third of the memory limit.
-            - { name: ATOMIX_MAX_STATE_MEMORY, value: "1Gi" }
             - { name: ATOMIX_DATA_DIR, value: "/var/lib/atomix/data" }
-            - { name: ATOMIX_ADMIN, value: "0.0.0.0:9701" }
-            # A rollout can be undone for a day, or until `atomix upgrade finish`.
             - { name: ATOMIX_HOLD_UPGRADES, value: "24h" }
+            - { name: ATOMIX_LISTEN, value: "[::]:8701" }
+            - { name: ATOMIX_MAX_STATE_MEMORY, value: "1024Mi" }
             - { name: ATOMIX_REQUIRE_AUTH, value: "true" }
+            - { name: ATOMIX_SEEDS, value: "atomix-0.atomix.$(NS).svc:8701,atomix-1.atomix.$(NS).svc:8701,atomix-2.atomix.$(NS).svc:8701" }
             - { name: ATOMIX_TLS_CA, value: "/etc/atomix/tls/ca.pem" }
             - { name: ATOMIX_TLS_CERT, value: "/etc/atomix/tls/$(POD).pem" }
             - { name: ATOMIX_TLS_KEY, value: "/etc/atomix/tls/$(POD).key" }
+            - { name: ATOMIX_VOTERS, value: "3" }
+            # Where Kubernetes does not copy this label from the node to the pod, the server has no zone.
+            - name: ATOMIX_ZONE
+              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
           ports:
             - { name: atomix, containerPort: 8701 }
             - { name: admin, containerPort: 9701 }
+          args: [serve]
           livenessProbe:
             httpGet: { path: /live, port: admin }
             timeoutSeconds: 5
           readinessProbe:
             httpGet: { path: /ready, port: admin }
+            # A new pod has a new address. Until DNS caches have it, the other servers can't dial this one,
+            # so a rollout or a drain must not stop the next pod.
+            initialDelaySeconds: 35
             periodSeconds: 2
+          # The server needs three times its memory quota.
           resources:
             requests: { cpu: 500m, memory: 3Gi }
             limits: { memory: 3Gi }
-          securityContext:
-            allowPrivilegeEscalation: false
-            readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: data, mountPath: /var/lib/atomix }
+            # For the temporary files of `atomix export` and `atomix import`.
+            - { name: tmp, mountPath: /tmp }
             # Without subPath, so that renewed certificates arrive.
             - { name: tls, mountPath: /etc/atomix/tls, readOnly: true }
       volumes:
+        - { name: tmp, emptyDir: {} }
         - name: tls
-          secret: { secretName: atomix-tls, defaultMode: 0440 }
+          secret: { secretName: "atomix-tls", defaultMode: 0440 }
   volumeClaimTemplates:
     - metadata:
         name: data

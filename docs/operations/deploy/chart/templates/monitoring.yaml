@@ -1,0 +1,38 @@
+{{- $monitoring := .Values.monitoring }}
+{{- if $monitoring.enabled }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PodMonitor
+{{ include "atomix.metadata" (list . "") }}
+    {{- with $monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  selector:
+    matchLabels: {{ include "atomix.selector" . }}
+  podMetricsEndpoints:
+    - port: admin
+      interval: 15s
+      relabelings:
+        # The alerts expect one job for each cluster, with a name that begins with "atomix".
+        - { action: replace, targetLabel: job, replacement: atomix/{{ .Release.Namespace }}/{{ .Release.Name }} }
+        # A pod keeps its name over a restart, but not its address.
+        - { action: replace, targetLabel: instance, sourceLabels: [namespace, pod], separator: / }
+{{- end }}
+{{- with $monitoring.alerts }}
+---
+apiVersion: monitoring.coreos.com/v1
+kind: PrometheusRule
+{{ include "atomix.metadata" (list $ "") }}
+    {{- with $monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+spec:
+  groups: {{- (fromYaml .).groups | required "`monitoring.alerts` has no rules: use --set-file" | toYaml | nindent 4 }}
+{{- end }}
+{{- with $monitoring.dashboard }}
+{{- $_ := (fromJson .).panels | required "`monitoring.dashboard` has no panels: use --set-file" }}
+---
+apiVersion: v1
+kind: ConfigMap
+{{ include "atomix.metadata" (list $ "-dashboard") }}
+    grafana_dashboard: "1"
+data:
+  atomix.json: {{ quote . }}
+{{- end }}
