@@ -12,11 +12,30 @@ const UPDATE: &str = "UPDATE=1 cargo test -p atomix-cli --lib the_page";
 /// Columns of the manual's prose.
 const WIDTH: usize = 110;
 /// Number of commands from which on the page describes their common argument only once.
-const MIN_SHARED_USES: usize = 3;
+const MIN_SHARED_USES: usize = 2;
+
+/// The commands whose notes only summarise a page in `docs/operations`, with its title and its file.
+const EXPLAINED_ELSEWHERE: &[(&str, &str, &str)] = &[
+    ("atomix serve", "Configuration", "configuration.md"),
+    ("atomix config check", "Configuration", "configuration.md#check"),
+    ("atomix etcd import", "Move from etcd", "etcd.md#move-from-etcd"),
+    ("atomix export", "Export and import", "export-and-import.md"),
+    ("atomix import", "Export and import", "export-and-import.md"),
+    ("atomix revoke", "Revoking", "revoking.md"),
+    ("atomix session", "Clients", "clients.md"),
+    ("atomix session end", "Revoking", "revoking.md#end-a-session"),
+    ("atomix backup", "Back up", "backup-and-recovery.md#back-up"),
+    ("atomix restore", "Restore", "backup-and-recovery.md#restore"),
+    ("atomix doctor", "The doctor", "troubleshooting.md#the-doctor"),
+    ("atomix log verify", "Inspect a directory", "backup-and-recovery.md#inspect-a-directory"),
+    ("atomix member", "Members", "members.md"),
+    ("atomix upgrade", "Upgrades", "upgrades.md"),
+    ("atomix permit", "Permissions", "security.md#permissions"),
+];
 
 const INTRODUCTION: &str = "\
-This page has the text of `--help` for every command. [The command line](../operations/command-line.md)
-explains what the commands have in common.
+This page has the `--help` of every command, with a link in place of notes that another page covers.
+[The command line](../operations/command-line.md) explains what the commands have in common.
 
 ## Global options
 
@@ -27,8 +46,8 @@ Each command that connects to a cluster takes these options, before or after its
 const SHARED_INTRODUCTION: &str = "
 ## Shared arguments
 
-These arguments mean the same in several commands. Each command names the shared options that it takes. If an
-argument has another meaning in a command, the table of that command describes it.
+These arguments mean the same in several commands. Each command names the shared options that it takes, and
+its own table has any argument with another meaning.
 ";
 
 /// The table rows of the arguments that several commands share, by the name of the argument.
@@ -55,17 +74,24 @@ fn page() -> String {
     let mut page =
         format!("# Commands\n\n<!-- Generated from crates/cli/src/args: {UPDATE} -->\n\n{INTRODUCTION}");
     page += &table(client.get_arguments().filter_map(row));
-    page += "\n## All commands\n\n| command | purpose |\n|---|---|\n";
-    for command in visible(&atomix) {
-        page += &format!("| [`{0}`](#atomix-{0}) | {1} |\n", command.get_name(), about(command));
-    }
+    let links = visible(&atomix).map(|command| format!("[`{0}`](#atomix-{0})", command.get_name()));
+    page += &format!("\n## All commands\n\n{}", wrapped(&Vec::from_iter(links).join(", ")));
     let shared = shared_rows(&atomix, &client);
     page += SHARED_INTRODUCTION;
+    page += &output_note(&atomix);
     page += &table(shared.values().cloned());
     for command in visible(&atomix) {
         page += &section(command, "##", &client, &shared);
     }
     page
+}
+
+/// Nearly all commands take `--output`, so the page names those that don't.
+fn output_note(atomix: &Command) -> String {
+    let is_output = |arg: &Arg| arg.get_long() == Some("output") && !arg.is_hide_set();
+    let others = leaves(atomix).into_iter().filter(|command| !command.get_arguments().any(is_output));
+    let names = others.filter_map(|command| command.get_bin_name()?.strip_prefix("atomix "));
+    wrapped(&format!("All commands take --output, except `{}`.", Vec::from_iter(names).join("`, `")))
 }
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {
@@ -111,7 +137,9 @@ fn shared_rows(atomix: &Command, client: &Command) -> SharedRows {
     }
     SharedRows::from_iter(uses.into_iter().filter_map(|(name, rows)| {
         let (row, count) = rows.into_iter().max_by_key(|(_, count)| *count)?;
-        (count >= MIN_SHARED_USES).then_some((name, row))
+        // The name of a positional argument, such as `[ID]`, says little away from its command.
+        let minimum = MIN_SHARED_USES + usize::from(!name.starts_with("--"));
+        (count >= minimum).then_some((name, row))
     }))
 }
 
@@ -120,27 +148,45 @@ fn section(command: &Command, heading: &str, client: &Command, shared: &SharedRo
     let name = command.get_bin_name().expect("the command is built");
     let mut text = format!("\n{heading} {name}\n\n{}", wrapped(&format!("{}.", about(command))));
     if !command.has_subcommands() {
-        let usage = command.clone().render_usage().to_string();
-        text += &code_block(usage.trim_start_matches("Usage:").lines().map(str::trim));
-        text += &arguments(command, client, shared);
+        text += &usage_and_arguments(command, client, shared);
     }
     let below = String::from_iter(visible(command).map(|command| section(command, "###", client, shared)));
-    let is_below = |example: &str| below.contains(&format!("\n{}\n", without_cluster(example)));
-    let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    for paragraph in notes.split("\n\n").filter(|paragraph| !paragraph.is_empty()) {
-        // Indented lines are examples or tables. Many commands only repeat the examples of their subcommands.
-        let indented = Vec::from_iter(paragraph.lines().filter(|line| line.starts_with(' ')));
-        if indented.is_empty() {
-            text += &format!("\n{}", wrapped(paragraph));
-        } else if !indented.iter().copied().all(is_below) {
-            text += &code_block(paragraph.lines());
-        }
-    }
-    text + &below
+    text + &notes(command, &below) + &below
 }
 
-/// Describes the arguments of a command, but only names the shared options.
-fn arguments(command: &Command, client: &Command, shared: &SharedRows) -> String {
+/// Returns the examples and notes of a command, without what its subcommands in `below` or another page say.
+fn notes(command: &Command, below: &str) -> String {
+    let name = command.get_bin_name().expect("the command is built");
+    let page = EXPLAINED_ELSEWHERE.iter().find(|(explained, ..)| *explained == name);
+    let mut text = String::new();
+    let notes = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    for paragraph in notes.split("\n\n").filter(|paragraph| !paragraph.is_empty()) {
+        // Indented lines are examples or tables.
+        if paragraph.contains("\n ") {
+            let lines = Vec::from_iter(paragraph.lines().filter(|line| {
+                let line = without_cluster(line);
+                // An example may only repeat the usage line, or another example with `--json`.
+                let plain = line.trim_end_matches(" --json");
+                let is_variant = plain != line && paragraph.contains(&format!("{plain} --long"));
+                let is_repeated =
+                    plain.trim() == name || is_variant || below.contains(&format!("\n{line}\n"));
+                !line.starts_with(' ') || !is_repeated
+            }));
+            if lines.iter().any(|line| line.starts_with(' ')) {
+                text += &code_block(lines.into_iter());
+            }
+        } else if page.is_none() {
+            text += &format!("\n{}", wrapped(paragraph));
+        }
+    }
+    if let Some((_, title, file)) = page {
+        text += &format!("\nSee [{title}](../operations/{file}).\n");
+    }
+    text
+}
+
+/// Describes the usage and the arguments of a command, but only names the shared options.
+fn usage_and_arguments(command: &Command, client: &Command, shared: &SharedRows) -> String {
     let mut rows = Vec::new();
     let mut shared_options = Vec::new();
     for arg in own_arguments(command, client) {
@@ -148,11 +194,12 @@ fn arguments(command: &Command, client: &Command, shared: &SharedRows) -> String
         let name = name_of(arg);
         if shared.get(&name) != Some(&row) {
             rows.push(row);
-        } else if !arg.is_positional() {
+        } else if !arg.is_positional() && name != "--output" {
             shared_options.push(name);
         }
     }
-    let mut text = table(rows);
+    let usage = command.clone().render_usage().to_string();
+    let mut text = code_block(usage.trim_start_matches("Usage:").lines().map(str::trim)) + &table(rows);
     if !shared_options.is_empty() {
         text.push('\n');
         text += &wrapped(&format!("[Shared options](#shared-arguments): {}.", shared_options.join(", ")));
