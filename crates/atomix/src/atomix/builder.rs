@@ -9,6 +9,7 @@ use atomix_protocol::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN, with_headroo
 use atomix_protocol::{Address, ClientId};
 use atomix_transport::Transport;
 
+use super::FirstConnection;
 use crate::guests::GuestRoutes;
 use crate::overview::Introduction;
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
@@ -22,6 +23,7 @@ use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 pub struct AtomixBuilder {
     pub(super) options: ClientOptions,
     pub(super) credentials: Credentials,
+    pub(crate) first_connection: FirstConnection,
 }
 
 /// # Everyday settings
@@ -106,11 +108,11 @@ impl AtomixBuilder {
         self.options.servers = servers;
         let name = self.credentials.expected_name()?;
         let (transport, renewal) = self.credentials.renewable()?;
-        Ok(Atomix::lazy(self.options, transport, GuestRoutes::of(&renewal, name)))
+        Ok(Atomix::lazy(self.options, transport, GuestRoutes::of(&renewal, name), self.first_connection))
     }
 
     pub(crate) fn with_options(options: ClientOptions) -> Self {
-        AtomixBuilder { options, credentials: Credentials::new() }
+        AtomixBuilder { options, credentials: Credentials::new(), first_connection: FirstConnection::Timed }
     }
 }
 
@@ -141,9 +143,11 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets the timeout of [`AtomixBuilder::connect`], 10 seconds by default.
+    /// Sets the timeout of [`AtomixBuilder::connect`], 10 seconds by default. Unless you set it, a client of a
+    /// replica also waits until the replica's server is ready.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.connect_timeout = timeout;
+        self.first_connection = FirstConnection::Timed;
         self
     }
 

@@ -3,7 +3,7 @@
 use atomix_client::ClientOptions;
 use atomix_protocol::Address;
 
-use crate::{Atomix, AtomixBuilder, Credentials, Error, IntoAddresses};
+use crate::{Atomix, AtomixBuilder, Error, IntoAddresses};
 
 /// # Connecting and closing
 impl Atomix {
@@ -20,7 +20,7 @@ impl Atomix {
     /// # }
     /// ```
     pub fn builder() -> AtomixBuilder {
-        AtomixBuilder { options: ClientOptions::new::<Address>([]), credentials: Credentials::new() }
+        AtomixBuilder::with_options(ClientOptions::new::<Address>([]))
     }
 
     /// Connects a script or a short job, whose client may end with its session. A service uses

@@ -7,6 +7,7 @@ mod families;
 mod resources;
 mod session;
 
+mod first_connection;
 mod revoking;
 
 use std::fmt;
@@ -20,8 +21,8 @@ use tokio::sync::{OnceCell, watch};
 pub use self::builder::AtomixBuilder;
 #[cfg(unix)]
 pub(crate) use self::builder::check_command_bytes;
+pub(crate) use self::first_connection::FirstConnection;
 use crate::guests::GuestRoutes;
-use crate::{Error, join};
 
 /// A client of a cluster: it opens resources, and keeps their session alive.
 ///
@@ -50,17 +51,24 @@ struct Inner {
     options: ClientOptions,
     transport: Arc<dyn Transport>,
     routes: GuestRoutes,
+    first_connection: FirstConnection,
     client: OnceCell<Client>,
     states: watch::Sender<ClientState>,
 }
 
 impl Atomix {
     /// Returns a client that connects when it is first used.
-    pub(crate) fn lazy(options: ClientOptions, transport: Arc<dyn Transport>, routes: GuestRoutes) -> Self {
+    pub(crate) fn lazy(
+        options: ClientOptions,
+        transport: Arc<dyn Transport>,
+        routes: GuestRoutes,
+        first_connection: FirstConnection,
+    ) -> Self {
         #[cfg(feature = "collections")]
         crate::families::register_errors();
         let states = watch::Sender::new(ClientState::Suspended);
-        Atomix { inner: Arc::new(Inner { options, transport, routes, client: OnceCell::new(), states }) }
+        let client = OnceCell::new();
+        Atomix { inner: Arc::new(Inner { options, transport, routes, first_connection, client, states }) }
     }
 
     #[cfg(feature = "messaging")]
@@ -80,23 +88,6 @@ impl Atomix {
 
     pub(crate) fn routes(&self) -> &GuestRoutes {
         &self.inner.routes
-    }
-
-    pub(crate) async fn client(&self) -> Result<&Client, Error> {
-        let Inner { options, transport, client, states, .. } = &*self.inner;
-        let connect = || {
-            let mut options = options.clone();
-            let runtime = join::client_runtime();
-            options.flush_on_drop = runtime.is_some();
-            let mut connecting =
-                Box::pin(Client::connect_reporting(options, transport.clone(), states.clone()));
-            std::future::poll_fn(move |cx| {
-                // A client spawns its tasks on the runtime in which it connects.
-                let _entered = runtime.map(tokio::runtime::Handle::enter);
-                connecting.as_mut().poll(cx)
-            })
-        };
-        Ok(client.get_or_try_init(connect).await?)
     }
 
     /// Returns whether the last session has ended for good. A client that has not connected yet returns

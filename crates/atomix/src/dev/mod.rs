@@ -103,7 +103,8 @@ impl Cluster {
         let probe = async {
             // The server's own credentials are accepted, whatever its settings are.
             let (builder, servers) = self.replica(0).expect("all servers have started").client_builder();
-            let client = builder.connect(servers).await?;
+            let client =
+                builder.connect_timeout(atomix_protocol::limits::CONNECT_TIMEOUT).connect(servers).await?;
             let opened = client.permissions().await.map(drop);
             opened.and(client.close().await)
         };

@@ -11,6 +11,7 @@ use tokio::time::{Instant, sleep, sleep_until};
 
 use super::gaps::{Cause, Gaps};
 use super::{Doctor, ServerReport, servers};
+use crate::atomix::FirstConnection;
 use crate::guests::GuestRoutes;
 use crate::overview::{Participant, SessionSummary};
 use crate::{Address, Atomix, Error, MemberKind, ResourceSize, Status};
@@ -54,7 +55,8 @@ impl Evidence {
         options.cluster = evidence.newest().and_then(|status| status.cluster);
         options.connect_timeout = doctor.timeout;
         options.operation_timeout = Some(doctor.timeout);
-        let atomix = Atomix::lazy(options, doctor.transport.clone(), GuestRoutes::default());
+        let atomix =
+            Atomix::lazy(options, doctor.transport.clone(), GuestRoutes::default(), FirstConnection::Timed);
         if let Err(error) = evidence.ask_session(&atomix).await {
             evidence.gaps.note("resources, clients", error.into());
         }

@@ -11,11 +11,11 @@ use atomix_resource::StateMachine;
 use atomix_server::Server;
 use atomix_storage::Storage;
 
-use super::reading_here;
+use super::lazy_client;
 use super::{OwnClient, Replica, ReplicaBuilder};
+use crate::Error;
 use crate::atomix::check_command_bytes;
 use crate::guests::GuestRoutes;
-use crate::{Atomix, Error};
 
 impl ReplicaBuilder {
     pub(super) async fn launch(mut self) -> Result<Replica, Error> {
@@ -68,7 +68,7 @@ impl ReplicaBuilder {
         client_options.servers = vec![server.address().clone()];
         client_options.own_server = Some(own_server);
         routes.local_acceptor = acceptor.map(|acceptor| (server.address().clone(), acceptor));
-        let client = OwnClient::new(Atomix::lazy(reading_here(&client_options), transport.clone(), routes));
+        let client = OwnClient::new(lazy_client(&client_options, transport.clone(), routes));
         if has_seeds {
             client.report_to(server.remark());
         }

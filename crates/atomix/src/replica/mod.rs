@@ -25,7 +25,9 @@ use tracing::warn;
 pub use self::builder::ReplicaBuilder;
 pub use self::local::{LocalReader, LocalState};
 use self::own_client::OwnClient;
+use crate::atomix::FirstConnection;
 use crate::credentials::Renewal;
+use crate::guests::GuestRoutes;
 use crate::{AccessToken, Atomix, AtomixBuilder, Error, Limit};
 
 /// Maximum wait of [`Replica::shutdown`] for the end of the session. A cluster without a majority can't end
@@ -139,18 +141,20 @@ impl Replica {
     /// Returns the replica's own client. The client connects at its first use, or in [`Replica::ready`]. If
     /// the last client has ended for good, the call returns a new client.
     ///
-    /// The client waits until this replica's server belongs to a cluster, and learns the members from that
-    /// server. The client never connects to the seeds, because a seed may name another cluster's server. If a
-    /// server with a [fixed list](ReplicaBuilder::bootstrap) has lost its directory, the client uses the
-    /// cluster to which most listed servers belong.
+    /// Until the client has its first session, calls wait for as long as the server is not ready, for example
+    /// because its peers start late. They fail as *not done* if the server ends or is removed. To wait less, use
+    /// `tokio::time::timeout`, or [`Replica::client_builder`] with a connect timeout.
+    ///
+    /// The client learns the members from this replica's server. It never connects to the seeds, because a seed
+    /// may name another cluster's server. If a server with a [fixed list](ReplicaBuilder::bootstrap) has lost
+    /// its directory, the client uses the cluster to which most listed servers belong.
     ///
     /// This replica answers the client's linearizable reads from its own copy, after it has asked the leader for a
     /// read index. If the copy lags, the leader answers.
     #[must_use]
     pub fn atomix(&self) -> Atomix {
-        self.client.get(|ended| {
-            Atomix::lazy(reading_here(&self.client_options), self.transport.clone(), ended.routes().clone())
-        })
+        self.client
+            .get(|ended| lazy_client(&self.client_options, self.transport.clone(), ended.routes().clone()))
     }
 
     /// Waits until the server stops by itself, and returns the reason, such as a failed disk, a duplicate
@@ -290,7 +294,8 @@ impl Replica {
     /// builder with the settings and the rights of the replica's own client, and the addresses to pass to
     /// `connect`. The addresses name only this replica, because the builder knows the other members.
     pub fn client_builder(&self) -> (AtomixBuilder, Vec<Address>) {
-        let builder = AtomixBuilder::with_options(self.client_options.clone());
+        let mut builder = AtomixBuilder::with_options(self.client_options.clone());
+        builder.first_connection = FirstConnection::WaitsForServer;
         (builder.transport(self.transport.clone()), self.client_options.servers.clone())
     }
 
@@ -321,15 +326,15 @@ fn what_is_missing(status: &Status) -> &str {
     }
 }
 
-/// Returns the options of a replica's own client. The first of its servers is that replica.
-fn reading_here(options: &ClientOptions) -> ClientOptions {
+/// Returns a replica's own client. The first of its servers is that replica.
+fn lazy_client(options: &ClientOptions, transport: Arc<dyn Transport>, routes: GuestRoutes) -> Atomix {
     let mut options = options.clone();
     if options.read_from.is_none() {
         options.read_from = options.servers.first().cloned();
         // Here a weaker read could be stale, or wait for a heartbeat, and the program has not asked for that.
         options.reads_only_linearizably_there = true;
     }
-    options
+    Atomix::lazy(options, transport, routes, FirstConnection::WaitsForServer)
 }
 
 #[cfg(test)]

@@ -9,6 +9,7 @@
 //! | `connections` | back-pressure, bursts and broken connections, as a bus sees them |
 //! | `disks` | power cuts, full disks and large snapshots |
 //! | `forming` | a server that is lost just after the cluster has formed |
+//! | `late_peers` | the first calls of a replica whose server is not ready |
 //! | `relays` | clients behind a tunnel or a load balancer |
 //! | `upgrades` | releases of a program's own resource side by side |
 
@@ -16,6 +17,7 @@ mod clients;
 mod connections;
 mod disks;
 mod forming;
+mod late_peers;
 mod relays;
 mod upgrades;
 
