@@ -166,3 +166,15 @@ fn released_operations_never_change() {
     let events = [ElectionEvent::Grant(decided), ElectionEvent::Leader(leader), ElectionEvent::Deleted];
     assert_eq!(postcard::to_allocvec(&events).unwrap(), b"\0\0\x07\0\x01\x01\x09\xac\x02\x02");
 }
+
+#[test]
+fn a_candidacy_does_not_pause_on_a_clock_that_stands_still() {
+    use atomix_testkit::loopback::ready;
+
+    let cluster = loopback();
+    let election = ready(DistributedLeaderElection::open(&cluster.session(), "/leader")).unwrap();
+    let mut elections = ready(election.on_election()).unwrap();
+    for _ in 0..50 {
+        ready(ready(elections.next()).unwrap().resign()).unwrap();
+    }
+}

@@ -5,6 +5,7 @@
 
 mod bus;
 mod clients;
+mod elections;
 mod groups;
 mod guide;
 mod locks;

@@ -12,6 +12,7 @@ use atomix_resource::{Backoff, Bytes};
 use futures_core::Stream;
 use futures_util::future::Either;
 
+use super::pace::Pace;
 use crate::election::op::{Stand, StandWith};
 use crate::election::state::Election;
 use crate::error::LockError;
@@ -29,6 +30,7 @@ pub struct Elections {
     with_data: Option<StandWith>,
     step: Step,
     backoff: Backoff,
+    pace: Pace,
     /// The leadership that this candidacy returned last.
     last: Option<Arc<Usage>>,
     /// The program's line that asked last.
@@ -38,7 +40,11 @@ pub struct Elections {
 }
 
 enum Step {
-    /// The client is no candidate. It registers when the program asks for the next leadership.
+    /// The program has got a leadership, and has not asked for the next one yet.
+    Elected,
+    /// The client has led too often. The future ends when it may register again.
+    Pausing(Pin<Box<dyn Future<Output = ()> + Send>>),
+    /// The client is no candidate. It registers at the next poll.
     Idle,
     /// The client is a candidate.
     Standing(PendingGuard),
@@ -73,12 +79,16 @@ impl Elections {
         async move {
             let step = Step::Standing(election.guarded(candidate.await??.granted(), location));
             let backoff = Backoff::default();
-            Ok(Elections { election, with_data, step, backoff, last: None, location, is_over: false })
+            let pace = Pace::new(election.handle().session().now());
+            Ok(Elections { election, with_data, step, backoff, pace, last: None, location, is_over: false })
         }
     }
 
     /// Waits until this client is elected. After an earlier leadership it registers again, as the last
     /// candidate. Dropping the future does not withdraw the candidacy.
+    ///
+    /// After 16 leaderships in quick succession, a candidacy registers at most five times a second, so that
+    /// work which fails at once does not flood the cluster. To take turns faster, use a lock.
     ///
     /// If the earlier [`Leadership`] is lost, this call gives it up, although the program may still keep it.
     /// So stop the leader's work first. A leadership stays until it is dropped if it is valid at this call,
@@ -111,7 +121,10 @@ assert!(leadership.epoch() > first);
     /// Runs once for each ask of the program. On a later poll, the program may be stopping the leader's work.
     fn give_up_last(&self) {
         self.election.lost.end_own(WeakHold::give_up_if_lost);
-        let Some(last) = self.last.as_ref().filter(|_| matches!(self.step, Step::Idle)) else { return };
+        let Some(last) = self.last.as_ref().filter(|_| matches!(self.step, Step::Elected | Step::Idle))
+        else {
+            return;
+        };
         if last.give_up_if_lost() {
             tracing::info!(
                 path = self.election.handle().path(),
@@ -124,6 +137,17 @@ assert!(leadership.epoch() > first);
     fn poll_elected(&mut self, cx: &mut Context<'_>) -> Poll<Result<Leadership, LockError>> {
         loop {
             match &mut self.step {
+                Step::Elected => {
+                    let session = self.election.handle().session().clone();
+                    self.step = match self.pace.reserve(session.now()) {
+                        Some(time) => Step::Pausing(Box::pin(async move { session.sleep_until(time).await })),
+                        None => Step::Idle,
+                    };
+                }
+                Step::Pausing(pause) => {
+                    ready!(pause.as_mut().poll(cx));
+                    self.step = Step::Idle;
+                }
                 Step::Idle => {
                     let requests = &self.election.requests;
                     let request = match &self.with_data {
@@ -134,7 +158,7 @@ assert!(leadership.epoch() > first);
                 }
                 Step::Standing(request) => match ready!(Pin::new(request).poll(cx)) {
                     Ok(held) => {
-                        self.step = Step::Idle;
+                        self.step = Step::Elected;
                         self.backoff = Backoff::default();
                         self.last = Some(held.usage());
                         return Poll::Ready(Ok(Leadership(held)));
@@ -165,7 +189,7 @@ impl Stream for Elections {
         if self.is_over {
             return Poll::Ready(None);
         }
-        if matches!(self.step, Step::Idle) {
+        if matches!(self.step, Step::Elected | Step::Idle) {
             self.give_up_last();
         }
         let elected = ready!(self.poll_elected(cx));

@@ -2,6 +2,7 @@
 
 pub(super) mod candidacy;
 pub(super) mod leaders;
+mod pace;
 
 use std::sync::Arc;
 
