@@ -29,12 +29,10 @@ impl group::Task for Greet {
 }
 
 let group: DistributedMembershipGroup = DistributedMembershipGroup::open(&session, "/workers").await?;
-let member = group.join().await?;
 let tasks = group::Tasks::new().on(|greet: Greet| async move { format!("hello {}", greet.name) });
-let serving = group.serve(tasks); // in a task of its own
-let greeting = member.execute(&Greet { name: "ada".into() });
-# let greeting = async { tokio::select! { biased; _ = serving => unreachable!(), greeting = greeting => greeting } };
-assert_eq!(greeting.await?, "hello ada");
+tokio::spawn(group.serve(tasks)); // before `join`, because others can send a task as soon as they see the member
+let member = group.join().await?;
+assert_eq!(member.execute(&Greet { name: "ada".into() }).await?, "hello ada");
 "#)]
 
 mod error;

@@ -92,6 +92,44 @@ fn a_recovery_undoes_nothing_that_a_second_handle_has_done() {
 }
 
 #[test]
+fn a_member_that_serves_before_it_joins_gets_its_first_task_also_after_a_recovery() {
+    atomix_programs::simulate(&[], 20, |world| {
+        world.coarse_timers();
+        world.cluster(1);
+        let greeted = std::rc::Rc::new(std::cell::Cell::new(0));
+        let count = greeted.clone();
+        world.processes(["coordinator"], async move |process| {
+            let mut joined = process.atomix().await?.group::<()>("/workers").await?.on_join().await?;
+            loop {
+                joined.next().await?.execute(&Job::Note(0)).await.expect("the new member serves");
+                count.set(count.get() + 1);
+            }
+        });
+        world.run_for(3 * SECOND);
+        let workers = ["a", "b", "c"];
+        world.processes(workers, async |process| {
+            work(&process.client().recover().connect(process.servers()).await?).await?;
+            pending().await
+        });
+        world.run_until(10 * SECOND, || greeted.get() == 3);
+        for worker in workers {
+            world.end_session(worker);
+        }
+        world.run_until(30 * SECOND, || greeted.get() == 6);
+    });
+}
+
+#[tokio::test]
+async fn a_member_that_leaves_does_not_answer_its_running_task() -> Result {
+    let atomix = atomix_sim::atomix().await;
+    work(&atomix).await?;
+    let running = worker(&atomix).await?.execute(&Job::Hang);
+    atomix.group::<()>("/workers").await?.leave().await?;
+    assert_eq!(running.await, Err(atomix::GroupError::Lost { may_have_run: true }));
+    Ok(())
+}
+
+#[test]
 fn a_paused_client_that_has_listed_the_members_delays_no_join() {
     Simulation::seeds(0..1).check(|world| {
         world.cluster(1);

@@ -61,8 +61,8 @@ impl<M> GroupMember<M> {
     /// [`GroupMember::schedule`] with a delay of zero.
     ///
     /// # Errors
-    /// - [`GroupError::NotRun`] if no member will run the task, for example because 16,384 tasks or 64 MiB
-    ///   wait in the group.
+    /// - [`GroupError::NotRun`] if no member will run the task, for example because the member does not serve
+    ///   it yet, or because 16,384 tasks or 64 MiB wait in the group.
     /// - [`GroupError::Lost`] if the member has gone before it answered, or its handler has panicked.
     /// - [`GroupError::NoOutput`] if the task has run, but its output can't be sent.
     ///

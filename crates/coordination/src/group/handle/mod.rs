@@ -50,7 +50,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// recovers, it joins again. Keep this handle or the returned member: dropping both leaves the group.
     ///
     /// When the future completes, each live client that follows the members knows the new member. Dropping
-    /// the future ends the membership.
+    /// the future ends the membership. If the member runs tasks, call [`serve`](Self::serve) first.
     ///
     /// # Errors
     /// [`GroupError::NotJoined`] if the group refuses the member, for example because it is full. If the
@@ -111,6 +111,9 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     }
 
     /// Leaves the group. Returns whether this client was a member.
+    ///
+    /// The call does not wait for running tasks. Their callers get no answer, but [`GroupError::Lost`] with an
+    /// unknown outcome, even if the handler goes on to its end.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(effect)]
@@ -204,6 +207,9 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Runs the tasks that other clients ask of this member, in their order, up to 64 at the same time. Spawn
     /// this future, because dropping it loses the tasks in progress. If the client recovers, the future
     /// continues in the new session.
+    ///
+    /// Call this before [`join`](Self::join), as in `tokio::spawn(group.serve(tasks))`. Other clients see a
+    /// member before its `join` completes, and a member that does not serve yet refuses their tasks.
     ///
     /// | if | then |
     /// |---|---|
