@@ -2,7 +2,8 @@
 //!
 //! Each client [opens](DistributedMessageBus::open) the bus at an address of its own. The cluster keeps the
 //! addresses, and the names that each client serves. Messages go over connections between the clients, and
-//! never through the cluster.
+//! never through the cluster. A client in a container can
+//! [advertise](DistributedMessageBus::open_advertising) another address than it binds.
 //!
 //! **All know.** When [`open`](DistributedMessageBus::open) or [`consumer`](DistributedMessageBus::consumer)
 //! completes, each other live client that has the bus open knows the address and the name.

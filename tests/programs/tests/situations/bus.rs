@@ -356,3 +356,42 @@ fn a_consumer_that_is_added_between_two_sessions_is_known_to_its_own_client() {
         world.run_for(10 * SECOND);
     });
 }
+
+#[test]
+fn clients_dial_the_advertised_address_also_after_a_recovery() {
+    atomix_programs::simulate(&[], 3, |world| {
+        world.coarse_timers();
+        world.cluster(1);
+        world.processes(["shop"], async |process| {
+            let atomix = process.client().recover().connect(process.servers()).await?;
+            for (name, listen, advertise) in [
+                ("fixed", "0.0.0.0:9000", "shop:9000"),
+                ("chosen", "0.0.0.0:0", "shop:0"),
+                ("wrong", "shop:9001", "shop:9002"),
+            ] {
+                let bus = atomix.bus("/bus").await?;
+                for unusable in ["0.0.0.0:9000", "[::]:0", ""] {
+                    let refused = bus.open_advertising(listen, unusable).await;
+                    assert!(matches!(refused, Err(BusError::CannotListen(_))), "{unusable}: {refused:?}");
+                }
+                let address = bus.open_advertising(listen, advertise).await?;
+                assert_eq!(address == advertise, name != "chosen", "{address}");
+                assert_eq!(bus.open_advertising(listen, advertise).await, Err(BusError::IsOpen(address)));
+                serve(bus.consumer(name).await?, Duration::ZERO);
+            }
+            pending().await
+        });
+        for caller in ["before", "after"] {
+            world.run_for(10 * SECOND);
+            world.complete(caller, 30 * SECOND, async move |process| {
+                let bus = process.atomix().await?.bus("/bus").await?;
+                bus.open(&format!("{caller}:0")).await?;
+                let ask = |name| bus.producer(name).with_timeout(SECOND).send::<u32, u32>(&7);
+                assert_eq!([ask("fixed").await?, ask("chosen").await?], [7, 7]);
+                assert_eq!(ask("wrong").await, Err(BusError::Unreachable("wrong".into())));
+                Ok(())
+            });
+            world.end_session("shop");
+        }
+    });
+}

@@ -17,6 +17,7 @@ use std::net::SocketAddr;
 use std::sync::{Arc, Weak};
 
 use atomix_host::{Host, System};
+use atomix_resource::text::brief;
 use atomix_resource::{Handle, ResourceError, Session, Sharing, View};
 use atomix_transport::{LinkLimits, Links, Transport};
 use imbl::OrdMap;
@@ -120,6 +121,32 @@ impl DistributedMessageBus {
     /// - [`BusError::IsOpen`] if this handle or a clone has opened the bus already.
     /// - [`BusError::Resource`] if the cluster has not registered this client.
     pub async fn open(&self, address: &str) -> Result<String, BusError> {
+        self.listen(address, None).await
+    }
+
+    /// Prefer this to [`open`](Self::open) if the other clients reach this one at another address than it binds,
+    /// as in a container or behind NAT. Listens at `listen`, tells the others `advertise`, and returns that
+    /// address. A port of zero in `advertise` stands for the port at which the bus listens.
+    ///
+    /// ```
+    /// # async fn example(bus: atomix_messaging::DistributedMessageBus) -> Result<(), atomix_messaging::BusError> {
+    /// bus.open_advertising("0.0.0.0:9000", "10.0.0.7:9000").await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// # Errors
+    /// The same as for [`DistributedMessageBus::open`]. The call checks the form of `advertise`, but not that it
+    /// leads to this client.
+    pub async fn open_advertising(&self, listen: &str, advertise: &str) -> Result<String, BusError> {
+        match self.0.transport.addresses(&[advertise.into()]).as_deref() {
+            Ok([advertise]) if !advertise.is_empty() => self.listen(listen, Some(advertise)).await,
+            Ok(_) => Err(BusError::CannotListen(format!("`{}` is not one address", brief(advertise)))),
+            Err(error) => Err(BusError::CannotListen(error.to_string())),
+        }
+    }
+
+    async fn listen(&self, listen: &str, advertise: Option<&str>) -> Result<String, BusError> {
+        let address = advertise.unwrap_or(listen);
         let _one_at_a_time = self.0.siblings.opening.lock().await;
         match self.0.attachment() {
             Some(Attachment { inner, is_own: true }) => return Err(BusError::IsOpen(inner.address.clone())),
@@ -130,15 +157,17 @@ impl DistributedMessageBus {
             _ => {}
         }
         if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
-            let reason =
-                format!("other clients can't reach this one at {address}: name an address of this machine");
+            let reason = format!(
+                "other clients can't reach this one at {address}: name an address of this machine, \
+                 or advertise one with `open_advertising`"
+            );
             return Err(BusError::CannotListen(reason));
         }
         let Shared { handle, transport, host, .. } = &*self.0;
         let identity = host.random().map_err(|error| {
             BusError::CannotListen(format!("the operating system provides no random numbers: {error}"))
         })?;
-        let listener = transport.listen(address).await;
+        let listener = transport.listen(listen).await;
         let listener = listener.map_err(|error| BusError::CannotListen(error.to_string()))?;
         let view = View::new(handle.clone()).await?;
         let (orders, received) = mpsc::unbounded_channel();
@@ -146,7 +175,7 @@ impl DistributedMessageBus {
         let attachment = Arc::new(BusInner {
             handle: handle.clone(),
             view: view.clone(),
-            address: listener.address(),
+            address: advertised(advertise, listener.address()),
             identity,
             consumers: consumers.clone(),
             orders,
@@ -257,6 +286,15 @@ impl DistributedMessageBus {
 impl DistributedMessageBus {
     fn inner(&self) -> Result<Arc<BusInner>, BusError> {
         self.0.attachment().map(|attachment| attachment.inner).ok_or(BusError::NotOpen)
+    }
+}
+
+/// Returns the address that other clients dial to reach a listener at `bound`.
+fn advertised(advertise: Option<&str>, bound: String) -> String {
+    let Some(advertise) = advertise else { return bound };
+    match (advertise.strip_suffix(":0"), bound.rsplit_once(':')) {
+        (Some(host), Some((_, port))) => format!("{host}:{port}"),
+        _ => advertise.into(),
     }
 }
 

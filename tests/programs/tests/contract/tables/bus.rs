@@ -55,6 +55,8 @@ pub(super) fn closed_bus() -> Table {
     rows!(TableOf::new(async |_| Ok(())), |_none, x| {
         DistributedMessageBus {
             calls open: x.atomix.bus(&format!("{}-{}", x.path, x.number)).await?.open(ADDRESS).await?;
+            calls open_advertising:
+                x.atomix.bus(&format!("{}-{}", x.path, x.number)).await?.open_advertising("0.0.0.0:0", ADDRESS).await?;
         }
     })
 }
