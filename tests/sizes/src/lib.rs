@@ -29,10 +29,10 @@ pub fn is_full() -> bool {
 /// them at either size.
 ///
 /// # Panics
-/// If `ATOMIX_SEEDS` is no range, or an empty one.
+/// If `ATOMIX_SEEDS` has neither addresses nor a range with seeds.
 #[must_use]
 pub fn seeds(all: Range<u64>) -> Range<u64> {
-    if let Some(text) = variable("ATOMIX_SEEDS") {
+    if let Some(text) = chosen_range() {
         return parse_range(&text)
             .unwrap_or_else(|| panic!("ATOMIX_SEEDS is {text:?}: write a range such as 1000..2000"));
     }
@@ -71,7 +71,7 @@ pub fn per_seed<T>(small: T, full: T) -> T {
 /// Returns whether the environment chooses the seeds.
 #[must_use]
 pub fn has_chosen_seeds() -> bool {
-    variable("ATOMIX_SEED").is_some() || variable("ATOMIX_SEEDS").is_some()
+    variable("ATOMIX_SEED").is_some() || chosen_range().is_some()
 }
 
 /// Returns the variables that replay one seed at the present size.
@@ -85,6 +85,16 @@ fn spread<T>(count: usize, all: Vec<T>) -> Vec<T> {
     let last = all.len().saturating_sub(1);
     let mut chosen = (0..count).map(|number| number * last / (count - 1).max(1)).peekable();
     all.into_iter().enumerate().filter_map(|(index, case)| chosen.next_if_eq(&index).map(|_| case)).collect()
+}
+
+fn chosen_range() -> Option<String> {
+    variable("ATOMIX_SEEDS").filter(|text| !names_addresses(text))
+}
+
+/// Returns whether a value of `ATOMIX_SEEDS` is meant for servers, which read their peers' addresses from it.
+/// `1000:2000` is a mistyped range.
+fn names_addresses(text: &str) -> bool {
+    !text.contains("..") && text.split_once(':').is_some_and(|(host, _)| parse_number(host).is_none())
 }
 
 fn variable(name: &str) -> Option<String> {
@@ -114,6 +124,16 @@ mod tests {
         assert_eq!(spread(3, Vec::from_iter(0..=50)), [0, 25, 50]);
         for length in 0..5 {
             assert_eq!(spread(length, Vec::from_iter(0..length)), Vec::from_iter(0..length));
+        }
+    }
+
+    #[test]
+    fn addresses_are_told_from_mistyped_ranges() {
+        for text in ["shop.internal:8701", "10.0.0.1:8701, 10.0.0.2:8701", "[::1]:8701"] {
+            assert!(names_addresses(text), "{text}");
+        }
+        for text in ["5..9", "17", "1000:2000", "1000-2000", "1.5", "all"] {
+            assert!(!names_addresses(text), "{text}");
         }
     }
 

@@ -57,7 +57,13 @@ pub(super) fn seeds() -> Result<Option<Range<u64>>, String> {
             format!("{SEEDS} is {text:?}: write a range such as 1000..2000; for one seed, use {SEED}")
         })
     };
-    variable(SEEDS).map(parse).transpose()
+    variable(SEEDS).filter(|text| !names_addresses(text)).map(parse).transpose()
+}
+
+/// Returns whether a value of `ATOMIX_SEEDS` is meant for servers, which read their peers' addresses from it.
+/// `1000:2000` is a mistyped range.
+fn names_addresses(text: &str) -> bool {
+    !text.contains("..") && text.split_once(':').is_some_and(|(host, _)| number::<u64>(host).is_none())
 }
 
 /// An empty variable counts as absent, because scripts set unused ones so.
@@ -107,6 +113,16 @@ mod tests {
         assert_eq!(parse_case("2:1_000"), Some((Some(2), Case::whole(1_000))));
         for text in ["seed", "-1", "1..5", "17/", "17/2,,5", "0:17", "17/x"] {
             assert_eq!(parse_case(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn addresses_are_told_from_mistyped_ranges() {
+        for text in ["shop.internal:8701", "10.0.0.1:8701, 10.0.0.2:8701", "[::1]:8701"] {
+            assert!(names_addresses(text), "{text}");
+        }
+        for text in ["5..9", "17", "1000:2000", "1000-2000", "1.5", "all"] {
+            assert!(!names_addresses(text), "{text}");
         }
     }
 
