@@ -60,7 +60,7 @@ fn selection<'a>(packages: impl Iterator<Item = &'a Package>) -> Vec<String> {
 pub(crate) fn test_targets(packages: &[&Package]) -> Vec<String> {
     let targets = packages.iter().flat_map(|package| &package.targets).filter(|target| target.test);
     let flags = BTreeSet::from_iter(targets.map(|target| match target.kind[0].as_str() {
-        kind @ ("bin" | "test") => format!("--{kind}={}", target.name),
+        kind @ ("bin" | "example" | "test") => format!("--{kind}={}", target.name),
         _ => "--lib".into(),
     }));
     // A package without tests is built. With no flag at all, cargo would test each selected package.

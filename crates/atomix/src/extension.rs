@@ -7,7 +7,8 @@
 //! | replace TCP | [`Transport`] | `transport` of the builders |
 //! | replace the clock, random numbers and threads | [`Host`](crate::host::Host) | `host` of the builders of clients and replicas |
 //!
-//! The crates `atomix-storage` and `atomix-transport` have the other types that an implementation needs.
+//! The crates `atomix-storage` and `atomix-transport` have the other types that an implementation needs. This
+//! crate's example `unix_transport` is a whole transport.
 //!
 //! A [`LocalReader`] reads the state of your own resource from the replica in this process, without a request.
 

@@ -1,4 +1,5 @@
-//! `cargo xtask examples`: runs the example crates, with real servers where they need some.
+//! `cargo xtask examples`: runs the example crates, with real servers where they need some. The examples of the
+//! crate `atomix` are tests, so `cargo test` runs those.
 
 use std::path::Path;
 use std::process::Command;
@@ -22,9 +23,7 @@ pub(crate) fn run() -> Result<End> {
     let mut build = cargo(&["build", "--quiet", "--locked", "--workspace"]);
     pass(build.args(["--bin", "example-*", "--bin", "atomix"]))?;
     let target = Metadata::load()?.target_directory.join("debug");
-    for example in ["embedded", "election", "group", "messages", "ledger", "own-storage"] {
-        pass(&mut Command::new(target.join(format!("example-{example}"))))?;
-    }
+    pass(&mut Command::new(target.join("example-own-storage")))?;
     server::run(async {
         let cluster = Cluster::start(&target.join("atomix"), 3, &[])?;
         let ended = lock_client(&cluster, &target.join(LOCK_CLIENT)).await;

@@ -32,7 +32,8 @@ fn count() -> Result<BTreeMap<String, [usize; 2]>> {
         let depth = if path.starts_with("crates/") { 2 } else { 1 };
         let folder = Vec::from_iter(path.split('/').take(depth)).join("/");
         let text = String::from_utf8_lossy(&bytes);
-        let is_test = holds_only_tests(&path) || path.split('/').any(|part| part == "tests");
+        let is_test =
+            holds_only_tests(&path) || path.split('/').any(|part| matches!(part, "examples" | "tests"));
         let lines_of_code = if is_test { 0 } else { without_tests(&text).len() };
         let [code, tests] = sizes.entry(folder).or_default();
         *code += lines_of_code;

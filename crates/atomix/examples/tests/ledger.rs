@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 
 use atomix::resource::{CallError, Registry};
 use atomix_testkit::loopback::{Loopback, ready};
-use ledger::{Ledger, LedgerState, Refusal};
+
+use super::{Ledger, LedgerState, Refusal};
 
 fn registry() -> Registry {
     Registry::new().with::<LedgerState>()
@@ -57,5 +58,5 @@ fn a_client_that_watches_gets_events() {
 
 #[test]
 fn released_operations_stay() {
-    assert_eq!(Ledger::operations(), include_str!("../operations.txt"));
+    assert_eq!(Ledger::operations(), include_str!("operations.txt"));
 }

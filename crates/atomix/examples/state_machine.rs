@@ -1,11 +1,14 @@
-//! Accounts, transfers between them, and an event if an account lacks money.
+//! A replicated state machine of your own: accounts, transfers, and an event if an account lacks money.
+//!
+//! Run it with `cargo run --example state_machine`.
 
 use atomix::resource::OrdMap;
 use atomix::resource::prelude::*;
+use atomix::{CallError, Cluster};
 use serde::{Deserialize, Serialize};
 
 const MAX_ACCOUNTS: usize = 100_000;
-const MOST_WATCHES: usize = 1_000;
+const MAX_WATCHES: usize = 1_000;
 
 /// The state that every server holds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -83,7 +86,7 @@ impl LedgerState {
     /// Publishes overdrafts to this client from now on.
     #[command(3)]
     fn watch(&mut self, cx: &mut CommandContext<'_>) {
-        if self.watchers.len() < MOST_WATCHES {
+        if self.watchers.len() < MAX_WATCHES {
             self.watchers.add(cx.caller(), ());
         }
     }
@@ -99,3 +102,34 @@ impl LedgerState {
         self.watchers.end_session(session)
     }
 }
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    // Three servers in this process. Each needs the code of the state machine.
+    let mut cluster = Cluster::dev(3).registry(|kinds| kinds.with::<LedgerState>()).await?;
+    let bank: Ledger = cluster.client().await?.get("/ledger").await?;
+    let mut overdrafts = bank.events();
+    bank.watch().await?;
+    println!("ada has {} cents", bank.deposit("ada".into(), 500).await?);
+
+    let till: Ledger = cluster.client().await?.get("/ledger").await?;
+    println!("ada pays 120, and has {} left", till.transfer("ada".into(), "shop".into(), 120).await?);
+    let refused = till.transfer("ada".into(), "shop".into(), 1_000).await;
+    assert_eq!(refused, Err(CallError::Refused(Refusal::Overdrawn { balance: 380 })));
+    println!("the bank hears of {:?}", overdrafts.next().await?);
+
+    let leader = cluster.leader().await?;
+    cluster.kill(leader).await?;
+    assert_eq!(bank.balance("shop".into()).await?, Some(120));
+    println!("the leader was killed, and the shop still has its money");
+    Ok(cluster.shutdown().await?)
+}
+
+#[test]
+fn runs() -> anyhow::Result<()> {
+    main()
+}
+
+#[cfg(test)]
+#[path = "tests/ledger.rs"]
+mod tests;

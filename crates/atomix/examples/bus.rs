@@ -1,0 +1,37 @@
+//! A message bus: a request and its reply go directly from client to client.
+//!
+//! Run it with `cargo run --example bus`.
+
+use atomix::Cluster;
+
+#[tokio::main]
+async fn main() -> anyhow::Result<()> {
+    let cluster = Cluster::dev(3).await?; // three servers in this process
+    let shop = cluster.client().await?.bus("/shop").await?;
+    let customer = cluster.client().await?.bus("/shop").await?;
+
+    // Each client listens at an address of its own. In a container, use `open_advertising`.
+    println!("the shop listens at {}", shop.open("127.0.0.1:0").await?);
+    println!("the customer listens at {}", customer.open("127.0.0.1:0").await?);
+
+    // When `consumer` completes, all other clients know the name.
+    let mut requests = shop.consumer::<String, u32>("price").await?;
+    tokio::spawn(async move {
+        while let Ok(request) = requests.next().await {
+            println!("the shop is asked for the price of {}", request.message());
+            if let Err(error) = request.reply(&120) {
+                println!("the shop can't reply: {error}");
+            }
+        }
+    });
+
+    let cents: u32 = customer.producer("price").send("apples").await?;
+    println!("the customer is told {cents} cents");
+    assert_eq!(cents, 120);
+    Ok(cluster.shutdown().await?)
+}
+
+#[test]
+fn runs() -> anyhow::Result<()> {
+    main()
+}
