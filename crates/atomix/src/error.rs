@@ -118,7 +118,7 @@ use atomix_storage::StorageError;
 /// ```
 ///
 /// For a single call, `.map_err(atomix::Error::from)?` is shorter. `anyhow::Error` and
-/// `Box<dyn std::error::Error + Send + Sync>` need no conversion.
+/// `Box<dyn std::error::Error + Send + Sync>` need no conversion, and [`Error::effect_of`] finds the effect in them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
@@ -465,8 +465,11 @@ mod tests {
     }
 
     #[track_caller]
-    fn check(error: impl HasEffect + Into<Error>, effect: Effect) {
+    fn check(error: impl HasEffect + Into<Error> + Into<anyhow::Error> + Clone, effect: Effect) {
         assert_eq!(error.effect(), effect);
+        let erased: anyhow::Error = error.clone().into();
+        assert_eq!(Error::effect_of(&*erased), Some(effect), "{erased}");
+        assert_eq!(Error::effect_of(&*erased.context("in a handler")), Some(effect));
         let error: Error = error.into();
         assert_eq!(error.effect(), effect, "{error}");
         assert!(effect == Effect::NotDone || !matches!(error, Error::Refused(_)), "{error}");
@@ -507,6 +510,11 @@ mod tests {
         ] {
             check(MapError::from(error.clone()), effect);
             check(LockError::from(error.clone()), effect);
+            check(crate::QueueError::from(error.clone()), effect);
+            check(crate::shards::ShardsError::from(error.clone()), effect);
+            check(TransactionError::from(error.clone()), effect);
+            #[cfg(feature = "variables")]
+            check(crate::ValueError::from(error.clone()), effect);
             check(CallError::<String>::from(error), effect);
         }
     }

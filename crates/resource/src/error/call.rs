@@ -49,7 +49,8 @@ impl<E: fmt::Debug + Display> std::error::Error for CallError<E> {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             CallError::Refused(_) => None,
-            CallError::Resource(error) => error.source(),
+            // Code that has only a `dyn Error` can't name `E`, so it finds the effect in the source.
+            CallError::Resource(error) => Some(error),
         }
     }
 }

@@ -1,6 +1,6 @@
 //! A service whose instances are the servers. It sells numbered tickets: `POST /tickets` with the buyer's name.
 
-use atomix::{Atomix, resource::prelude::*};
+use atomix::{Atomix, HasEffect, resource::prelude::*};
 use atomix_service::{Service, Settings};
 use axum::{Router, extract::State, http::StatusCode, routing::post};
 use tokio::{net::TcpListener, sync::OnceCell};
@@ -28,8 +28,13 @@ async fn tickets(atomix: &Atomix) -> Result<&'static DistributedTickets, StatusC
     HANDLE.get_or_try_init(|| atomix.get("/tickets")).await.or(Err(StatusCode::SERVICE_UNAVAILABLE))
 }
 
+/// 503 invites a retry, which could sell a second ticket unless the call was *not done*.
+fn status_of(error: impl HasEffect) -> StatusCode {
+    if error.is_not_done() { StatusCode::SERVICE_UNAVAILABLE } else { StatusCode::INTERNAL_SERVER_ERROR }
+}
+
 async fn sell(State(atomix): State<Atomix>, buyer: String) -> Result<String, StatusCode> {
-    Ok(tickets(&atomix).await?.sell(buyer).await.or(Err(StatusCode::SERVICE_UNAVAILABLE))?.to_string())
+    Ok(tickets(&atomix).await?.sell(buyer).await.map_err(status_of)?.to_string())
 }
 
 async fn list(State(atomix): State<Atomix>) -> Result<String, StatusCode> {

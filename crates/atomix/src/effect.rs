@@ -1,0 +1,134 @@
+//! Finds the effect of an error whose type was erased.
+
+use std::error::Error as StdError;
+use std::io;
+use std::iter::successors;
+use std::sync::Arc;
+
+use crate::{Effect, Error, HasEffect, NotDone, resource};
+
+type AnyError = dyn StdError + 'static;
+
+/// Maximum number of errors that are examined in a chain. A faulty error could be its own source.
+const MAX_DEPTH: usize = 64;
+
+impl Error {
+    /// Returns the effect of a failed call whose error is behind `anyhow::Error`, a `Box<dyn Error>`, or the
+    /// `source()` of your own error. The outermost error of Atomix decides. It speaks only for its own call,
+    /// and not for earlier calls of the same function.
+    ///
+    /// ```
+    /// use atomix::{Effect, Error, NotDone, ResourceError};
+    ///
+    /// let error = anyhow::Error::from(ResourceError::NotDone(NotDone::Busy)).context("can't count the visit");
+    /// assert_eq!(Error::effect_of(&*error), Some(Effect::NotDone));
+    /// assert_eq!(Error::effect_of(&*anyhow::anyhow!("the printer is on fire")), None);
+    /// ```
+    ///
+    /// `None` means that no error of Atomix was found, so don't take it for *not done*. Two errors can't be
+    /// found: one behind thiserror's `#[error(transparent)]`, so write `#[source]` instead; and a
+    /// [refusal](crate::CallError::Refused) of your own resource, unless it was converted to [`Error`].
+    #[must_use]
+    pub fn effect_of(error: &(dyn StdError + 'static)) -> Option<Effect> {
+        successors(Some(error), |error| cause_of(*error)).take(MAX_DEPTH).find_map(own_effect)
+    }
+}
+
+fn cause_of(error: &AnyError) -> Option<&AnyError> {
+    // The `source` of an I/O error skips the error that it wraps.
+    match error.downcast_ref().and_then(io::Error::get_ref) {
+        Some(wrapped) => Some(wrapped),
+        None => error.source(),
+    }
+}
+
+fn own_effect(error: &AnyError) -> Option<Effect> {
+    // These two are also the source of a call that was partly done when the space ran out.
+    if matches!(error.downcast_ref(), Some(NotDone::Full | NotDone::OverQuota)) {
+        return None;
+    }
+    TYPES.iter().copied().flatten().find_map(|effect_as| effect_as(error))
+}
+
+fn effect_as<E: StdError + HasEffect + 'static>(error: &AnyError) -> Option<Effect> {
+    let boxed = || error.downcast_ref::<Box<E>>().map(Box::as_ref);
+    let shared = || error.downcast_ref::<Arc<E>>().map(Arc::as_ref);
+    error.downcast_ref::<E>().or_else(boxed).or_else(shared).map(E::effect)
+}
+
+type Downcast = fn(&AnyError) -> Option<Effect>;
+
+/// The error types that calls return, by feature.
+const TYPES: &[&[Downcast]] = &[
+    &[
+        effect_as::<Error>,
+        effect_as::<NotDone>,
+        effect_as::<crate::Denial>,
+        effect_as::<crate::EncodingError>,
+        effect_as::<crate::FenceRefusal>,
+        effect_as::<crate::Lost>,
+        effect_as::<crate::ResourceError>,
+        effect_as::<crate::StreamEnd>,
+        effect_as::<crate::TransactionError>,
+        effect_as::<crate::CallError<resource::permissions::PermissionRefusal>>,
+        effect_as::<resource::grant::Denied>,
+        effect_as::<atomix_client::ClientError>,
+        effect_as::<atomix_protocol::change::ChangeRefused>,
+        effect_as::<atomix_protocol::change::TransferRefused>,
+        effect_as::<atomix_session::SessionError>,
+    ],
+    #[cfg(all(unix, feature = "file"))]
+    &[effect_as::<crate::backup::BackupError>],
+    #[cfg(feature = "collections")]
+    &[
+        effect_as::<crate::MapError>,
+        effect_as::<crate::QueueError>,
+        effect_as::<crate::WatchEnd>,
+        effect_as::<crate::collections::Unreadable>,
+    ],
+    #[cfg(feature = "cron")]
+    &[effect_as::<crate::queue::ScheduleError>],
+    #[cfg(feature = "coordination")]
+    &[
+        effect_as::<crate::FenceError>,
+        effect_as::<crate::GroupError>,
+        effect_as::<crate::LockError>,
+        effect_as::<crate::shards::ShardsError>,
+    ],
+    #[cfg(feature = "messaging")]
+    &[effect_as::<crate::BusError>, effect_as::<crate::MessageError>],
+    #[cfg(feature = "variables")]
+    &[effect_as::<crate::CallError<crate::Overflow>>, effect_as::<crate::ValueError>],
+];
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::ResourceError;
+
+    #[derive(Debug, thiserror::Error)]
+    enum Wrapper {
+        #[error("wrapped")]
+        Source(#[source] Box<Error>),
+        #[error(transparent)]
+        Transparent(Error),
+        #[error("its own source")]
+        Cycle(#[source] &'static Wrapper),
+    }
+
+    #[test]
+    fn a_shortage_does_not_make_a_partly_done_call_not_done() {
+        let error = Error::from(ResourceError::PartlyDone(NotDone::OverQuota.to_string()));
+        assert!(error.source().is_some());
+        assert_eq!(Error::effect_of(&Wrapper::Source(error.clone().into())), Some(Effect::Unknown));
+        assert_eq!(Error::effect_of(&io::Error::other(Arc::new(error.clone()))), Some(Effect::Unknown));
+        assert_eq!(Error::effect_of(&Wrapper::Transparent(error)), None);
+    }
+
+    #[test]
+    fn a_foreign_error_has_no_effect() {
+        static CYCLE: Wrapper = Wrapper::Cycle(&CYCLE);
+        assert_eq!(Error::effect_of(&CYCLE), None);
+        assert_eq!(Error::effect_of(&io::Error::other("not done: timed out")), None);
+    }
+}
