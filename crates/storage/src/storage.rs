@@ -65,7 +65,10 @@ pub struct Recovered {
 /// **Invalid calls.** Consensus passes only batches that continue the log, and compacts only what a snapshot
 /// covers. A violation is a bug in consensus. An implementation may panic on it, which stops the server.
 ///
-/// The suite `testkit::conformance::storage` checks all this.
+/// **Tests.** In `atomix_testkit::conformance::storage`, `suite` checks the log, snapshots and readers across
+/// clean restarts, `exclusive` checks the lock, and `crashes` checks the states that a recorded device can have
+/// after a crash. None of them corrupts stored data, fills or fails the device, or calls
+/// [`set_aside`](Storage::set_aside). So a storage without checksums passes: test those cases yourself.
 // Implements D1 of protocol.md.
 pub trait Storage: Send {
     /// Reads the stored state. The server calls it before any other method, and again after
