@@ -195,7 +195,7 @@ async fn a_rounded_token_names_no_task() {
         let task = checked(address, "POST /v1/tasks/take/t?wait_ms=30000", &headers, "").await;
         let done = |token: &str| format!(r#"{{"then":[{{"op":"tasks done","path":"/t","token":{token}}}]}}"#);
         // Otherwise tokens would fall when an earlier release restores a backup.
-        let [id, token] = ["id", "token"].map(|field| task[field].as_u64().expect("a number"));
+        let [id, token] = ["task", "token"].map(|field| task[field].as_u64().expect("a number"));
         assert!(token - id < 1_000_000, "the token does not follow the index");
         for token in rounded(&task["token"]) {
             let reply = ask(address, "POST /v1/transactions", "", &done(&token)).await;
