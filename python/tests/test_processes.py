@@ -131,13 +131,18 @@ def test_ctrl_c_returns_a_task_without_using_an_attempt(start: Start, atomix: Cl
     assert again and again.number == 1
 
 
-def test_a_call_that_keeps_the_gil_too_long_is_named(start: Start) -> None:
+def test_calls_that_keep_the_gil_lose_a_lock_only_if_one_is_too_long(start: Start) -> None:
     program = start(f"""
         guard = await connect(URL, session_timeout={SHORT}).lock(PATH).acquire()
-        ctypes.PyDLL(None).sleep({SHORT + 1})
+        for _ in range(3):
+            ctypes.PyDLL(None).usleep({SHORT * 1_000_000 // 3})
+            guard.check()
+        print("kept")
+        ctypes.PyDLL(None).sleep({SHORT})
         try:
             guard.check()
         except Lost as error:
             print(error)
     """)
+    assert read_line(program) == "kept"
     assert "GIL" in read_line(program)

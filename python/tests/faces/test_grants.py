@@ -46,6 +46,7 @@ async def test_the_callers_of_one_client_exclude_each_other(atomix: Client, path
 
 async def test_each_caller_has_its_own_permits_and_share(atomix: Client, path: str) -> None:
     semaphore = atomix.semaphore(f"{path}/s", 3)
+    assert await semaphore.holders() == []
     async with semaphore, semaphore.many(2):
         assert await semaphore.try_acquire() is None
     async with semaphore.many(3):

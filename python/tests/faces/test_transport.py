@@ -1,14 +1,18 @@
 import json
 import signal
+import socket
+import sys
+import threading
 from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
 
-from atomix_client import Denied, NotDone, Unavailable, Unknown
+from atomix_client import Denied, NotAcquired, NotDone, Unavailable, Unknown
+from atomix_client._core.loop import post
 from atomix_client.aio import Client
 from tests.support.relay import Relay
-from tests.support.servers import WAIT, Cluster, cli, reserve_address
+from tests.support.servers import WAIT, Cluster, Dev, cli, reserve_address
 from tests.support.tasks import together, until
 
 
@@ -32,6 +36,58 @@ async def test_a_write_that_was_never_sent_is_not_done(stack: ExitStack) -> None
             await atomix.lock("/l").try_acquire()
         with pytest.raises(Unavailable):
             await atomix.map("/m").view().open()
+
+
+async def test_no_call_outlasts_a_stalled_io_thread_or_is_sent_after_not_done(
+    atomix: Client, dev: Dev, path: str
+) -> None:
+    async with Client(dev.url, timeout=0.2) as hasty, atomix.lock(f"{path}/held") as guard:
+
+        async def write() -> None:
+            with pytest.raises(Unavailable, match="I/O thread"):
+                await hasty.number(path).add()
+            assert not await guard.lost(0)
+
+        async def lock() -> None:
+            with pytest.raises(Unavailable, match="I/O thread"):
+                await hasty.lock(f"{path}/free").try_acquire()
+
+        async def watch() -> None:
+            with pytest.raises(Unavailable, match="I/O thread"):
+                await hasty.number(path).watch().open()
+
+        stall = threading.Event()
+        post(sys.exit)
+        post(stall.wait)
+        try:
+            await together(write, lock, watch)
+        finally:
+            stall.set()
+        async with atomix.lock(f"{path}/free", timeout=WAIT):
+            assert await atomix.number(path).add() == 1
+
+
+async def test_a_wait_of_any_length_gets_past_a_frozen_server(dev: Dev, stack: ExitStack, path: str) -> None:
+    frozen = (
+        f"http://127.0.0.1:{stack.enter_context(socket.create_server(('127.0.0.1', 0))).getsockname()[1]}"
+    )
+
+    async def wait(timeout: float, is_free: bool) -> None:
+        async with Client([frozen, dev.url]) as atomix:
+            transport = atomix._link.local.transport
+            transport.url = dev.url
+            lock = atomix.lock(f"{path}/{timeout}-{is_free}")
+            # The session that asks exists already.
+            await atomix.lock(f"{lock.path}/first").acquire()
+            transport.url = frozen
+            if is_free:
+                await lock.acquire(timeout=timeout)
+            else:
+                async with Client(dev.url) as other, other.lock(lock.path):
+                    with pytest.raises(NotAcquired):
+                        await lock.acquire(timeout=timeout)
+
+    await together(lambda: wait(0.1, True), lambda: wait(3, True), lambda: wait(2, False))
 
 
 async def test_calls_locks_and_views_fail_over(

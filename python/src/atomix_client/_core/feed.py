@@ -2,16 +2,19 @@
 
 import asyncio
 import json
+import math
 import os
 from collections import deque
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import Mapping
+from contextlib import closing
 from typing import Any
 
 from .._errors import Closed, Unavailable
 from .._time import now
-from .loop import give_up, happens, log, post, spawn
+from .loop import happens, log, post, spawn
 from .request import Reply, Request
-from .transport import ATTEMPT_TIME, BROKEN, Transport, backoff
+from .transport import ATTEMPT_TIME, Transport, backoff
+from .wire import Wire
 
 SILENCE = 20.0
 """Seconds without a byte after which a connection counts as broken. A server sends one every 15 s."""
@@ -107,7 +110,7 @@ class Feed:
         while True:
             try:
                 await self._connect(url, attempt_time)
-            except (*BROKEN, Unavailable) as error:
+            except (OSError, Unavailable) as error:
                 self._obstacle = f"{url}: {str(error) or type(error).__name__}"
             except Exception as error:
                 self._error = error
@@ -138,21 +141,22 @@ class Feed:
                 await asyncio.wait([reading], timeout=1)
             reading.result()
         finally:
-            give_up(reading)
+            reading.cancel()
 
     async def _read(self, url: str) -> None:
         request = Request(
             "GET", self._route, self._query, headers={"Last-Event-ID": self._last_id} if self._last_id else {}
         )
-        async with self._transport.exchange(url, request) as response:
-            if response.status_code != 200:
-                raise request.refusal(Reply(response.status_code, await response.aread()))
-            await self._parse(request, response.aiter_bytes())
+        with closing(await self._transport.begin(url, request, math.inf)) as wire:
+            await wire.read_head()
+            if wire.status != 200:
+                raise request.refusal(Reply(wire.status, await wire.read_body()))
+            await self._parse(request, wire)
         raise ConnectionError("the stream has ended")
 
-    async def _parse(self, request: Request, chunks: AsyncIterator[bytes]) -> None:
+    async def _parse(self, request: Request, wire: Wire) -> None:
         rest = b""
-        async for chunk in chunks:
+        while chunk := await wire.read_chunk():
             # Time that this side takes is no silence of the server.
             self._silent_at = None
             *events, rest = (rest + chunk).split(b"\n\n")

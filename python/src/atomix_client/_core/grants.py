@@ -9,22 +9,25 @@ import math
 import os
 import socket
 import sys
-from collections.abc import Mapping
+from collections.abc import Coroutine, Mapping
 from typing import Any
 from weakref import WeakValueDictionary
 
 from .._errors import AtomixError, Closed, Lost, Unavailable, Unknown
 from .._time import milliseconds, now
 from .holding import Holding
+from .job import STALLED, Job
 from .loop import log, post, spawn
 from .request import NO_BODY, Request
 from .session import CLOSING_TIME, Session
-from .transport import ATTEMPT_TIME, Transport
+from .transport import ATTEMPT_TIME, Transport, attempt_time_before
 
 POLL_TIME = 10.0
 """Maximum seconds for which one request waits for a grant."""
 SESSION_GRANTS = 512
 """Grants of one session, from which the client opens another. A server allows twice as many."""
+WITHDRAWAL_TIME = 1.0
+"""Maximum seconds for which a caller without a grant waits until its request has left the queue."""
 
 
 class Grants:
@@ -36,12 +39,18 @@ class Grants:
         self._waiting: set[Holding] = set()
         self._is_closed = False
 
-    async def acquire(self, holding: Holding, timeout: float) -> bool:
+    def acquire(self, holding: Holding, timeout: float) -> Job[bool]:
         """Returns whether the holding has got its grant in time. After an exception, call `abandon`."""
+        until = now() + timeout
+        deadline = until + (ATTEMPT_TIME if timeout else self._transport.settings.timeout)
+        work = self._acquire(holding, until if timeout else 0, deadline)
+        return Job(work, deadline + WITHDRAWAL_TIME - now(), lambda: Unavailable(STALLED))
+
+    async def _acquire(self, holding: Holding, until: float, deadline: float) -> bool:
         self._check_open()
         if holding.is_ended:
             return False
-        holding.asking = asking = spawn(self._queue(holding, timeout))
+        holding.asking = asking = spawn(self._queue(holding, until, deadline))
         self._waiting.add(holding)
         try:
             await asyncio.wait([asking])
@@ -54,15 +63,13 @@ class Grants:
         if self._is_closed:
             raise Closed("the client is closed")
 
-    async def _queue(self, holding: Holding, timeout: float) -> bool:
+    async def _queue(self, holding: Holding, until: float, deadline: float) -> bool:
         assert holding.asking
-        until = now() + timeout
-        deadline = until + (ATTEMPT_TIME if timeout else self._transport.settings.timeout)
         # A caller that only tries must not queue behind one that waits.
-        gate = self._gates.setdefault((holding.slot, timeout == 0), asyncio.Lock())
+        gate = self._gates.setdefault((holding.slot, until == 0), asyncio.Lock())
         timer = None
-        if 0 < timeout < math.inf and gate.locked():
-            timer = asyncio.get_running_loop().call_later(timeout, holding.asking.cancel)
+        if 0 < until < math.inf and gate.locked():
+            timer = asyncio.get_running_loop().call_at(until, holding.asking.cancel)
         async with gate:
             if timer:
                 timer.cancel()
@@ -70,15 +77,17 @@ class Grants:
                 return await self._poll(holding, until, deadline)
             finally:
                 if not holding.grant and (session := self._session_of(holding)):
-                    await asyncio.wait([session.give_back(holding)], timeout=1)
+                    await asyncio.wait([session.give_back(holding)], timeout=WITHDRAWAL_TIME)
 
     async def _poll(self, holding: Holding, until: float, deadline: float) -> bool:
         while True:
             try:
                 session = self._session_of(holding) or await self._place(holding, deadline)
                 wait = max(0, min(until - now(), session.validity, POLL_TIME))
-                request = session.asking(holding, wait)
-                reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
+                request = session.asking(holding, wait, until)
+                reply = await session.send(
+                    request, min(deadline, now() + wait + POLL_TIME), attempt_time_before(deadline)
+                )
             except AtomixError as error:
                 if isinstance(error, Unavailable) and now() < deadline:
                     log.warning("still waiting for %s: %s", holding, error)
@@ -91,7 +100,7 @@ class Grants:
                 # A delayed answer might not last until the next renewal. A repetition gets a new validity.
                 if kept - now() > session.validity / 2 and not session.is_ended:
                     holding.confirm(reply.data, reply.sent, session.valid_until)
-                    holding.watch_clock()
+                    holding.watch_clock(session.validity)
                     return True
             elif reply.code == "refused" and "other parameters" in reply.detail:
                 # A delayed request of an earlier caller has the slot.
@@ -131,7 +140,8 @@ class Grants:
         body = {"ttl_ms": milliseconds(settings.session_timeout), "label": settings.label}
         program = os.path.basename(sys.argv[0] if sys.argv else "").encode(errors="replace").decode()
         process = {"program": program or "python", "host": socket.gethostname(), "pid": os.getpid()}
-        reply = await self._transport.send(Request("POST", "sessions", body=body | process), deadline)
+        request = Request("POST", "sessions", body=body | process)
+        reply = await self._transport.send(request, deadline, attempt_time_before(deadline))
         self._sessions.append(Session(self._transport, reply))
 
     def abandon(self, holding: Holding) -> None:
@@ -150,8 +160,11 @@ class Grants:
             holding.end()
             post(give_up)
 
-    async def returned(self, holding: Holding) -> None:
+    def returned(self, holding: Holding) -> Job[None]:
         """Waits briefly until the cluster has an abandoned grant back."""
+        return Job(self._returned(holding), CLOSING_TIME, lambda: None)
+
+    async def _returned(self, holding: Holding) -> None:
         if holding.returning:
             await asyncio.wait([holding.returning], timeout=CLOSING_TIME)
 
@@ -165,8 +178,14 @@ class Grants:
         holding.end()
         post(forget)
 
-    async def report(self, holding: Holding, result: str, body: Any = NO_BODY) -> None:
+    def report(self, holding: Holding, result: str, body: Any = NO_BODY) -> Job[None]:
         """Ends a task. The cluster decides whether the result still counts."""
+        return self._write(self._report(holding, result, body))
+
+    def _write(self, work: Coroutine[Any, Any, None]) -> Job[None]:
+        return Job(work, self._transport.settings.timeout, lambda: Unknown(STALLED))
+
+    async def _report(self, holding: Holding, result: str, body: Any) -> None:
         session = self._owner(holding)
         holding.end()
         query = {"grant": holding.grant["grant"]}
@@ -179,10 +198,15 @@ class Grants:
             )
         reporting.result()
 
-    async def amend(
+    def amend(
         self, holding: Holding, method: str, route: str, query: Mapping[str, object], body: Any = NO_BODY
-    ) -> None:
+    ) -> Job[None]:
         """Sends a request that changes a grant, and promises it again."""
+        return self._write(self._amend(holding, method, route, query, body))
+
+    async def _amend(
+        self, holding: Holding, method: str, route: str, query: Mapping[str, object], body: Any
+    ) -> None:
         session = self._owner(holding)
         request = session.request(method, route + holding.slot.path, query, body, is_write=True)
         reply = await session.send(request, now() + self._transport.settings.timeout)

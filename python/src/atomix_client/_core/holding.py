@@ -1,15 +1,18 @@
 """One request for a grant, and then the grant with its validity."""
 
 import asyncio
+import math
 import os
-import threading
+import sys
 import uuid
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
 from .._time import now
+from . import native
 from .loop import log, post
 from .request import NO_BODY
+from .transport import ATTEMPT_TIME
 
 ROUTES = {
     "lock": "locks/holder",
@@ -56,7 +59,11 @@ class Holding:
         self.returning: asyncio.Task[None] | None = None
         self._loss: str | None = None
         self._pid = os.getpid()
-        self._lock = threading.RLock()
+        self._lock = native.RLock()
+        self._validity = 0.0
+        self._next_tick = math.inf
+        self._delay = 0.0
+        """Seconds for which the I/O thread could not run, while a renewal was due."""
 
     def __str__(self) -> str:
         return f"the {self.slot.kind} at {self.slot.path}"
@@ -71,7 +78,7 @@ class Holding:
             return "it belongs to the process that has forked this one"
         with self._lock:
             if self.grant and (late := now() - self.kept_until) >= 0:
-                stall = "no server answered, the process was paused, or one call kept the GIL too long"
+                stall = "no server answered, the process was paused, or calls into C kept the GIL too long"
                 self.lose(f"its validity ended {late:.1f} s ago without a renewal: {self.obstacle or stall}")
             return self._loss
 
@@ -100,10 +107,37 @@ class Holding:
             self.is_ended = True
         post(self.over.set)
 
-    def watch_clock(self) -> None:
+    def watch_clock(self, validity: float) -> None:
+        """Notices the loss in time, and measures how late the I/O thread runs."""
         if not self.is_ended and self.loss() is None:
-            # The loop's timers stand still while the machine sleeps.
-            asyncio.get_running_loop().call_later(min(1, self.kept_until - now()), self.watch_clock)
+            self._validity = validity
+            self._delay = self._present_delay()
+            # The loop's wait stands still while the machine sleeps.
+            self._next_tick = min(now() + min(1, validity / 10), self.kept_until)
+            asyncio.get_running_loop().call_at(self._next_tick, self.watch_clock, validity)
+
+    def yield_to_renewal(self) -> None:
+        """Pauses the user's thread for a renewal, at most for as long as the process has delayed it.
+
+        A renewal needs the GIL after each system call. Between calls into C that keep the GIL, it would
+        advance by one system call each. An outage delays no tick of the I/O thread, and so causes no pause.
+        """
+        step = sys.getswitchinterval()
+        if (delay := self._present_delay()) > 2 * step:
+            began = now()
+            end = began + min(delay, ATTEMPT_TIME)
+            while now() < end and self._is_renewal_due() and not (self.is_ended or self.loss()):
+                native.sleep(step)
+            self._delay = 0
+            # A thread that has not even used this pause is not waiting for the GIL.
+            if self._next_tick < began:
+                self._next_tick = math.inf
+
+    def _is_renewal_due(self) -> bool:
+        return self.kept_until - now() < self._validity * 2 / 3
+
+    def _present_delay(self) -> float:
+        return self._delay + max(0, now() - self._next_tick) if self._is_renewal_due() else 0
 
     def _announce(self) -> None:
         self.over.set()

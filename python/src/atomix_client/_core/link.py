@@ -3,13 +3,15 @@
 import asyncio
 import atexit
 import os
-from concurrent.futures import wait
 from weakref import WeakSet, finalize
 
-from .._errors import Closed
+from .._errors import Closed, Unavailable
+from .._time import now
+from . import native
 from .feed import Feed
 from .grants import Grants
-from .loop import post, spawn, submit
+from .job import STALLED, Job
+from .loop import post, spawn
 from .session import CLOSING_TIME
 from .settings import Settings
 from .transport import Transport
@@ -24,13 +26,19 @@ class Connection:
         self._closing: asyncio.Task[None] | None = None
         _connections.add(self)
 
-    async def open(self, feed: Feed) -> None:
+    def open(self, feed: Feed) -> Job[None]:
+        return Job(self._open(feed), self.transport.settings.timeout, lambda: Unavailable(STALLED))
+
+    async def _open(self, feed: Feed) -> None:
         if self._closing:
             raise Closed("the client is closed")
         self._feeds.add(feed)
         await feed.open()
 
-    async def close(self) -> None:
+    def close(self) -> Job[None]:
+        return Job(self._closed(), 2 * CLOSING_TIME, lambda: None)
+
+    async def _closed(self) -> None:
         self._closing = self._closing or spawn(self._close())
         await asyncio.shield(self._closing)
 
@@ -38,7 +46,7 @@ class Connection:
         for feed in self._feeds:
             feed.close()
         await self.grants.close()
-        await self.transport.close()
+        self.transport.close()
 
 
 class Link:
@@ -68,4 +76,9 @@ _connections: WeakSet[Connection] = WeakSet()
 def _close_all() -> None:
     """Spares the next holder the wait for the session's timeout."""
     own = [it for it in _connections if it.pid == os.getpid() and not it.transport.is_closed]
-    wait([submit(connection.close()) for connection in own], timeout=2 * CLOSING_TIME)
+    closings = [(connection.close(), native.Lock()) for connection in own]
+    for job, finished in closings:
+        finished.acquire()
+        job.start(finished.release)
+    for job, finished in closings:
+        finished.acquire(timeout=max(0, job.deadline - now()))

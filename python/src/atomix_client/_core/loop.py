@@ -1,18 +1,20 @@
 """The thread that does all I/O of a process."""
 
 import asyncio
-import concurrent.futures
 import contextvars
 import logging
 import math
 import os
 import selectors
-import socket
 import sys
 import threading
 from collections.abc import Callable, Coroutine
+from contextlib import suppress
+from functools import partial
 from typing import Any, TypeVar
-from weakref import WeakSet
+
+from .._time import now
+from . import native
 
 T = TypeVar("T")
 
@@ -20,12 +22,18 @@ log = logging.getLogger("atomix_client")
 
 FORK_WAIT = 5.0
 """Maximum seconds for which a fork waits until the thread is idle."""
+POLL_PAUSE = 0.001
+"""Seconds for which a loop that has work does not look for more. Each look gives the GIL away."""
+
+_getaddrinfo = native.original("socket", "getaddrinfo")
 
 # An epoll or a kqueue would be shared with a forked child, whose clean-up could change it.
 if sys.platform == "win32":
     _Stateless = selectors.SelectSelector
 else:
-    _Stateless = selectors.PollSelector
+
+    class _Stateless(selectors.PollSelector):
+        _selector_cls = native.original("select", "poll")
 
 
 class _Selector(_Stateless):
@@ -33,14 +41,18 @@ class _Selector(_Stateless):
 
     def __init__(self) -> None:
         super().__init__()
-        self.busy = threading.RLock()
+        self.busy = native.RLock()
+        self._polled = 0.0
 
     def select(self, timeout: float | None = None) -> list[tuple[selectors.SelectorKey, int]]:
+        if timeout == 0 and now() < self._polled + POLL_PAUSE:
+            return []
         self.busy.release()
         try:
             return super().select(timeout)
         finally:
             self.busy.acquire()
+            self._polled = now()
 
 
 class _Loop(asyncio.SelectorEventLoop):
@@ -48,62 +60,73 @@ class _Loop(asyncio.SelectorEventLoop):
         self.selector = _Selector()
         super().__init__(self.selector)
 
+    def time(self) -> float:
+        # freezegun stops the clock that asyncio would use.
+        return now()
+
     def serve(self) -> None:
+        if _loops.setdefault(os.getpid(), self) is not self:
+            self.close()
+            return
+        threading.current_thread().name = "atomix-io"
         with self.selector.busy:
-            self.run_forever()
+            while True:
+                try:
+                    self.run_forever()
+                except BaseException:
+                    # The error may come from a log handler, which would raise it again.
+                    with suppress(BaseException):
+                        log.exception("the I/O thread goes on after an error")
+                    native.sleep(0.1)
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
         # The default executor refuses work once the main thread has ended, although other threads go on.
-        found: concurrent.futures.Future[Any] = concurrent.futures.Future()
-        found.set_running_or_notify_cancel()
+        found = self.create_future()
 
         def resolve() -> None:
             try:
-                found.set_result(socket.getaddrinfo(host, port, **options))
+                settle = partial(found.set_result, _getaddrinfo(host, port, **options))
             except Exception as error:
-                found.set_exception(error)
+                settle = partial(found.set_exception, error)
+            self.call_soon_threadsafe(lambda: found.done() or settle())
 
         try:
-            threading.Thread(target=resolve, name="atomix-dns", daemon=True).start()
+            native.start_thread(resolve, ())
         except RuntimeError:
             resolve()
-        return await asyncio.wrap_future(found)
+        return await found
 
 
-_loop: _Loop | None = None
-_starting = threading.RLock()
-_tasks: set[asyncio.Task[Any]] = set()
-_given_up: WeakSet[asyncio.Task[Any]] = WeakSet()
-_inherited: list[_Loop | None] = []
+_loops: dict[int, _Loop] = {}
+"""The loop of each process id, because uWSGI forks without Python's hooks."""
+_inherited: list[_Loop] = []
 """The loops of parent processes. Their finalisers must not touch the parent's connections."""
+_tasks: set[asyncio.Task[Any]] = set()
 
 
 def _running() -> _Loop:
-    global _loop
-    with _starting:
-        if _loop is None:
-            loop = _Loop()
-            threading.Thread(target=loop.serve, name="atomix-io", daemon=True).start()
-            _loop = loop
-        return _loop
-
-
-def submit(work: Coroutine[Any, Any, T]) -> concurrent.futures.Future[T]:
-    """Starts a coroutine from any thread, without the caller's context variables."""
-    return contextvars.Context().run(asyncio.run_coroutine_threadsafe, work, _running())
+    if loop := _loops.get(os.getpid()):
+        return loop
+    # No lock suits threads, greenlets, signals and forks. So callers may race, and a spare loop ends itself.
+    loop = _Loop()
+    native.start_thread(loop.serve, ())
+    return _loops.setdefault(os.getpid(), loop)
 
 
 def post(callback: Callable[[], object]) -> None:
-    """Schedules a call from any thread, or from a signal handler."""
+    """Schedules a call from any thread, or from a signal handler, without the caller's context variables."""
     _running().call_soon_threadsafe(callback, context=contextvars.Context())
 
 
-def spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
-    """Starts a task that goes on if its caller stops waiting."""
+def spawn(work: Coroutine[Any, Any, T], wake: Callable[[], object] | None = None) -> asyncio.Task[T]:
+    """Starts a task that goes on if its caller stops waiting. It calls `wake` at its end."""
 
     def forget(task: asyncio.Task[T]) -> None:
         _tasks.discard(task)
-        if not task.cancelled() and (error := task.exception()):
+        error = None if task.cancelled() else task.exception()
+        if wake:
+            wake()
+        elif error:
             log.debug("a background step has failed: %r", error)
 
     task = asyncio.create_task(work)
@@ -121,17 +144,7 @@ async def within(timeout: float, work: Coroutine[Any, Any, T]) -> T:
             raise TimeoutError("no answer in time")
         return task.result()
     finally:
-        give_up(task)
-
-
-def give_up(task: asyncio.Task[Any]) -> None:
-    """Cancels a task, and leaves a mark in case the HTTP library swallows the cancellation."""
-    if task.cancel():
-        _given_up.add(task)
-
-
-def is_given_up() -> bool:
-    return asyncio.current_task() in _given_up
+        task.cancel()
 
 
 async def happens(event: asyncio.Event, timeout: float) -> bool:
@@ -144,23 +157,22 @@ async def happens(event: asyncio.Event, timeout: float) -> bool:
 
 def _before_fork() -> None:
     # A busy thread may hold a lock of the import system or of OpenSSL, which the child could never take.
-    if _loop:
-        _loop.selector.busy.acquire(timeout=FORK_WAIT)
+    if loop := _loops.get(os.getpid()):
+        loop.selector.busy.acquire(timeout=FORK_WAIT)
 
 
 def _in_parent() -> None:
     try:
-        if _loop:
-            _loop.selector.busy.release()
+        if loop := _loops.get(os.getpid()):
+            loop.selector.busy.release()
     except RuntimeError:
         log.debug("the process has forked while the I/O thread was busy")
 
 
 def _in_child() -> None:
-    global _loop, _starting
-    _inherited.append(_loop)
-    _loop = None
-    _starting = threading.RLock()
+    # A later child may get the id of a parent that has ended.
+    _inherited.extend(_loops.values())
+    _loops.clear()
 
 
 if sys.platform != "win32":

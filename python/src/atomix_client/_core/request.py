@@ -10,7 +10,7 @@ from urllib.parse import quote, urlencode
 
 from .._codec import dumps
 from .._errors import AtomixError, Denied, Fenced, Lost, NotDone, ResultLost, Unavailable, Unknown
-from .._time import now
+from .._time import milliseconds, now
 from .settings import Identity
 
 NO_BODY: Any = object()
@@ -108,6 +108,9 @@ class Request:
         self.identity: Identity | None = None
         self.parse: Callable[[Reply], Any] = lambda _: None
 
+    def prepare(self) -> None:
+        """Runs before each attempt."""
+
     def keyed(self) -> "Request":
         """Makes this a write that takes effect at most once."""
         self.is_write = True
@@ -130,3 +133,23 @@ class Request:
             self.is_in_doubt = False
         kind = Unavailable if reply.is_transient else _ERRORS.get(reply.code or "", NotDone)
         return self.failure(kind, reply.detail, reply.code)
+
+
+class Poll(Request):
+    """One request of a wait that lasts `until` a moment. A server holds it for at most `wait`.
+
+    A frozen server looks like one that holds the request. So an attempt takes only a third of the time that
+    is left, which lets the client get past two such servers. The last second is not divided.
+    """
+
+    def __init__(self, *arguments: Any, until: float, **options: Any) -> None:
+        super().__init__(*arguments, **options)
+        self._until = until
+        self._plain_target = self.target
+
+    def prepare(self) -> None:
+        left = max(0, self._until - now())
+        self.wait = min(self.wait, left, max(1, left / 3))
+        self.target = self._plain_target
+        if self.wait:
+            self.target += f"{'&' if '?' in self.target else '?'}wait_ms={milliseconds(self.wait)}"

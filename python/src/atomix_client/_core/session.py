@@ -6,10 +6,10 @@ from contextlib import suppress
 from typing import Any
 
 from .._errors import AtomixError, Denied
-from .._time import milliseconds, now
+from .._time import now
 from .holding import ROUTES, Holding, Slot
 from .loop import spawn
-from .request import NO_BODY, Reply, Request
+from .request import NO_BODY, Poll, Reply, Request
 from .transport import ATTEMPT_TIME, Transport
 
 CLOSING_TIME = 3.0
@@ -38,23 +38,28 @@ class Session:
     ) -> Request:
         return Request(method, route, query, body, headers={"Atomix-Session": self._id}, **options)
 
-    async def send(self, request: Request, deadline: float) -> Reply:
+    async def send(self, request: Request, deadline: float, attempt_time: float = ATTEMPT_TIME) -> Reply:
         try:
-            return await self._transport.send(request, deadline, min(ATTEMPT_TIME, self.validity / 5))
+            return await self._transport.send(request, deadline, min(attempt_time, self.validity / 5))
         except AtomixError as error:
             if error.code == "session-ended":
                 self._end("its session has expired, or an operator has ended it")
             raise
 
-    def asking(self, holding: Holding, wait: float) -> Request:
+    def asking(self, holding: Holding, wait: float = 0, until: float = 0) -> Request:
         """Returns the request for a grant. A repetition gets the same grant."""
         kind, path, take = holding.slot
         if kind == "membership":
             wait = 0
-        query = {**holding.query, "wait_ms": milliseconds(wait) or None}
-        accept = ("held", "lost", "refused")
-        request = self.request(
-            "POST" if take else "PUT", ROUTES[kind] + path, query, holding.body, accept=accept, wait=wait
+        request = Poll(
+            "POST" if take else "PUT",
+            ROUTES[kind] + path,
+            holding.query,
+            holding.body,
+            headers={"Atomix-Session": self._id},
+            accept=("held", "lost", "refused"),
+            wait=wait,
+            until=until,
         )
         if take:
             request.headers["Idempotency-Key"] = take
@@ -90,7 +95,7 @@ class Session:
         if take:
             if number is None:
                 # The repetition ends the take, or reveals the task that it has got.
-                reply = await self._insist(self.asking(holding, 0))
+                reply = await self._insist(self.asking(holding))
                 if reply.status != 200:
                     return
                 number = reply.data["grant"]

@@ -95,6 +95,7 @@ class Credentials:
         ca, cert, key = tls
         try:
             context = ssl.create_default_context(cafile=ca)
+            context.set_alpn_protocols(["http/1.1"])
             if cert:
                 context.load_cert_chain(cert, key, password="")
         except ssl.SSLError as error:

@@ -3,17 +3,16 @@
 import asyncio
 import random
 import ssl
-from collections.abc import AsyncIterator, Iterator
-from contextlib import asynccontextmanager
-
-import httpx2
+from collections.abc import Iterator
 
 from .._errors import Closed, NotDone, Unavailable
 from .._time import now
-from .loop import is_given_up, log, spawn, within
+from .job import STALLED, Job
+from .loop import log, within
 from .outage import Outage
 from .request import Reply, Request
 from .settings import Identity, Settings
+from .wire import Endpoint, Wire
 
 ATTEMPT_TIME = 2.0
 """Seconds for the first attempt. Each timeout lengthens the next, so that a slow cluster still serves."""
@@ -23,8 +22,10 @@ CALLS = 32
 """Maximum number of reads and writes in flight. Further ones wait, so that renewals get their turn."""
 IDLE_TIME = 30.0
 """Seconds after which an unused connection is closed."""
+TARGET_BYTES = 64 * 1024
+"""Maximum size of a request's path and query. A server takes no more."""
 
-BROKEN = (httpx2.RequestError, OSError)
+_HEADERS = [("User-Agent", "atomix-client"), ("X-Requested-With", "atomix-client")]
 
 
 def backoff() -> Iterator[float]:
@@ -34,10 +35,9 @@ def backoff() -> Iterator[float]:
         pause = min(pause * 2, 0.5)
 
 
-def _is_untrusted(error: BaseException | None) -> bool:
-    while error and not isinstance(error, ssl.SSLCertVerificationError):
-        error = error.__cause__ or error.__context__
-    return error is not None
+def attempt_time_before(deadline: float) -> float:
+    """Returns the time for a server's answer, so that a short wait leaves some for another server."""
+    return min(ATTEMPT_TIME, max(ATTEMPT_TIME, deadline - now()) / 2)
 
 
 class Transport:
@@ -47,9 +47,8 @@ class Transport:
         self.is_closed = False
         self._outage = Outage()
         self._calls = asyncio.Semaphore(CALLS)
-        # Each has one connection, and is reused only after a whole answer. So a cancellation can neither mix
-        # answers nor leak a place in the library's pool.
-        self._idle: dict[httpx2.AsyncHTTPTransport, tuple[str, Identity, asyncio.TimerHandle]] = {}
+        self._endpoints = {url: Endpoint(url) for url in settings.urls}
+        self._idle: dict[Wire, tuple[str, Identity | None, asyncio.TimerHandle]] = {}
 
     def avoid(self, url: str) -> str:
         """Returns the address after one that has failed, and lets new calls begin there."""
@@ -59,9 +58,13 @@ class Transport:
             self.url = following
         return following
 
-    async def call(self, request: Request) -> Reply:
-        """Sends a read or a write of the user, within the client's timeout."""
-        deadline = min(now() + self.settings.timeout, request.created + KEY_TIME)
+    def call(self, request: Request) -> Job[Reply]:
+        """Sends a read or a write of the user, within the client's timeout and the request's wait."""
+        deadline = min(now() + self.settings.timeout + request.wait, request.created + KEY_TIME)
+        work = self.send(request, deadline) if request.wait else self._send_in_turn(request, deadline)
+        return Job(work, deadline - now(), lambda: request.failure(Unavailable, STALLED))
+
+    async def _send_in_turn(self, request: Request, deadline: float) -> Reply:
         async with self._calls:
             return await self.send(request, deadline)
 
@@ -72,22 +75,18 @@ class Transport:
         causes: dict[str, str] = {}
         untrusted = set()
         code = None
-        while (left := deadline - now()) > 0:
+        while (sent := now()) < deadline:
             if self.is_closed:
                 raise request.failure(Closed, "the client is closed")
-            sent = now()
+            request.prepare()
             try:
-                reply = await within(min(left, request.wait + attempt_time), self._attempt(url, request))
-            except httpx2.InvalidURL as error:
-                raise request.failure(
-                    NotDone, f"the path or the key does not fit into a URL: {error}"
-                ) from None
-            except BROKEN as error:
+                reply = await self._attempt(url, request, min(deadline, sent + request.wait + attempt_time))
+            except OSError as error:
                 causes[url] = str(error) or type(error).__name__
                 self._outage.failed(sent, now(), f"{url}: {causes[url]}")
                 if isinstance(error, TimeoutError):
                     attempt_time *= 1.5
-                if _is_untrusted(error):
+                if isinstance(error, ssl.SSLCertVerificationError):
                     untrusted.add(url)
                 if untrusted.issuperset(self.settings.urls):
                     raise request.failure(NotDone, f"{url}: {error}; check `ca` and the host name") from None
@@ -109,59 +108,57 @@ class Transport:
         tried = "; ".join(f"{url}: {cause}" for url, cause in causes.items()) or "no time was left to send it"
         raise request.failure(Unavailable, f"no server's HTTP address has served it in time ({tried})", code)
 
-    async def _attempt(self, url: str, request: Request) -> Reply:
+    async def _attempt(self, url: str, request: Request, deadline: float) -> Reply:
         was_in_doubt = request.is_in_doubt
         sent = now()
-        async with self.exchange(url, request) as response:
-            reply = Reply(
-                response.status_code, await response.aread(), response.headers.get("etag", ""), sent
-            )
-        if reply.is_ok and reply.content and "json" not in response.headers.get("content-type", ""):
+        wire = await self.begin(url, request, deadline)
+        loop = asyncio.get_running_loop()
+        timer = loop.call_at(deadline, wire.expire)
+        try:
+            await wire.read_head()
+            content = await wire.read_body()
+        finally:
+            timer.cancel()
+            # A balancer of connections would lead the retry to the same server.
+            if wire.status < 429 and not self.is_closed and wire.recycle():
+                self._idle[wire] = (url, request.identity, loop.call_later(IDLE_TIME, self._discard, wire))
+            else:
+                wire.close()
+        reply = Reply(wire.status, content, wire.headers.get(b"etag", b"").decode("latin-1"), sent)
+        if reply.is_ok and content and b"json" not in wire.headers.get(b"content-type", b""):
             raise ConnectionError("the answer is not that of Atomix's HTTP API")
-        if not is_given_up():
-            request.is_in_doubt = was_in_doubt or reply.is_ok or reply.leaves_doubt
+        request.is_in_doubt = was_in_doubt or reply.is_ok or reply.leaves_doubt
         return reply
 
-    @asynccontextmanager
-    async def exchange(self, url: str, request: Request) -> AsyncIterator[httpx2.Response]:
-        """Sends one attempt, and lends its response."""
+    async def begin(self, url: str, request: Request, deadline: float) -> Wire:
+        """Sends one attempt, but never after the deadline. The caller owns the connection."""
+        endpoint = self._endpoints[url]
+        target = endpoint.prefix + request.target
+        if len(target) > TARGET_BYTES:
+            raise request.failure(NotDone, "the path or the key does not fit into a URL")
         identity = request.identity = self._identity(request)
-        headers = {"User-Agent": "atomix-client", "X-Requested-With": "atomix-client", **request.headers}
+        headers = [("Host", endpoint.authority), *_HEADERS, *request.headers.items()]
         if identity.token:
-            headers["Authorization"] = f"Bearer {identity.token}"
+            headers.append(("Authorization", f"Bearer {identity.token}"))
         if request.content:
-            headers["Content-Type"] = "application/json"
-
-        async def trace(step: str, _: object) -> None:
-            # A caller that has been told *not done* relies on this, should the library miss a cancellation.
-            if step.endswith("send_request_headers.started"):
-                if is_given_up():
-                    raise asyncio.CancelledError
-                request.is_in_doubt = True
-
-        message = httpx2.Request(
-            request.method,
-            url + request.target,
-            headers=headers,
-            content=request.content,
-            extensions={"trace": trace},
-        )
-        connection = self._connection(url, identity)
-        is_reusable = False
+            headers.append(("Content-Type", "application/json"))
+        if request.content or request.method in ("POST", "PUT", "PATCH"):
+            headers.append(("Content-Length", str(len(request.content or b""))))
+        wire = self._reuse(url, identity) or Wire()
+        was_in_doubt = request.is_in_doubt
         try:
-            response = await connection.handle_async_request(message)
-            try:
-                yield response
-                # A balancer of connections would lead the retry to the same server.
-                is_reusable = response.is_closed and response.status_code < 429 and not self.is_closed
-            finally:
-                await response.aclose()
-        finally:
-            if is_reusable:
-                expiry = asyncio.get_running_loop().call_later(IDLE_TIME, self._discard, connection)
-                self._idle[connection] = (url, identity, expiry)
-            else:
-                spawn(connection.aclose())
+            if not wire.is_open:
+                await within(deadline - now(), wire.connect(endpoint, identity.tls))
+            # The doubt comes before the clock. A caller that finds none after the deadline says *not done*.
+            request.is_in_doubt = True
+            if now() >= deadline:
+                request.is_in_doubt = was_in_doubt
+                raise TimeoutError("no time was left to send it")
+            wire.send(request.method, target, headers, request.content)
+        except BaseException:
+            wire.close()
+            raise
+        return wire
 
     def _identity(self, request: Request) -> Identity:
         # The idempotency key of a write belongs to the credentials, so all attempts need the same ones.
@@ -169,24 +166,23 @@ class Transport:
             return request.identity
         return self.settings.credentials.current()
 
-    def _connection(self, url: str, identity: Identity) -> httpx2.AsyncHTTPTransport:
-        for connection, (its_url, its_identity, expiry) in reversed(self._idle.items()):
-            if (its_url, its_identity) == (url, identity):
+    def _reuse(self, url: str, identity: Identity) -> Wire | None:
+        for wire, (its_url, its_identity, expiry) in reversed(self._idle.items()):
+            if (its_url, its_identity) == (url, identity) and wire.is_open:
                 expiry.cancel()
-                del self._idle[connection]
-                return connection
-        # Without HTTPS, an empty context saves loading the system's certificates.
-        tls = identity.tls or ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        return httpx2.AsyncHTTPTransport(verify=tls, limits=httpx2.Limits(keepalive_expiry=IDLE_TIME))
+                del self._idle[wire]
+                return wire
+        return None
 
-    def _discard(self, connection: httpx2.AsyncHTTPTransport) -> asyncio.Task[None]:
-        _, _, expiry = self._idle.pop(connection)
+    def _discard(self, wire: Wire) -> None:
+        _, _, expiry = self._idle.pop(wire)
         expiry.cancel()
-        return spawn(connection.aclose())
+        wire.close()
 
-    def discard_idle(self) -> list[asyncio.Task[None]]:
-        return [self._discard(connection) for connection in list(self._idle)]
+    def discard_idle(self) -> None:
+        for wire in list(self._idle):
+            self._discard(wire)
 
-    async def close(self) -> None:
+    def close(self) -> None:
         self.is_closed = True
-        await asyncio.gather(*self.discard_idle(), return_exceptions=True)
+        self.discard_idle()

@@ -3,37 +3,38 @@
 import inspect
 import threading
 import time
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable
 from contextvars import copy_context
-from typing import Any, TypeVar
+from typing import TypeVar
 
 from .._core.holding import Holding
-from .._core.loop import submit
+from .._core.job import LEEWAY, Job
+from .._core.native import latch
+from .._time import now
 
 T = TypeVar("T")
-
-sleep = time.sleep
 
 _NEEDS_ASYNCIO = "this client can't run an `async` function: use AsyncClient"
 
 
-def run(work: Coroutine[Any, Any, T]) -> T:
+def run(job: Job[T]) -> T:
     """Waits for work of the I/O thread. An exception of a signal handler cancels it."""
-    finished = threading.Lock()
-    finished.acquire()
-    future = submit(work)
+    wait, wake = latch()
     try:
-        future.add_done_callback(lambda _: finished.release())
-        # Python handles a signal that has reached another thread only when this one wakes.
-        while not finished.acquire(timeout=0.5):
-            pass
-        return future.result()
+        job.start(wake)
+        while (left := job.deadline - now()) > 0:
+            # Python handles a signal that has reached another thread only when this one wakes.
+            if wait(min(left, 0.5)):
+                return job.result()
+        wait(LEEWAY)
+        return job.result()
     finally:
-        future.cancel()
+        job.cancel()
 
 
-def caller() -> object:
-    return threading.current_thread()
+def sleep(seconds: float) -> None:
+    # gevent may replace the function after the import.
+    time.sleep(seconds)
 
 
 def check_function(function: object) -> None:
@@ -73,9 +74,9 @@ class Lanes:
             thread.start()
 
     def join(self, timeout: float) -> bool:
-        deadline = time.monotonic() + timeout
+        deadline = now() + timeout
         for thread in self._threads:
-            thread.join(max(0, deadline - time.monotonic()))
+            thread.join(max(0, deadline - now()))
         return not any(thread.is_alive() for thread in self._threads)
 
     def unwind(self) -> None:

@@ -27,7 +27,10 @@ class _Contended(Handle):
         return self._contenders("waiters")
 
     def _contenders(self, role: str) -> list[Contender]:
-        found = self._get(ROUTES[self._kind])
+        found = self._find(ROUTES[self._kind])
+        if found is None:
+            # The cluster removes a semaphore that no client uses.
+            return []
         return [Contender(it["session"], it.get("token"), it["is_revoked"]) for it in found[role]]
 
 

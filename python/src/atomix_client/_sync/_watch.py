@@ -7,6 +7,7 @@ from weakref import finalize
 
 from .._codec import Codec, K, V, dumps
 from .._core.feed import GAP, Feed, StateFeed
+from .._core.job import Job
 from .._core.link import Link
 from .._core.map_feed import Entry, MapFeed
 from .._core.transport import Transport
@@ -68,7 +69,8 @@ class Subscription:
             except IndexError:
                 pass
             feed.check()
-            if not _bridge.run(feed.wait(deadline - now())):
+            left = deadline - now()
+            if not _bridge.run(Job(feed.wait(left), left, lambda: False)):
                 raise TimeoutError("no event in time")
 
 

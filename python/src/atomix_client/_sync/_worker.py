@@ -8,6 +8,7 @@ from collections.abc import Callable
 from typing import Generic
 
 from .._codec import V
+from .._core.hanging import HangDetector
 from .._core.loop import log, post
 from .._errors import Lost, NotDone
 from .._records import Dead, Retry
@@ -40,16 +41,20 @@ class Worker(Generic[V]):
         self._concurrency = concurrency
         self._grace = seconds(grace)
         self._attempts: set[Attempt[V]] = set()
+        self._hangs = HangDetector()
         self._is_stopping = False
         self._deadline = math.inf
         self._error: BaseException | None = None
 
     def run(self) -> None:
-        """Works until `stop`. Raises an error that no retry can cure, such as `Denied`."""
+        """Works until `stop`. Raises an error that no retry can cure, such as `Denied`.
+
+        Raises `RuntimeError` if all handlers hang far beyond the queue's `time_limit` or `patience`.
+        """
         lanes = _bridge.Lanes(self._concurrency, self._serve)
         try:
             while now() < self._deadline and not lanes.join(0.2):
-                pass
+                self._check_handlers()
         finally:
             self.stop()
             for attempt in self._attempts.copy():
@@ -63,6 +68,15 @@ class Worker(Generic[V]):
         self._deadline = min(self._deadline, now() + self._grace)
         self._is_stopping = True
         post(self._end_waits)
+
+    def _check_handlers(self) -> None:
+        attempts = list(self._attempts)
+        if not attempts or (len(attempts) < self._concurrency and not self._is_stopping):
+            return
+        inquiry = self._hangs.observe(attempts[0]._connection.transport, {it._holding for it in attempts})
+        if inquiry and (verdict := _bridge.run(inquiry)):
+            log.error("%s", verdict)
+            raise self._error or RuntimeError(verdict)
 
     def _end_waits(self) -> None:
         # This runs in the I/O thread, so no task can arrive between the check and the withdrawal.

@@ -8,24 +8,48 @@ from contextlib import suppress
 from typing import Any, TypeVar
 
 from .._core.holding import Holding
-from .._core.loop import submit
+from .._core.job import LEEWAY, Job
 from .._core.session import CLOSING_TIME
+from .._time import now
 
 T = TypeVar("T")
 
-sleep = asyncio.sleep
 
-
-async def run(work: Coroutine[Any, Any, T]) -> T:
+async def run(job: Job[T]) -> T:
     """Waits for work of the I/O thread. A cancellation reaches it."""
-    return await asyncio.wrap_future(submit(work))
+    loop = asyncio.get_running_loop()
+    alarm = asyncio.Event()
+
+    def wake() -> None:
+        # The user's loop may be closed.
+        with suppress(RuntimeError):
+            loop.call_soon_threadsafe(alarm.set)
+
+    async def wait(timeout: float) -> bool:
+        timer = loop.call_later(timeout, alarm.set)
+        try:
+            await alarm.wait()
+        finally:
+            timer.cancel()
+        alarm.clear()
+        return job.is_done
+
+    try:
+        job.start(wake)
+        while (left := job.deadline - now()) > 0:
+            # Not every event loop takes an infinite delay.
+            if await wait(min(left, 3600)):
+                return job.result()
+        await wait(LEEWAY)
+        return job.result()
+    finally:
+        job.cancel()
 
 
-def caller() -> object:
-    # A forked child leaves the blocks of its parent without a running loop.
-    with suppress(RuntimeError):
-        return asyncio.current_task()
-    return None
+async def sleep(seconds: float) -> None:
+    """Uses a timer of the I/O thread, because freezegun stops those of the user's loop."""
+    pause = asyncio.sleep(seconds)
+    await (run(Job(pause, seconds, lambda: None)) if seconds else pause)
 
 
 def check_function(function: object) -> None:

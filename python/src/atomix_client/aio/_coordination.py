@@ -26,7 +26,10 @@ class _Contended(Handle):
         return await self._contenders("waiters")
 
     async def _contenders(self, role: str) -> list[Contender]:
-        found = await self._get(ROUTES[self._kind])
+        found = await self._find(ROUTES[self._kind])
+        if found is None:
+            # The cluster removes a semaphore that no client uses.
+            return []
         return [Contender(it["session"], it.get("token"), it["is_revoked"]) for it in found[role]]
 
 

@@ -1,10 +1,13 @@
 """Grants, and the blocks that hold them."""
 
 import copy
+import sys
 from collections.abc import Callable
 from typing import Generic, TypeVar
 
+from .._core.blocks import Blocks
 from .._core.holding import Holding
+from .._core.job import Job
 from .._core.link import Link
 from .._core.loop import happens
 from .._errors import Lost, NotAcquired
@@ -41,10 +44,15 @@ class Grant:
     @property
     def is_valid(self) -> bool:
         """Whether the grant is valid at this moment."""
+        self._holding.yield_to_renewal()
         return self.valid_for > 0
 
     def check(self, need: Duration = 0) -> None:
-        """Raises `Lost` unless the grant stays valid for more than `need`. It sends nothing."""
+        """Raises `Lost` unless the grant stays valid for more than `need`. It sends nothing.
+
+        If calls into C have kept the GIL from a renewal, this and `is_valid` first let the renewal finish.
+        """
+        self._holding.yield_to_renewal()
         left = self.valid_for
         if left > seconds(need):
             return
@@ -60,7 +68,8 @@ class Grant:
     async def lost(self, timeout: Duration | None = None) -> bool:
         """Waits until the grant is lost or released. Returns `False` if the timeout comes first."""
         if not self._holding.loss():
-            await _bridge.run(happens(self._holding.over, seconds(timeout)))
+            wait = seconds(timeout)
+            await _bridge.run(Job(happens(self._holding.over, wait), wait, lambda: False))
         return self._holding.is_ended or self._holding.loss() is not None
 
     async def release(self) -> None:
@@ -82,13 +91,16 @@ class Grant:
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
         if self._holding.is_inherited:
             return
-        is_interrupted = self._interruption and self._interruption.end(error)
+        is_interrupted = self._disarm(error)
         try:
             await self._leave(error)
         finally:
             self._grants.abandon(self._holding)
         if is_interrupted:
             raise self._lost() from error
+
+    def _disarm(self, error: BaseException | None) -> bool:
+        return self._interruption is not None and self._interruption.end(error)
 
     async def _leave(self, error: BaseException | None) -> None:
         await self.release()
@@ -122,7 +134,7 @@ class Claim(Generic[G]):
     def __init__(self, make: Callable[[], G], timeout: Duration | None) -> None:
         self._make = make
         self._timeout = seconds(timeout)
-        self._entered: list[tuple[object, G]] = []
+        self._blocks: Blocks[G] = Blocks()
 
     async def acquire(self, *, timeout: Duration | None = None) -> G:
         """Waits for the grant, which the caller must release. `timeout` replaces that of the handle.
@@ -144,21 +156,25 @@ class Claim(Generic[G]):
         grant = await self.acquire()
         try:
             await grant.__aenter__()
-            self._entered.append((_bridge.caller(), grant))
+            self._blocks.enter(grant, sys._getframe().f_back)
         except BaseException:
             grant._grants.abandon(grant._holding)
             raise
         return grant
 
     async def __aexit__(self, kind: object, error: BaseException | None, traceback: object) -> None:
-        entered = self._entered.copy()
-        own = [entry for entry in entered if entry[0] is _bridge.caller()]
-        # Some frameworks leave a block in another thread or task than the one that has entered it.
-        if not own and len(entered) != 1:
-            raise RuntimeError("a block that changes its thread or task needs a handle of its own")
-        entry = (own or entered)[-1]
-        self._entered.remove(entry)
-        await entry[1].__aexit__(kind, error, traceback)
+        candidates, ended = self._blocks.leave(sys._getframe().f_back)
+        own = candidates[0] if len(candidates) == 1 else None
+        for grant in ended:
+            if grant is not own:
+                grant._disarm(None)
+                grant._grants.abandon(grant._holding)
+        if own:
+            await own.__aexit__(kind, error, traceback)
+        elif error is None:
+            for grant in candidates:
+                if grant._holding.loss():
+                    raise grant._lost()
 
 
 def fence_of(guard: Guard) -> str:

@@ -1,0 +1,53 @@
+"""Tells a worker whose handlers all hang from one whose handlers are slow."""
+
+from .._errors import AtomixError
+from .._time import now
+from .holding import Holding
+from .job import Job
+from .loop import log
+from .request import Request
+from .transport import ATTEMPT_TIME, Transport
+
+
+class HangDetector:
+    """Only the queue's `time_limit` or `patience` says how long a handler may take.
+
+    Handlers hang if they outlast the validity of their tasks by that time again, and by a session timeout.
+    """
+
+    def __init__(self) -> None:
+        self._late: set[Holding] = set()
+        self._since = 0.0
+        self._asked = 0.0
+
+    def observe(self, transport: Transport, tasks: set[Holding]) -> Job[str | None] | None:
+        """Takes the tasks of all handlers. When a check is due, returns it: its result is a reason to end."""
+        are_late = all(task.grant and not task.is_ended and not task.valid_for() for task in tasks)
+        if not are_late or tasks != self._late:
+            self._late = tasks if are_late else set()
+            self._since = self._asked = now()
+        if now() < self._asked + transport.settings.session_timeout:
+            return None
+        path = next(iter(tasks)).slot.path
+        ids = ", ".join(sorted({str(task.grant["task"]) for task in tasks}))
+        state = (
+            f"the worker of {path} takes no task, because all its handlers still run "
+            f"{now() - self._since:.0f} s after the validity of their tasks ({ids})"
+        )
+        if self._asked == self._since:
+            log.warning("%s", state)
+        self._asked = now()
+        return Job(self._judge(transport, path, state), ATTEMPT_TIME, lambda: None)
+
+    async def _judge(self, transport: Transport, path: str, state: str) -> str | None:
+        try:
+            found = (await transport.send(Request("GET", f"tasks/settings{path}"), now() + ATTEMPT_TIME)).data
+        except AtomixError:
+            return None
+        limit = found.get("time_limit_ms") or found.get("patience_ms")
+        if not limit or now() < self._since + limit / 1000 or any(task.is_ended for task in self._late):
+            return None
+        # After the patience, a result still counts until another worker gets the task.
+        if not any(task.loss() for task in self._late):
+            return None
+        return f"{state}. They hang, so the worker ends: restart the process, and give their calls timeouts"

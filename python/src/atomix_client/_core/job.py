@@ -1,0 +1,56 @@
+"""Work that a caller gives to the I/O thread."""
+
+import asyncio
+from collections.abc import Callable, Coroutine, Generator
+from typing import Any, Generic, TypeVar
+
+from .._time import now
+from .loop import post, spawn
+
+T = TypeVar("T")
+
+LEEWAY = 0.5
+"""Seconds that a caller waits once it has seen the deadline pass. The whole process may have been paused."""
+STALLED = "the client's I/O thread is overloaded, or blocked by a log handler or a file of the credentials"
+
+
+class Job(Generic[T]):
+    """Work that ends by itself within `timeout`. The caller keeps that time too, in case the thread stalls.
+
+    `fallback` then returns the result, or the error to raise.
+    """
+
+    def __init__(
+        self, work: Coroutine[Any, Any, T], timeout: float, fallback: Callable[[], T | Exception]
+    ) -> None:
+        self.deadline = now() + timeout
+        self._work = work
+        self._fallback = fallback
+        self._task: asyncio.Task[T] | None = None
+
+    def __await__(self) -> Generator[Any, None, T]:
+        """Does the work in place, for a caller in the I/O thread."""
+        return self._work.__await__()
+
+    @property
+    def is_done(self) -> bool:
+        return self._task is not None and self._task.done()
+
+    def start(self, wake: Callable[[], object]) -> None:
+        """Starts the work from any thread. The I/O thread calls `wake` at its end."""
+
+        def begin() -> None:
+            self._task = spawn(self._work, wake)
+
+        post(begin)
+
+    def result(self) -> T:
+        if self._task and self._task.done():
+            return self._task.result()
+        if isinstance(outcome := self._fallback(), Exception):
+            raise outcome
+        return outcome
+
+    def cancel(self) -> None:
+        if not self.is_done:
+            post(lambda: self._task and self._task.cancel())

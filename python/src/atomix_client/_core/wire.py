@@ -1,0 +1,180 @@
+"""One HTTP/1.1 connection: h11 on a transport of asyncio."""
+
+import asyncio
+import os
+import socket
+import ssl
+from contextlib import suppress
+from typing import Any, cast
+from urllib.parse import quote, urljoin, urlsplit
+
+import h11
+
+HEAD_BYTES = 100 * 1024
+"""Maximum size of an answer's status line and headers."""
+NEXT_ADDRESS = 0.25
+"""Seconds after which a further address of a host name is tried as well, as RFC 8305 recommends."""
+
+_END = h11.EndOfMessage()
+_BUFFER = memoryview(bytearray(256 * 1024))
+"""Serves all connections, because one thread reads them, and h11 copies the bytes at once."""
+
+
+class Endpoint:
+    """The parts of a server's URL."""
+
+    def __init__(self, url: str) -> None:
+        parts = urlsplit(url)
+        self.is_secure = parts.scheme == "https"
+        usual_port = 443 if self.is_secure else 80
+        self.host = (parts.hostname or "").encode("idna").decode()
+        self.port = parts.port or usual_port
+        name = f"[{self.host}]" if ":" in self.host else self.host
+        self.authority = name if self.port == usual_port else f"{name}:{self.port}"
+        self.prefix = quote(urljoin("/", parts.path).rstrip("/"), safe="/%:@!$&'()*+,;=")
+
+
+class Wire(asyncio.BufferedProtocol):
+    """Carries one exchange at a time. Each of its failures is an `OSError`."""
+
+    def __init__(self) -> None:
+        self.status = 0
+        self.headers: dict[bytes, bytes] = {}
+        self._http = h11.Connection(h11.CLIENT, HEAD_BYTES)
+        self._loop = asyncio.get_running_loop()
+        self._pid = os.getpid()
+        self._transport: asyncio.Transport | None = None
+        self._arrival: asyncio.Future[None] | None = None
+        self._error: OSError | None = None
+        self._is_paused = False
+
+    @property
+    def is_open(self) -> bool:
+        return self._transport is not None and self._error is None
+
+    async def connect(self, endpoint: Endpoint, tls: ssl.SSLContext | None) -> None:
+        await self._loop.create_connection(
+            lambda: self,
+            endpoint.host,
+            endpoint.port,
+            ssl=(tls or True) if endpoint.is_secure else None,
+            happy_eyeballs_delay=NEXT_ADDRESS,
+        )
+
+    def send(self, method: str, target: str, headers: list[tuple[str, str]], content: bytes | None) -> None:
+        if self._error:
+            raise self._error
+        assert self._transport
+        try:
+            data = self._http.send(h11.Request(method=method, target=target, headers=headers))
+        except h11.LocalProtocolError as error:
+            raise ConnectionError(f"the request is no valid HTTP: {error}") from None
+        if content:
+            data += self._http.send(h11.Data(content))
+        self._transport.write(data + self._http.send(_END))
+
+    async def read_head(self) -> None:
+        while type(event := await self._next()) is not h11.Response:
+            pass
+        self.status = event.status_code
+        self.headers = {name.lower(): value for name, value in event.headers.raw_items()}
+
+    async def read_chunk(self) -> bytes:
+        """Returns the next part of the body, and nothing at its end."""
+        event = await self._next()
+        return bytes(event.data) if type(event) is h11.Data else b""
+
+    async def read_body(self) -> bytes:
+        chunks = []
+        while chunk := await self.read_chunk():
+            chunks.append(chunk)
+        return b"".join(chunks)
+
+    def recycle(self) -> bool:
+        """Prepares the next exchange. Only a whole answer allows that, so answers never mix."""
+        is_complete = self._http.our_state is self._http.their_state is h11.DONE
+        if not (is_complete and self.is_open) or self._http.trailing_data[0]:
+            return False
+        self._http.start_next_cycle()
+        self._resume()
+        return True
+
+    def expire(self) -> None:
+        self._fail(TimeoutError("no answer in time"))
+
+    def close(self) -> None:
+        # A forked child comes here when it finalises the coroutines of its parent.
+        if self._pid != os.getpid():
+            return
+        self._fail(ConnectionError("the connection is closed"))
+        if transport := self._transport:
+            self._transport = None
+            # The server must see the end even if a forked child has a copy of the socket.
+            if end := transport.get_extra_info("socket"):
+                with suppress(OSError):
+                    end.shutdown(socket.SHUT_RDWR)
+            transport.abort()
+
+    async def _next(self) -> Any:
+        while True:
+            try:
+                event = self._http.next_event()
+            except h11.RemoteProtocolError as error:
+                raise self._error or ConnectionError(f"the answer is no valid HTTP: {error}") from None
+            if event is not h11.NEED_DATA:
+                return event
+            if self._error:
+                raise self._error
+            self._arrival = self._loop.create_future()
+            self._resume()
+            try:
+                await self._arrival
+            finally:
+                self._arrival = None
+
+    def _resume(self) -> None:
+        if self._is_paused and self._transport:
+            self._is_paused = False
+            self._transport.resume_reading()
+
+    def _wake(self) -> None:
+        if self._arrival and not self._arrival.done():
+            self._arrival.set_result(None)
+
+    def _fail(self, error: OSError) -> None:
+        self._error = self._error or error
+        self._wake()
+
+    def connection_made(self, transport: asyncio.BaseTransport) -> None:
+        self._transport = cast(asyncio.Transport, transport)
+        if self._error:
+            self.close()
+
+    def get_buffer(self, sizehint: int) -> memoryview:
+        return _BUFFER
+
+    def buffer_updated(self, nbytes: int) -> None:
+        if self._error or not self._transport:
+            return
+        if self._http.our_state is h11.IDLE:
+            self.close()
+            return
+        self._http.receive_data(bytes(_BUFFER[:nbytes]))
+        if self._arrival:
+            self._wake()
+        elif not self._is_paused:
+            # Backpressure: the reader of this stream is behind.
+            self._is_paused = True
+            self._transport.pause_reading()
+
+    def eof_received(self) -> None:
+        if not self._error:
+            self._http.receive_data(b"")
+        self._fail(ConnectionError("the server has closed the connection"))
+
+    def connection_lost(self, exc: Exception | None) -> None:
+        self._transport = None
+        if exc is None:
+            self.eof_received()
+        else:
+            self._fail(exc if isinstance(exc, OSError) else ConnectionError(repr(exc)))
