@@ -62,6 +62,22 @@ async fn tasks_keep_their_options_and_their_queue_keeps_its_settings() {
 }
 
 #[tokio::test]
+async fn a_submitter_waits_for_a_kept_outcome() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let id = http.post("/v1/tasks/submit/t?key=k", 1).await.ok()["id"].clone();
+    let outcome = format!("/v1/tasks/outcome/t?id_text={id}");
+    assert_eq!(http.get(&outcome).await.problem(), (404, "not-found"));
+    assert_eq!(http.get("/v1/tasks/outcome/t").await.problem(), (400, "malformed"));
+    assert_eq!(http.post("/v1/tasks/submit/t?key=k&keep_outcome=true", 2).await.ok()["id"], id);
+    assert_eq!(http.get(&format!("{outcome}&wait_ms=5")).await.ok()["outcome"], "pending");
+
+    let tasks: DistributedTaskQueue<u32> = atomix.get("/t").await.unwrap();
+    let longest = format!("{outcome}&wait_ms={}", u64::MAX);
+    let work = async { tasks.take().await.unwrap().done().await.unwrap() };
+    assert_eq!(tokio::join!(http.get(&longest), work).0.ok()["outcome"], "done");
+}
+
+#[tokio::test]
 async fn dead_tasks_are_listed_in_pages_and_can_be_revived_or_discarded() {
     let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
     let tasks: DistributedTaskQueue<u32> = atomix.get("/t").await.unwrap();

@@ -85,6 +85,7 @@ fn reads(description: &Value) -> Vec<String> {
         let noun = path.split('/').nth(2).expect("a noun");
         let query = match path.trim_end_matches("/{path}") {
             "/v1/maps/entry" | "/v1/maps/ttl" | "/v1/tasks/task" => "?key=k",
+            "/v1/tasks/outcome" => "?id={task}",
             "/v1/tasks/list" => "?state=waiting",
             "/v1/cluster/session" => "?id={session}",
             _ => "",
@@ -124,8 +125,10 @@ async fn each_read_and_stream_of_a_restored_cluster_is_exact() {
     }
     let lock = checked(address, "GET /v1/locks/holder/locks", "", "").await;
     let holder = lock["holders"][0]["session"].to_string();
+    let kept = checked(address, "POST /v1/tasks/submit/tasks?key=k&keep_outcome=true", "", "7").await;
+    let task = kept["id"].to_string();
     for request in reads.iter().filter(|request| !request.contains("/events/")) {
-        checked(address, &request.replace("{session}", &holder), "", "").await;
+        checked(address, &request.replace("{session}", &holder).replace("{task}", &task), "", "").await;
     }
     // These show the token of the task in hand.
     for line in ["holders", "tasks status /tasks", &format!("session show {holder}")] {

@@ -5,6 +5,7 @@
 
 mod items;
 mod listing;
+mod outcomes;
 mod settings;
 mod tasks;
 
@@ -17,5 +18,9 @@ pub(crate) type Queue = DistributedQueue<Any>;
 pub(crate) type TaskQueue = DistributedTaskQueue<Any>;
 
 pub(crate) fn routes() -> Routes {
-    items::routes().merge(tasks::routes()).merge(listing::routes()).merge(settings::routes())
+    items::routes()
+        .merge(tasks::routes())
+        .merge(listing::routes())
+        .merge(outcomes::routes())
+        .merge(settings::routes())
 }

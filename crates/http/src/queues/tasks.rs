@@ -44,6 +44,8 @@ struct Submit {
     /// Headers for the worker, such as a trace context: a JSON object whose values are texts.
     #[param(example = r#"{"traceparent":"00-4bf92f-00f067-01"}"#)]
     headers: Option<String>,
+    /// Keeps the outcome for `GET /v1/tasks/outcome`, also that of a task that has the `key`. Needs 0.1.5.
+    keep_outcome: Option<bool>,
 }
 
 impl Submit {
@@ -131,7 +133,7 @@ impl Dead {
 }
 
 /// Returns the id that a request has in one of its two forms.
-fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u64>> {
+pub(super) fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u64>> {
     if number.is_some() && text.is_some() {
         return Err(Problem::malformed("`id_text` takes the place of `id`: leave out `id`"));
     }
@@ -151,7 +153,7 @@ struct SubmittedTask {
 }
 
 /// Returns advice for a task that was not found, if its id looks like a rounded one.
-fn rounding_hint(task: &Selector) -> &'static str {
+pub(super) fn rounding_hint(task: &Selector) -> &'static str {
     match task {
         Selector::Id(Index(id)) if *id > MAX_EXACT && id.is_multiple_of(2) => {
             "; if a parser has rounded the id, send the task's `id_text`"
@@ -181,9 +183,16 @@ async fn submit_task(
     Params(params): Params<Submit>,
     Json(task): Json<Data>,
 ) -> Result<(StatusCode, Json<SubmittedTask>)> {
+    let is_tracked = params.keep_outcome == Some(true);
     let options = params.options()?;
     let (task, options) = (&task.0, &options);
-    let submit = |tasks: TaskQueue| async move { Ok(tasks.submit_with(task, options.clone()).await?) };
+    let submit = |tasks: TaskQueue| async move {
+        Ok(if is_tracked {
+            tasks.submit_tracked(task, options.clone()).await?
+        } else {
+            tasks.submit_with(task, options.clone()).await?
+        })
+    };
     let submitted = caller.create(&path, submit).await?;
     let status = if submitted.is_new { StatusCode::CREATED } else { StatusCode::OK };
     let id = submitted.id.0;

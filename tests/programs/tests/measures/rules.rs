@@ -28,7 +28,7 @@ impl Rules {
         let (feature, registry) = match self {
             Rules::V0_1_2 => (Feature::Transactions, registry.as_of("std/queue", 31).as_of("std/shards", 14)),
             Rules::V0_1_3 => (Feature::TaskQueues, registry.as_of("std/queue", 44).as_of("std/shards", 18)),
-            Rules::V0_1_4 => (Feature::Evidence, registry),
+            Rules::V0_1_4 => (Feature::Evidence, registry.as_of("std/queue", 46)),
             Rules::Present => return registry,
         };
         let release = feature.since();

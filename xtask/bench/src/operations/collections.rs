@@ -177,6 +177,8 @@ fn add_settings_and_extras(scene: &mut Scene, count: u32, dead: Index) {
     scene.command(43, "Import", me, ([7_u8; 16], 0_u64, vec![record()])).gives(FIRST);
     scene.command(45, "ImportOnce", me, vec![([7_u64; 2], record())]).gives(FIRST);
     scene.query(46, "HasOrigins", vec![[7_u64; 2]]);
+    scene.command(47, "AddTracked", me, (task(count), extras)).gives(FIRST);
+    scene.query(48, "Track", dead);
     scene.query(44, "Imported", [7_u8; 16]);
     scene.query(40, "Status", ());
     scene.query(41, "ListExtras", (0_u8, Index::ZERO));

@@ -92,6 +92,8 @@ operations! {
         43: Import(import: ImportId, first: u64, records: Vec<QueueRecord>) -> Result<u64, Rejected>,
         /// As [`Import`], but adds the records whose origins are new to the queue.
         45: ImportOnce(records: Vec<(Origin, QueueRecord)>) -> Result<(), Rejected>,
+        /// As [`Add`], for one task. The queue keeps its outcome, or that of the task with its key.
+        47: AddTracked(task: NewTask, extras: Extras) -> Result<Submitted, Rejected>,
     }
     queries {
         /// Returns the first item.
@@ -123,6 +125,8 @@ operations! {
         44: Imported(import: ImportId) -> u64,
         /// Returns for each origin whether [`ImportOnce`] would skip it. Answers for at most [`BATCH_TASKS`].
         46: HasOrigins(origins: Vec<Origin>) -> Vec<bool>,
+        /// Returns whether a task of [`AddTracked`] has ended, and how.
+        48: Track(task: Index) -> Tracking,
     }
     close { 17 }
 }
@@ -187,6 +191,17 @@ pub enum Outcome {
     Dead,
     /// A client has removed it.
     Removed,
+}
+
+/// What a queue knows about the end of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Tracking {
+    /// The task was not added with [`AddTracked`], or left the queue more than ten minutes ago.
+    Untracked,
+    /// The task waits or is in progress.
+    Pending,
+    /// The task has ended. A dead one can still be revived or discarded.
+    Ended(Outcome),
 }
 
 /// How many items a queue has.

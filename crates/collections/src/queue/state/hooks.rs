@@ -23,8 +23,8 @@ impl Queue {
         let requests =
             self.grants.len() + self.takers.len() + self.watchers.len() + self.extension.schedules.len();
         let tasks = self.waiting.memory() + self.in_hand.memory() + self.dead.memory();
-        let memory =
-            NODES_MEMORY + tasks + self.extension.schedules.len() * SCHEDULE_MEMORY + self.origins.memory();
+        let records = self.origins.memory() + self.outcomes.memory();
+        let memory = NODES_MEMORY + tasks + self.extension.schedules.len() * SCHEDULE_MEMORY + records;
         StateSize::new(self.len(), bytes).with_memory(memory).with_requests(requests)
     }
 
@@ -33,7 +33,7 @@ impl Queue {
         let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
         let keeps_settings = self.extension.is_configured || has_own_settings || self.pacing.is_paused;
         let keeps_records = !self.extension.schedules.is_empty() || self.has_imported();
-        self.len() > 0 || keeps_settings || keeps_records
+        self.len() > 0 || keeps_settings || keeps_records || !self.outcomes.is_empty()
     }
 
     /// Returns whether a command gives the queue settings for which it would stay.

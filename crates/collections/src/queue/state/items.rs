@@ -40,7 +40,8 @@ impl Queue {
 
     /// Does what [`Queue::settle`] does for each of these removed tasks, without a visit to all of them.
     fn settle_all(&mut self, cx: &mut Context<'_>, removed: &OrdMap<Index, Task>) {
-        let referred: BTreeSet<Index> = self.owners.keys().chain(self.submitters.keys()).copied().collect();
+        let awaited = self.submitters.keys().chain(self.outcomes.present());
+        let referred: BTreeSet<Index> = self.owners.keys().chain(awaited).copied().collect();
         for (id, task) in referred.iter().filter_map(|id| removed.get_key_value(id)) {
             self.settle(cx, *id, task, Outcome::Removed);
         }

@@ -16,6 +16,7 @@ mod items;
 mod keys;
 mod last_attempts;
 mod legacy;
+mod outcomes;
 mod pacing;
 mod participants;
 mod schedules;
@@ -42,6 +43,7 @@ use self::health::Health;
 use self::import::Origins;
 use self::keys::TaskKeys;
 use self::last_attempts::Workers;
+use self::outcomes::Outcomes;
 use self::pacing::Pacing;
 use self::task::Task;
 use self::task_map::TaskMap;
@@ -97,6 +99,7 @@ pub struct Queue {
     submitters: OrdMap<Index, Caller>,
     /// The items of `submitters`. Invariant: one to one.
     submitted: OrdMap<Caller, Index>,
+    outcomes: Outcomes,
     watchers: Watchers<()>,
     extension: Extension,
 }
@@ -199,6 +202,7 @@ impl Resource for Queue {
         while let Some(owner) = self.late.next_due(cx, timer) {
             self.time_is_up(cx, owner);
         }
+        self.outcomes.expire(cx, timer);
         // The alarm only has to be cleared: `serve` hands out what has become due.
         while self.extension.alarm.next_due(cx, timer).is_some() {}
         self.serve(cx);
@@ -312,6 +316,7 @@ impl Queue {
         self.free_key(id, task);
         self.leave_group(cx, id, task);
         self.revoke(cx, id);
+        self.outcomes.record(cx, id, outcome);
         if let Some(submitter) = self.submitters.remove(&id) {
             self.submitted.remove(&submitter);
             decide(cx, submitter, Verdict::Granted(Given::Outcome(outcome)));

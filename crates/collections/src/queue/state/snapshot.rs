@@ -15,6 +15,7 @@ use super::health::Health;
 use super::import::Origins;
 use super::keys::TaskKeys;
 use super::last_attempts::WorkerRecord;
+use super::outcomes::Outcomes;
 use super::pacing::Pacing;
 use super::task::{Additions, Details, Task};
 use super::waiting::FailureMark;
@@ -74,6 +75,9 @@ struct AdditionsForm<'a> {
     /// Needs the three fields before it.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     last_attempts: Option<LastAttemptsForm>,
+    /// Needs the four fields before it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    outcomes: Option<Outcomes>,
 }
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -136,7 +140,8 @@ impl Serialize for Queue {
             Some((*owner, (grant.task, self.in_hand.get(&grant.task)?.item.clone())))
         });
         let leases = self.grants.iter().filter(|(_, grant)| grant.is_claim());
-        let last_attempts = LastAttemptsForm::of(self);
+        let has_outcomes = !self.outcomes.is_empty();
+        let last_attempts = LastAttemptsForm::of(self).or_else(|| has_outcomes.then(Default::default));
         let has_health = last_attempts.is_some() || self.health != Health::default();
         let extended = self.is_extended().then(|| ExtensionForm {
             timing: self.settings.timing,
@@ -152,6 +157,7 @@ impl Serialize for Queue {
                 origins: (has_health || !self.origins.is_empty()).then(|| self.origins.clone()),
                 health: has_health.then(|| self.health.clone()),
                 last_attempts,
+                outcomes: has_outcomes.then(|| self.outcomes.clone()),
             })
             .filter(|additions| *additions != AdditionsForm::default()),
         });
@@ -197,6 +203,7 @@ impl<'de> Deserialize<'de> for Queue {
             origins,
             health,
             last_attempts,
+            outcomes,
         } = additions.unwrap_or_default();
         let mut queue = Queue {
             settings: QueueSettings { limits: written.settings, timing, rate },
@@ -214,6 +221,7 @@ impl<'de> Deserialize<'de> for Queue {
             imports: imports.unwrap_or_default(),
             origins: origins.unwrap_or_default(),
             health: health.unwrap_or_default(),
+            outcomes: outcomes.unwrap_or_default(),
             ..Queue::default()
         };
         last_attempts.unwrap_or_default().restore(&mut queue);

@@ -4,6 +4,7 @@ mod expelled;
 mod extras;
 mod import;
 mod last_attempts;
+mod outcomes;
 mod pacing;
 mod released;
 mod task_model;

@@ -31,12 +31,14 @@ pub(super) fn tasks() -> Table {
     rows!(table, |tasks, x| {
         DistributedTaskQueue {
             writes submit_with: tasks.submit_with(&x.value(), TaskOptions::new().delay(x.time()).priority(1)).await?;
+            writes submit_tracked: tasks.submit_tracked(&x.value(), TaskOptions::new()).await?;
             writes submit_all: tasks.submit_all([x.value()]).await?;
             writes submit_all_with: tasks.submit_all_with([(x.value(), TaskOptions::new().key("new"))]).await?;
             writes cancel: tasks.cancel(old(tasks).await?).await?;
             writes cancel_by_key: tasks.cancel_by_key(KEY).await?;
             writes configure: tasks.configure(QueueSettings::default().backoff(x.time(), x.time()).time_limit(x.time())).await?;
             calls get: tasks.get(old(tasks).await?).await?;
+            calls track: tasks.track(old(tasks).await?).await?;
             calls get_by_key: tasks.get_by_key(KEY).await?;
             calls list: tasks.list(TaskState::Waiting, None).await?;
             calls counts: tasks.counts().await?;

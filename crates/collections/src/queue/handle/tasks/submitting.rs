@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use atomix_resource::grant::{Denied, Refusal};
-use atomix_resource::{Call, Handle, ResourceError, limits};
+use atomix_resource::{Call, Consistency, Handle, Index, ResourceError, limits};
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -14,7 +14,8 @@ use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
 use crate::queue::handle::encoded;
 use crate::queue::op::{
-    Add, BATCH_TASKS, Enqueue, Extras, Given, NewTask, Outcome, Rejected, Submit, Submitted,
+    Add, AddTracked, BATCH_TASKS, Enqueue, Extras, Given, NewTask, Outcome, Rejected, Submit, Submitted,
+    Track, Tracking,
 };
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
@@ -229,6 +230,24 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                 Err(denied) => Err(denied.into()),
             }
         }
+    }
+
+    /// Adds a task whose outcome the queue keeps, for a gateway's caller.
+    #[doc(hidden)]
+    pub fn submit_tracked(
+        &self,
+        task: &T,
+        options: TaskOptions,
+    ) -> impl Future<Output = Result<Submitted, QueueError>> + Send + use<T> {
+        let task = self.new_task(task, options);
+        let adding = task.map(|(task, extras)| self.handle().command(&AddTracked { task, extras }));
+        async move { Ok(adding?.await?.1?) }
+    }
+
+    /// Returns whether a task of `submit_tracked` has ended, and how.
+    #[doc(hidden)]
+    pub fn track(&self, id: Index) -> impl Future<Output = Result<Tracking, QueueError>> + Send + use<T> {
+        self.handle().query(&Track { task: id }, Consistency::Linearizable).reply()
     }
 
     pub(in crate::queue::handle) fn new_task<Q>(

@@ -142,6 +142,13 @@ impl World {
         assert_eq!(submitted, self.admit_all(&[draft]).map(|added| added[0]).map_err(|_| QueueError::Full));
     }
 
+    pub(super) fn add_tracked(&mut self, step: &Step) {
+        let draft = self.draft(step);
+        let reply = self.client.run(AddTracked { task: draft.task(), extras: draft.extras() });
+        assert_eq!(reply, self.admit_all(&[draft]).map(|added| added[0]));
+        self.tracked.extend(reply.ok().map(|submitted| (submitted.id, None)));
+    }
+
     pub(super) fn add_batch(&mut self, step: &Step) {
         let drafts = Vec::from_iter((0..=step.below(3)).map(|_| self.draft(step)));
         let reply = match step.name {

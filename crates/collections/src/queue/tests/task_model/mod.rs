@@ -4,7 +4,7 @@ mod adding;
 mod managing;
 mod working;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use atomix_resource::encoding::encode_value;
@@ -96,6 +96,8 @@ struct World {
     taken: Vec<(usize, TakenTask<String>)>,
     /// The requests of `client` that wait for the outcome of a task.
     submitters: Vec<(Index, Sequence)>,
+    /// The tracked tasks, each with its outcome once it has left the queue.
+    tracked: BTreeMap<Index, Option<Outcome>>,
     /// The events for `client` in the present step.
     events: Vec<QueueEvent>,
     /// What the only schedule has covered.
@@ -133,6 +135,7 @@ impl World {
             numbers: 0,
             taken: Vec::new(),
             submitters: Vec::new(),
+            tracked: BTreeMap::new(),
             events: Vec::new(),
             ticks: BTreeSet::new(),
             local_ticks: BTreeSet::new(),
@@ -146,6 +149,8 @@ impl World {
             "Push" | "Submit" => self.push(step),
             "Add" if step.one_in(2) => self.submit(step),
             "Add" | "Enqueue" => self.add_batch(step),
+            "AddTracked" => self.add_tracked(step),
+            "Track" => self.compare_outcomes(),
             "Tick" | "LocalTick" => self.tick(step),
             "Unschedule" => self.unschedule(),
             "Schedules" => self.compare_schedule(),
@@ -225,6 +230,7 @@ impl World {
     fn remove(&mut self, at: usize, outcome: Outcome) {
         let task = self.tasks.remove(at);
         self.tell_submitter(task.id, outcome);
+        self.tracked.entry(task.id).and_modify(|kept| *kept = Some(outcome));
         self.tell_watchers(QueueEvent::Removed(task.value));
         self.pass_turns();
     }
@@ -264,6 +270,20 @@ impl World {
         }
     }
 
+    fn compare_outcomes(&self) {
+        let ids = self.tasks.iter().map(|task| task.id).chain(self.tracked.keys().copied());
+        for id in ids.chain([Index::ZERO]) {
+            let is_dead = self.in_state(TaskState::Dead).any(|task| task.id == id);
+            let expected = match self.tracked.get(&id) {
+                None => Tracking::Untracked,
+                Some(None) if is_dead => Tracking::Ended(Outcome::Dead),
+                Some(None) => Tracking::Pending,
+                Some(Some(outcome)) => Tracking::Ended(*outcome),
+            };
+            assert_eq!(self.client.ask(Track { task: id }), expected, "task {id}");
+        }
+    }
+
     /// Compares the events of one step, in any order.
     fn compare_events(&mut self) {
         for id in Vec::from_iter(self.in_state(TaskState::Dead).map(|task| task.id)) {
@@ -300,6 +320,8 @@ fn a_task_queue_does_what_its_model_does() {
     let weights = [
         ("Add", 12),
         ("Submit", 3),
+        ("AddTracked", 4),
+        ("Track", 2),
         ("LocalTick", 2),
         ("Claim", 14),
         ("Take", 3),
@@ -330,7 +352,10 @@ fn a_task_queue_does_what_its_model_does() {
                 world.loopback.snapshot_and_restore(register(Registry::new()));
             }
         }
+        world.compare_outcomes();
         world.undo();
+        // The outcomes expire.
+        world.loopback.advance(Duration::from_secs(601));
         world.client.assert_size(first_size);
         if !is_large {
             world.loopback.assert_undone();

@@ -7,8 +7,9 @@
 use std::time::Duration;
 
 use atomix_collections::queue::op::{
-    Acquit, Declare, Extras, Find, HasOrigins, Import, ImportId, ImportOnce, Imported, List, LocalTick,
-    NewTask, Origin, QueueRecord, Selector, Span, Survey, TaskRecord, Tick,
+    Acquit, AddTracked, Cancel, Declare, Extras, Find, HasOrigins, Import, ImportId, ImportOnce, Imported,
+    List, LocalTick, NewTask, Origin, Outcome, QueueRecord, Selector, Span, Survey, TaskRecord, Tick, Track,
+    Tracking,
 };
 use atomix_collections::queue::{Failure, Queue, TakenTask, TaskOptions, TaskState};
 use atomix_collections::{DistributedQueue, DistributedTaskQueue};
@@ -146,6 +147,7 @@ impl User {
         queue.command(&ImportOnce { records: vec![(origin, imported_task(3)); 2] }).await?.1?;
         let known = queue.query(&HasOrigins { origins: vec![origin] }, Consistency::Linearizable).await?.1;
         let tasks = queue.query(&Survey {}, Consistency::Linearizable).await?.1.tasks;
+        Self::track(&queue).await?;
         management::delete(&self.session, &path, false).await?;
         let is_right = totals == [2, 2, 3, 3] && known == [true] && tasks == [3, 0, 1];
         Ok(check!(
@@ -153,6 +155,17 @@ impl User {
             is_right,
             "an import has counted {totals:?}, and left {tasks:?}"
         )?)
+    }
+
+    /// Cancels a tracked task, in a queue without workers.
+    async fn track(queue: &Handle<Queue>) -> Pass {
+        let task = NewTask { value: vec![0].into(), delay_ms: 0, priority: 0, key: None };
+        let id = queue.command(&AddTracked { task, extras: Extras::default() }).await?.1?.id;
+        queue.command(&Cancel { task: Selector::Id(id) }).await?;
+        let found = queue.query(&Track { task: id }, Consistency::Linearizable).await?.1;
+        // A long fault may outlast the outcome.
+        let is_right = matches!(found, Tracking::Ended(Outcome::Removed) | Tracking::Untracked);
+        Ok(check!(Invariant::ResourceGuarantees, is_right, "a cancelled task is {found:?}")?)
     }
 
     async fn survey(&mut self, tasks: &Tasks) -> Pass {

@@ -1,0 +1,57 @@
+//! How long a queue keeps outcomes, and their bytes. The model checks which outcome a task has.
+
+use atomix_resource::{Index, Registry};
+use atomix_testkit::loopback::ready;
+
+use super::tasks::{SECOND, defaults, numbers, take};
+use super::{Numbers, loopback};
+use crate::queue::TaskOptions;
+use crate::queue::op::*;
+use crate::register;
+
+fn submit(tasks: &Numbers) -> Index {
+    ready(tasks.submit_tracked(&1, TaskOptions::new())).unwrap().id
+}
+
+#[test]
+fn an_outcome_outlasts_all_handles_for_ten_minutes_from_the_end_of_its_task() {
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults());
+    let ids = [(); 20].map(|()| submit(&tasks));
+    loopback.advance(700 * SECOND);
+    ready(take(&tasks).unwrap().done()).unwrap();
+    ready(tasks.handle().command(&Clear {})).unwrap();
+    drop(tasks);
+    loopback.advance(599 * SECOND);
+    loopback.snapshot_and_restore(register(Registry::new()));
+    let track = |id| ready(numbers(&loopback, defaults()).track(id)).unwrap();
+    assert_eq!([ids[0], ids[19]].map(track), [Outcome::Done, Outcome::Removed].map(Tracking::Ended));
+    loopback.advance(2 * SECOND);
+    assert_eq!(ids.map(track), [Tracking::Untracked; 20]);
+    loopback.assert_undone();
+}
+
+#[test]
+fn the_bytes_of_outcomes_never_change() {
+    let task = NewTask { value: vec![7].into(), delay_ms: 2, priority: 3, key: None };
+    let replies = [Tracking::Untracked, Tracking::Pending, Tracking::Ended(Outcome::Dead)];
+    let messages = (AddTracked { task, extras: Extras::default() }, Track { task: Index(5) }, replies);
+    assert_eq!(postcard::to_allocvec(&messages).unwrap(), [1, 7, 2, 3, 0, 0, 0, 0, 5, 0, 1, 2, 1]);
+
+    let loopback = loopback();
+    let tasks = numbers(&loopback, defaults());
+    ready(tasks.cancel(submit(&tasks))).unwrap();
+    submit(&tasks);
+    let snapshot = loopback.snapshot();
+    let state = snapshot.windows(9).rposition(|kind| kind == b"std/queue").unwrap() + 9;
+    assert_eq!(
+        snapshot[state..].escape_ascii().to_string(),
+        concat!(
+            r"\x00\x00\x00\x01\xf0.\x01\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01",
+            r"\xfa\x01\xe0\xa7\x12\x00\x01\xf0.\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x01\x00\x00\x00",
+            r"\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01\x00\x01\x00\x00\x01\x00\x00",
+            r"\x01\x01\xf0.\x01\xa0\x1f\x02\x01\xa0\x1f\xc0\xcf$\x01\x00\xc0\xcf$\x00\xc9\x00\x00",
+            r"\x00\x00\x00\x00\x00",
+        )
+    );
+}

@@ -1,0 +1,101 @@
+//! Waiting for the outcome of a task. The queue keeps it, so a caller can continue its wait at any server.
+
+use std::time::Duration;
+
+use atomix::Index;
+use atomix::queue::Outcome;
+use atomix::queue::op::{Selector, Tracking};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, timeout};
+use utoipa::{IntoParams, ToSchema};
+use utoipa_axum::routes;
+
+use super::TaskQueue;
+use super::tasks::{one_id, rounding_hint};
+use crate::callers::Caller;
+use crate::gateway::Routes;
+use crate::problem::{Code, Problem, Result};
+use crate::request::json::Json;
+use crate::request::{At, Params};
+
+/// Pauses between the reads of one wait. They grow, so a short task is noticed soon and a long one costs little.
+const FIRST_PAUSE: Duration = Duration::from_millis(2);
+const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) fn routes() -> Routes {
+    Routes::new().routes(routes!(get_task_outcome))
+}
+
+#[derive(Deserialize, IntoParams)]
+#[serde(deny_unknown_fields)]
+#[into_params(parameter_in = Query)]
+struct Awaited {
+    /// The id of the task.
+    id: Option<u64>,
+    /// The id as text, in place of `id`, for a generated client whose numbers would round it.
+    #[param(value_type = Option<String>, pattern = "^[0-9]{1,19}$")]
+    id_text: Option<u64>,
+    /// Milliseconds to wait while the task is pending. The server's limit, 30 s by default, shortens the wait.
+    wait_ms: Option<u64>,
+}
+
+#[derive(Serialize, ToSchema)]
+#[serde(rename_all = "kebab-case")]
+enum Stage {
+    Pending,
+    Done,
+    Dead,
+    Removed,
+}
+
+/// The end of a task. A removed one was cancelled, or discarded when it was dead.
+#[derive(Serialize, ToSchema)]
+struct TaskOutcome {
+    #[schema(inline)]
+    outcome: Stage,
+}
+
+/// Waits for the end of a task that was submitted with `keep_outcome`.
+#[utoipa::path(get, path = "/v1/tasks/outcome/{*path}", tag = "tasks", params(At, Awaited), responses(
+    (status = 200, description = "The outcome, or `pending` at the end of the wait", body = TaskOutcome),
+    (status = 404, description = "The outcome was not kept, or the task left the queue over 10 minutes ago"),
+))]
+async fn get_task_outcome(
+    caller: Caller,
+    At(path): At,
+    Params(params): Params<Awaited>,
+) -> Result<Json<TaskOutcome>> {
+    let id = one_id(params.id, params.id_text)?.map(Index);
+    let id = id.ok_or_else(|| Problem::malformed("name the task by its `id`"))?;
+    let wait = Duration::from_millis(params.wait_ms.unwrap_or(0)).min(caller.shared.limits.wait_time);
+    let began = Instant::now();
+    let mut is_stopping = caller.shared.is_stopping.subscribe();
+    let mut pause = FIRST_PAUSE;
+    let outcome = loop {
+        let track = |tasks: TaskQueue| async move { Ok(tasks.track(id).await?) };
+        let tracking = caller.find(&path, track).await?;
+        let left = wait.saturating_sub(began.elapsed());
+        match tracking {
+            None | Some(Tracking::Untracked) => return Err(untracked(&path, id)),
+            Some(Tracking::Ended(Outcome::Done)) => break Stage::Done,
+            Some(Tracking::Ended(Outcome::Dead)) => break Stage::Dead,
+            Some(Tracking::Ended(_)) => break Stage::Removed,
+            Some(Tracking::Pending) if left.is_zero() => break Stage::Pending,
+            Some(Tracking::Pending) => {}
+        }
+        if timeout(pause.min(left), is_stopping.wait_for(|is_stopping| *is_stopping)).await.is_ok() {
+            return Err(Problem::stopping());
+        }
+        pause = (pause + pause / 2).min(LONGEST_PAUSE);
+    };
+    Ok(Json(TaskOutcome { outcome }))
+}
+
+fn untracked(path: &str, id: Index) -> Problem {
+    let detail = format!(
+        "{path} has no outcome of task {id}: the task was submitted without `keep_outcome`, it ended over 10 \
+         minutes ago, or its queue was deleted{}",
+        rounding_hint(&Selector::Id(id))
+    );
+    Problem::new(Code::NotFound, detail)
+}
