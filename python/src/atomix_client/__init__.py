@@ -5,6 +5,8 @@
         atomix.map("/reports", str).fenced(guard).put("nightly", "done")
 
 `AsyncClient` has the same API for asyncio. The types of its handles are in `atomix_client.aio`.
+
+<!-- PYTEST_DONT_REWRITE: pytest would otherwise warn if a program has imported the package before it. -->
 """
 
 from ._codec import Codec
@@ -31,6 +33,7 @@ from ._records import (
     Deferred,
     Leader,
     Member,
+    Outcome,
     QueueSettings,
     Retry,
     Submitted,
@@ -101,6 +104,7 @@ __all__ = [
     "NotDone",
     "Number",
     "NumberWithin",
+    "Outcome",
     "QueueSettings",
     "ResultLost",
     "Retry",

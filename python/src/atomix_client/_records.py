@@ -2,10 +2,13 @@
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
-from typing import Any, Generic, Literal
+from typing import Any, Generic, Literal, TypeAlias
 
 from ._codec import K, V
 from ._time import Duration, milliseconds
+
+Outcome: TypeAlias = Literal["done", "dead", "removed"]
+"""The end of a task. A removed one was cancelled, or discarded when it was dead."""
 
 
 @dataclass(frozen=True)

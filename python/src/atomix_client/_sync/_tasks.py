@@ -5,11 +5,16 @@ from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Generic, Literal
 
 from .._codec import Codec, V
+from .._core.grants import POLL_TIME
+from .._core.job import STALLED, Job
 from .._core.link import Link
-from .._core.request import Request
-from .._records import Deferred, QueueSettings, Submitted, Task, TaskCounts
+from .._core.request import Poll, Request
+from .._core.transport import ATTEMPT_TIME, attempt_time_before
+from .._errors import NotDone, ResultLost, Unavailable
+from .._records import Deferred, Outcome, QueueSettings, Submitted, Task, TaskCounts
 from .._signals import at_sigterm
-from .._time import Duration, milliseconds
+from .._time import Duration, milliseconds, now, seconds
+from . import _bridge
 from ._attempt import Attempt
 from ._handle import Handle, is_ok, nothing, write
 from ._transaction import Transaction, Within, timed
@@ -43,6 +48,7 @@ class TaskQueue(Handle, Generic[V]):
         rerun: bool = False,
         group: str | None = None,
         headers: Mapping[str, str] | None = None,
+        keep_outcome: bool = False,
     ) -> Submitted:
         """Adds a task.
 
@@ -54,10 +60,76 @@ class TaskQueue(Handle, Generic[V]):
             rerun: If a worker has the task with this key, this one runs afterwards all the same.
             group: The tasks of a group run one at a time, in the order of their submission.
             headers: Texts for the handler, such as a trace context.
+            keep_outcome: Lets any client `wait` for the task. It needs servers of 0.1.5.
         """
         query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
+        query["keep_outcome"] = keep_outcome or None
         request = Request("POST", f"tasks/submit{self.path}", query, self._codec.encode(task))
-        return write(self._link, request, lambda reply: Submitted(reply.data["id"], reply.data["is_new"]))
+        try:
+            return write(self._link, request, lambda reply: Submitted(reply.data["id"], reply.data["is_new"]))
+        except NotDone as error:
+            if error.code == "malformed" and "unknown field `keep_outcome`" in str(error):
+                advice = "the task is not submitted: waiting for an outcome needs servers of 0.1.5"
+                raise NotDone(advice, "needs-upgrade") from error
+            raise
+
+    def submit_and_wait(
+        self,
+        task: V,
+        *,
+        timeout: Duration | None = None,
+        delay: Duration | None = None,
+        priority: int = 0,
+        key: str | None = None,
+        rerun: bool = False,
+        group: str | None = None,
+        headers: Mapping[str, str] | None = None,
+    ) -> Outcome:
+        """Adds a task as `submit` does, and waits for its outcome, or for that of the task with its `key`.
+
+        Raises:
+            TimeoutError: The task has not ended within `timeout` after its submission. It stays in the queue.
+            ResultLost: The task is submitted, but the wait has failed, as after a deletion of the queue.
+        """
+        limit = seconds(timeout)
+        submitted = self.submit(
+            task,
+            delay=delay,
+            priority=priority,
+            key=key,
+            rerun=rerun,
+            group=group,
+            headers=headers,
+            keep_outcome=True,
+        )
+        name = f"task {submitted.id} of {self.path}"
+        try:
+            outcome = self.wait(submitted.id, limit)
+        except NotDone as error:
+            raise ResultLost(
+                f"{name} is submitted, but its outcome is missing: {error}", error.code
+            ) from error
+        if outcome is None:
+            raise TimeoutError(f"{name} has not ended within {limit:g} s, and stays in the queue")
+        return outcome
+
+    def wait(self, id: int, timeout: Duration | None = None) -> Outcome | None:
+        """Waits for a task that was submitted with `keep_outcome`. Returns `None` after `timeout`.
+
+        The queue keeps an outcome for ten minutes. Without one, this raises `NotDone`.
+        """
+        until = now() + seconds(timeout)
+        # The last answer leaves its server only at the end of the wait.
+        deadline = until + ATTEMPT_TIME
+        while True:
+            request = Poll("GET", f"tasks/outcome{self.path}", {"id": id}, wait=POLL_TIME, until=until)
+            sending = self._link.local.transport.send(request, deadline, attempt_time_before(deadline))
+            reply = _bridge.run(Job(sending, deadline - now(), lambda: Unavailable(STALLED)))
+            outcome: Outcome | Literal["pending"] = reply.data["outcome"]
+            if outcome != "pending":
+                return outcome
+            if now() >= until:
+                return None
 
     def work(
         self,
