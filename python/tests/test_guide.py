@@ -13,8 +13,37 @@ import pytest
 from atomix_client import Client
 from tests.support.servers import ROOT, WAIT, Dev, read_line, running, until
 
-PAGES = (ROOT / "docs/guide/python.md").read_text() + (ROOT / "README.md").read_text()
+FILES = ["docs/guide/python.md", "docs/guide/python-projects.md", "README.md", "python/README.md"]
+PAGES = "".join((ROOT / file).read_text() for file in FILES)
 PROGRAMS = dict(re.findall(r"<!-- program: (\w+) -->\n```python\n(.*?)```", PAGES, re.DOTALL))
+WHEELS = os.getenv("WHEELS", "")
+"""A folder with the wheels of `cargo xtask dist`."""
+
+USER_TESTS = """
+def test_fastapi(atomix):
+    import guide_fastapi
+    from fastapi.testclient import TestClient
+    with TestClient(guide_fastapi.app) as web:
+        web.post("/welcome?address=ada").raise_for_status()
+    assert atomix.task_queue("/mails").counts().due == 1
+
+def test_django(atomix):
+    import django.conf, guide_django, multiprocessing
+    database = {"ENGINE": "django.db.backends.sqlite3", "NAME": ":memory:"}
+    django.conf.settings.configure(DATABASES={"default": database})
+    django.setup()
+    mails = atomix.task_queue("/mails")
+    with django.db.transaction.atomic():
+        guide_django.welcome("ada")
+        assert mails.counts().due == 0
+    assert mails.counts().due == 1
+    work = lambda: django.core.management.call_command(guide_django.Command())
+    worker = multiprocessing.get_context("fork").Process(target=work, daemon=True)
+    worker.start()
+    assert mails.submit_and_wait("bob", timeout=60) == "done"
+    worker.terminate()
+    worker.join()
+"""
 
 
 def test_each_program_has_a_name_and_the_basic_ones_are_short() -> None:
@@ -31,9 +60,8 @@ def install(source: str, folder: Path) -> Path:
         subprocess.run(line, cwd=folder, check=True)
 
     pip = (sys.executable, "-m", "pip", "--quiet", "--disable-pip-version-check")
-    if source == "wheel":
-        run(*pip, "wheel", "--no-deps", "--no-build-isolation", ROOT / "python")
-        requirement = str(next(folder.glob("*-py3-none-any.whl")))
+    if source == "wheels":
+        requirements = [*map(str, Path(WHEELS).glob("*.whl")), "django", "fastapi", "httpx2", "pytest-xdist"]
     else:
         # A new repository has the working tree's changes too.
         shutil.copytree(
@@ -45,16 +73,17 @@ def install(source: str, folder: Path) -> Path:
             "-c user.name=test -c user.email=test@invalid commit --no-gpg-sign -qm test",
         ):
             run("git", "-C", "clone", *line.split())
-        requirement = f"git+{folder.as_uri()}/clone#subdirectory=python"
+        requirements = [f"git+{folder.as_uri()}/clone#subdirectory=python"]
     python = folder / "venv/bin/python"
     run(sys.executable, "-m", "venv", "--without-pip", "venv")
-    run(*pip, "--python", python, "install", "--no-compile", requirement)
+    run(*pip, "--python", python, "install", "--no-compile", *requirements)
     assert list(folder.glob("venv/lib/*/site-packages/atomix_client/py.typed"))
+    assert list(folder.glob("venv/lib/*/site-packages/pytest_atomix"))
     return python
 
 
 @pytest.mark.timeout(300)
-@pytest.mark.parametrize("source", ["wheel", "git"])
+@pytest.mark.parametrize("source", ["git", "wheels"] if WHEELS else ["git"])
 def test_a_new_installation_runs_the_programs(
     source: str, tmp_path: Path, stack: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -62,21 +91,29 @@ def test_a_new_installation_runs_the_programs(
         if name.startswith(("PYTHON", "GIT_")):
             monkeypatch.delenv(name)
     python = install(source, tmp_path)
+    left = dict(PROGRAMS)
+    (tmp_path / "test_user.py").write_text(left.pop("pytest") + USER_TESTS)
+    for name in ("fastapi", "django"):
+        (tmp_path / f"guide_{name}.py").write_text(left.pop(name))
+    if source == "wheels":
+        monkeypatch.setenv("PATH", str(python.parent))
+        monkeypatch.setattr("tests.support.servers.BINARY", "atomix")
+        subprocess.run([python, "-m", "pytest", "-vn2"], cwd=tmp_path, env={"PATH": ""}, check=True)
     url = Dev(stack).url
     monkeypatch.setenv("ATOMIX_URL", url)
     atomix = stack.enter_context(Client())
-    left = dict(PROGRAMS)
 
     def start(name: str) -> subprocess.Popen[str]:
         code = left.pop(name).replace("http://127.0.0.1:8700", url)
         return stack.enter_context(running(python, "-uc", code, cwd=tmp_path, stdout=subprocess.PIPE))
 
-    for name in ("readme", "lock", "data", "producer", "transfer", "asyncio"):
+    for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio"):
         assert start(name).wait(WAIT) == 0, name
     assert read_line(start("leader")).startswith("leading")
     assert read_line(start("watch")) == "added tea {'cents': 310}"
     worker = start("worker")
     assert read_line(worker) == "mail to ada@example.org"
+    assert read_line(start("outcome")) == "done"
     worker.terminate()
     assert worker.wait(WAIT) == 0
     payments = atomix.task_queue("/payments", int)

@@ -1,7 +1,7 @@
-//! `cargo xtask dist`: builds a tarball and a Debian package of the binary `atomix`, for this machine's platform.
+//! `cargo xtask dist`: builds a tarball, a Debian package and wheels of `atomix`, for this machine's platform.
 //!
 //! The task lays all files out as below `/usr/local`. `tar` packs that folder, and `cargo deb` takes the same
-//! files by the list in `crates/cli/Cargo.toml`.
+//! files by the list in `crates/cli/Cargo.toml`. The server's wheel gets the binary and its licences.
 
 use std::collections::BTreeSet;
 use std::env::consts::{ARCH, OS};
@@ -11,6 +11,7 @@ use std::process::Command;
 
 use crate::command::{cargo, output, pass, words};
 use crate::metadata::Metadata;
+use crate::python;
 use crate::task::{Context as _, End, Result, root};
 
 /// The package and the features of the binary.
@@ -70,6 +71,11 @@ pub(crate) fn run(Arguments { profile, maintainer }: &Arguments) -> Result<End> 
     deb.args(words(BINARY)).arg("--output").arg(&packages);
     deb.args(maintainer.iter().flat_map(|name| ["--maintainer", name]));
     pass(deb.args((profile == "dev").then_some("--fast")))?;
+
+    if !python::is_installed() {
+        return Ok(End::Skipped("only the wheels: they need Python 3.10 or later, with venv".into()));
+    }
+    pass(Command::new(root().join("python/server/build")).arg(&prefix).arg(&packages))?;
     Ok(End::Passed)
 }
 

@@ -35,10 +35,15 @@ pub(crate) fn run() -> Result<End> {
     check_package("lint")
 }
 
+/// Returns whether `python3` suits the package, and can make environments.
+pub(crate) fn is_installed() -> bool {
+    let probe = ["-c", "import ensurepip, sys; sys.exit(sys.version_info < (3, 10))"];
+    Command::new("python3").args(probe).output().is_ok_and(|output| output.status.success())
+}
+
 /// Runs an action of `python/check`, which installs its own tools.
 pub(crate) fn check_package(action: &str) -> Result<End> {
-    let probe = ["-c", "import ensurepip, sys; sys.exit(sys.version_info < (3, 10))"];
-    if !Command::new("python3").args(probe).output().is_ok_and(|output| output.status.success()) {
+    if !is_installed() {
         return Ok(End::Skipped("needs Python 3.10 or later, with venv".into()));
     }
     let target = Metadata::load()?.target_directory;
