@@ -6,6 +6,7 @@
 
 mod comparison;
 mod fleet;
+mod one_share;
 mod rules;
 mod shards;
 mod situation;

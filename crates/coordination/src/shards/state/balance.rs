@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use atomix_resource::{Context, Feature, Index};
+use atomix_resource::{ClusterTime, Context, Feature, Index};
 
 use super::health::Stage;
-use super::quotas::{Load, free_one_for_canary, quotas};
+use super::quotas::{Load, free_one_for_canary, quotas, total};
 use super::{Member, MemberId, Shards, Slot};
 use crate::shards::layout::ShardId;
 
 /// Time after a change of the members for which several releases count as a deployment that is in progress.
-const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
+pub(super) const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
 
 impl Shards {
     /// Returns the release of a member's active process.
@@ -22,18 +22,27 @@ impl Shards {
     /// Returns the release of the youngest process, if another one has a different release.
     fn newest_of_several_releases(&self) -> Option<Option<&str>> {
         let joined = |member: &&Member| Some(self.processes.get(&member.process?)?.joined);
-        let newest = self.release_of(self.members.values().max_by_key(joined)?)?;
-        let mut releases = self.members.values().filter_map(|member| self.release_of(member));
+        let admitted = || {
+            self.members.iter().filter(|(id, _)| !self.newcomers().is_waiting(**id)).map(|(_, member)| member)
+        };
+        let newest = self.release_of(admitted().max_by_key(joined)?)?;
+        let mut releases = admitted().filter_map(|member| self.release_of(member));
         releases.any(|release| release != newest).then_some(newest)
     }
 
-    /// Begins or prolongs a deployment, after a member has come or gone.
+    /// Begins or prolongs a deployment, after a member has come or gone. A crash loop would prolong it for ever.
     pub(super) fn follow_deployment(&mut self, cx: &mut Context<'_>) {
-        if self.newest_of_several_releases().is_some() {
-            self.supervision.deployment.set(cx, (), DEPLOYMENT_PAUSE);
-        } else {
+        if self.newest_of_several_releases().is_none() {
             self.supervision.deployment.clear_all(cx);
+        } else if self.supervision.deployment.is_empty() || !self.newcomers().keep_ending(cx.time()) {
+            self.supervision.deployment.set(cx, (), DEPLOYMENT_PAUSE);
         }
+    }
+
+    /// Returns whether a deployment could leave a suspect with more than its share, given the free shards.
+    fn may_favour_suspect(&self, now: ClusterTime, loads: &[Load], free: usize) -> bool {
+        let mut suspects = loads.iter().filter(|load| self.newcomers().is_suspect(now, load.member));
+        suspects.any(|load| load.shards + free > self.slots.len().div_ceil(loads.len()))
     }
 
     /// Assigns all shards, and begins the handovers that follow from that. A second call moves nothing. `joiner`
@@ -60,12 +69,18 @@ impl Shards {
             is_deployed: deployed.is_some() && self.release_of(member) == deployed,
         });
         let mut loads = Vec::from_iter(loads);
-        if is_current && deployed.is_some() && loose.is_empty() {
+        let waiting = Vec::from_iter(loads.extract_if(.., |load| self.newcomers().is_waiting(load.member)));
+        let free = loose.len() + waiting.iter().map(|load| load.shards).sum::<usize>();
+        let is_deploying = deployed.is_some() && !self.may_favour_suspect(cx.time(), &loads, free);
+        if is_current && is_deploying && free == 0 {
             free_one_for_canary(&mut loads);
         }
+        let admitted = quotas(self.slots.len(), loads, is_deploying);
+        // Members that wait get only the shards that would otherwise have no member.
+        let stand_ins = quotas(self.slots.len() - total(&admitted), waiting, false);
 
         let mut room = BTreeMap::new();
-        for (member, quota) in quotas(self.slots.len(), loads, deployed.is_some()) {
+        for (member, quota) in admitted.into_iter().chain(stand_ins) {
             let mut shards = assigned.remove(&member).unwrap_or_default();
             if shards.len() > quota {
                 // A shard on which the member does not work yet moves for free. A faulty one moves last.

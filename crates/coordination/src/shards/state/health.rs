@@ -11,7 +11,8 @@ use atomix_resource::{Apply, Caller, ClusterTime, CommandContext, Context, Featu
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::{MemberId, Shards};
+use super::newcomers::Newcomers;
+use super::{MemberId, Shards, is_default, read_last};
 use crate::shards::layout::ShardId;
 use crate::shards::op::Fail;
 
@@ -36,8 +37,11 @@ pub(super) struct Health {
     pub(super) cases: OrdMap<ShardId, Case>,
     /// Time and release of each member's last process, if that has ended recently.
     #[serde(with = "atomix_resource::ordered")]
-    ends: OrdMap<MemberId, (ClusterTime, Option<String>)>,
+    pub(super) ends: OrdMap<MemberId, (ClusterTime, Option<String>)>,
     pub(super) review: Deadlines<()>,
+    /// Empty before `Feature::OneShare`, so that 0.1.4 can read the snapshot.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
+    pub(super) newcomers: Newcomers,
 }
 
 /// The recent failures of one shard.
@@ -97,9 +101,18 @@ impl Case {
         }
     }
 
+    fn persists(&self) -> bool {
+        let has_lasted = self.last.since(self.first) >= MIN_FAILING;
+        self.stage == Stage::AtHome && self.failures >= FAILURE_THRESHOLD && has_lasted
+    }
+
     fn needs_trial(&self) -> bool {
-        let persists = self.failures >= FAILURE_THRESHOLD && self.last.since(self.first) >= MIN_FAILING;
-        self.is_fresh && self.stage == Stage::AtHome && persists
+        self.is_fresh && self.persists()
+    }
+
+    /// Returns the time of the last failure, if the shard keeps failing at its home and has got no trial.
+    pub(super) fn untried_failure(&self) -> Option<ClusterTime> {
+        (self.persists() && self.last > self.since).then_some(self.last)
     }
 }
 
@@ -203,7 +216,10 @@ impl Shards {
             let reports = member.process.is_some_and(|process| self.terms_of(process).is_some());
             reports && !self.supervision.health.ends.contains_key(*id) && 2 * failing(**id) <= own(**id)
         });
-        sound.map(|(id, _)| (own(*id) + borrowed(*id), *id)).collect()
+        let newcomers = self.newcomers();
+        let may_crash =
+            |id| newcomers.is_waiting(id) || (newcomers.has_crash_loop(now) && newcomers.is_suspect(now, id));
+        sound.filter(|(id, _)| !may_crash(**id)).map(|(id, _)| (own(*id) + borrowed(*id), *id)).collect()
     }
 
     /// A trial after a crash can end the heir's process. So there is one at a time, with few shards and one heir.

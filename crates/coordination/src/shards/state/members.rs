@@ -32,7 +32,13 @@ impl Shards {
     }
 
     /// Lets processes leave. Their grants stay until they are released.
-    pub(super) fn depart(&mut self, cx: &mut Context<'_>, processes: &[Caller], departure: Departure) {
+    pub(super) fn depart(
+        &mut self,
+        cx: &mut Context<'_>,
+        processes: &[Caller],
+        departure: Departure,
+        has_lost_session: bool,
+    ) {
         let mut has_changed = false;
         for process in processes {
             let terms = self.supervision.terms.get(process).cloned();
@@ -40,7 +46,9 @@ impl Shards {
             if let Some((member, active)) = self.member_named(&left.name)
                 && active == Some(*process)
             {
-                let grace_ms = if departure == Departure::Restart { left.grace_ms } else { 0 };
+                self.end_life(cx, member, departure, has_lost_session);
+                let has_grace = departure == Departure::Restart && !self.newcomers().is_waiting(member);
+                let grace_ms = if has_grace { left.grace_ms } else { 0 };
                 if let Some((terms, since)) = terms.filter(|_| departure == Departure::Restart) {
                     if cx.is_on(Feature::Evidence) {
                         self.note_end(cx.time(), member, terms.release);
@@ -72,17 +80,26 @@ impl Shards {
         let standbys = self.processes.iter().filter(|(_, process)| !process.has_left && process.name == name);
         let process = standbys.min_by_key(|(_, process)| process.joined).map(|(caller, _)| *caller);
         if process.is_none() && grace.is_zero() {
-            self.members.remove(&member);
+            self.remove_member(cx, member);
             return self.follow_deployment(cx);
         }
         if let Some((_, since)) = process.and_then(|process| self.supervision.terms.get_mut(&process)) {
             *since = cx.time();
         }
         match process {
-            Some(process) => self.note_return(cx, &name, process),
+            Some(process) => {
+                self.note_return(cx, &name, process);
+                self.begin_life(cx, member, process);
+            }
             None => self.absences.set(cx, member, grace),
         }
         self.members.insert(member, Member { name, process });
+    }
+
+    pub(super) fn remove_member(&mut self, cx: &mut Context<'_>, member: MemberId) {
+        self.absences.clear(cx, &member);
+        self.members.remove(&member);
+        self.supervision.health.newcomers.forget(cx, member);
     }
 
     /// Removes a process that has left and holds nothing.
@@ -128,6 +145,7 @@ impl Shards {
         }
         self.absences.clear(cx, &member);
         self.note_return(cx, &name, caller);
+        self.begin_life(cx, member, caller);
         self.members.insert(member, Member { name: name.clone(), process: Some(caller) });
         if known.is_none() {
             self.note_newcomer(cx, &name, caller);
@@ -169,7 +187,7 @@ impl Apply<SetTerms> for Shards {
 impl Apply<Leave> for Shards {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Leave { process, departure }: Leave) {
         let process = Caller { sequence: process, ..cx.caller() };
-        self.depart(cx, &[process], departure);
+        self.depart(cx, &[process], departure, false);
     }
 }
 
@@ -183,8 +201,7 @@ impl Apply<Remove> for Shards {
                 cx.publish([process], &ShardsEvent::Removed { process: process.sequence });
             }
         }
-        self.absences.clear(cx, &member);
-        self.members.remove(&member);
+        self.remove_member(cx, member);
         self.follow_deployment(cx);
         self.rebalance(cx, None);
         true

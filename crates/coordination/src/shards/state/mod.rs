@@ -6,6 +6,7 @@
 //! | `quotas`, `balance` | decide how many shards each member gets, and which ones |
 //! | `grants` | moves a shard to that member in two steps |
 //! | `health` | lends a shard that keeps failing to another member |
+//! | `newcomers` | lets new names wait while an instance keeps returning under such names |
 //! | `legacy` | what 0.1.3 did instead of `health` |
 //! | `reports` | queries, and the table that watchers copy |
 //!
@@ -19,6 +20,7 @@ mod grants;
 mod health;
 mod legacy;
 mod members;
+mod newcomers;
 mod quotas;
 mod reports;
 
@@ -199,8 +201,12 @@ fn of_session<V: Clone>(
 impl Resource for Shards {
     const KIND: &'static str = "std/shards";
     const RIGHT: Right = Right::Own;
-    const HOOKS: Hooks<Self> =
-        Hooks { state_size: Some(Self::state_size), judge_token: Self::judge_token, ..Hooks::NONE };
+    const HOOKS: Hooks<Self> = Hooks {
+        state_size: Some(Self::state_size),
+        judge_token: Self::judge_token,
+        leader_changed: Some(Self::leader_changed),
+        ..Hooks::NONE
+    };
     type Operations = ShardsOperations;
     type Configuration = Option<Layout>;
     type Event = ShardsEvent;
@@ -218,7 +224,7 @@ impl Resource for Shards {
         // A process that hangs would not return within its grace period.
         let departure =
             if self.has_missed_deadline(session) { Departure::HandOver } else { Departure::Restart };
-        self.depart(cx, &processes, departure);
+        self.depart(cx, &processes, departure, true);
         let claims = of_session(&self.claims, session).map(|(claim, _)| *claim);
         let claims = Vec::from_iter(claims.take(GRANTS_PER_SLICE));
         self.release(cx, &claims);
@@ -227,8 +233,11 @@ impl Resource for Shards {
 
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(member) = self.absences.next_due(cx, timer) {
-            self.members.remove(&member);
+            self.remove_member(cx, member);
             self.follow_deployment(cx);
+        }
+        while let Some(member) = self.supervision.health.newcomers.waits.next_due(cx, timer) {
+            self.admit(cx, member);
         }
         let mut is_of_hand_over = false;
         while let Some(claim) = self.supervision.hand_overs.next_due(cx, timer) {

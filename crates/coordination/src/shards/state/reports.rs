@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use atomix_resource::{Answer, ClusterTime, Content, FAILING, Fact, Participants, QueryContext};
 
-use super::health::Stage;
+use super::health::{Case, Stage};
 use super::{Member, Shards};
 use crate::shards::layout::{Layout, ShardId, locate};
 use crate::shards::op::{
@@ -19,6 +19,10 @@ const PAGE_ROWS: usize = 512;
 const MAX_UNOWNED: usize = 100;
 /// Stands for the error of a shard whose process has ended.
 const CRASH: &str = "the process or its session has ended";
+/// Why a newcomer waits.
+const CRASH_LOOP: &str = "new members keep ending early, so each waits two session timeouts for its shards";
+/// Maximum number of shards that one entry for `atomix doctor` names.
+const MAX_NAMED: usize = 8;
 
 impl Shards {
     fn ownership(&self, shard: ShardId) -> Option<Ownership> {
@@ -55,6 +59,7 @@ impl Shards {
             }
         }
         self.list_failures_in(list);
+        self.list_idle_shards_in(list);
         self.watchers.list_in(list);
     }
 
@@ -75,6 +80,53 @@ impl Shards {
             let detail = format!("{FAILING}shard {shard} has failed at two members: {error}");
             list.waiter(process.session).detail(detail).since_time(case.since);
         }
+    }
+
+    /// Returns why a shard stays without a working owner, and the time of its last failure.
+    fn idleness(&self, shard: &ShardId) -> Option<(&'static str, Option<ClusterTime>)> {
+        let health = &self.supervision.health;
+        if let Some(last) = health.cases.get(shard).and_then(Case::untried_failure) {
+            return Some(("handlers or processes keep failing", Some(last)));
+        }
+        let member = self.assignee(shard)?;
+        if self.members.get(&member)?.process.is_some() {
+            None
+        } else if self.newcomers().has_crashed(member) {
+            Some(("new members keep ending early", None))
+        } else {
+            (!health.ends.contains_key(&member)).then_some(("a member stays absent", None))
+        }
+    }
+
+    /// Lists a crash loop, and the shards without a working owner, with one entry for each cause. `atomix doctor`
+    /// knows the entries by their first words.
+    fn list_idle_shards_in(&self, list: &mut Participants) {
+        if let Some((member, process)) = self.waiting().find_map(|member| Some((member, member.process?))) {
+            list.waiter(process.session).detail(format!("{FAILING}{CRASH_LOOP}, now {}", member.name));
+        }
+        // An entry needs a session, and these shards may have none.
+        let Some(process) = self.processes.keys().next() else { return };
+        let mut causes = BTreeMap::<_, (Vec<_>, _)>::new();
+        for shard in self.slots.keys() {
+            let Some((cause, failure)) = self.idleness(shard) else { continue };
+            let (shards, last) = causes.entry(cause).or_default();
+            shards.push(shard);
+            *last = failure.max(*last);
+        }
+        for (cause, (shards, last)) in causes {
+            let named = Vec::from_iter(shards.iter().take(MAX_NAMED).map(ToString::to_string)).join(", ");
+            let more = if shards.len() > MAX_NAMED { " and more" } else { "" };
+            let part = format!("{} of {} shards", shards.len(), self.slots.len());
+            let entry = list.waiter(process.session);
+            entry.detail(format!("{FAILING}no owner works on {part}, because {cause}: {named}{more}"));
+            if let Some(last) = last {
+                entry.since_time(last);
+            }
+        }
+    }
+
+    fn waiting(&self) -> impl Iterator<Item = &Member> {
+        self.members.iter().filter(|(id, _)| self.newcomers().is_waiting(**id)).map(|(_, member)| member)
     }
 
     /// Returns the members whose shards all run elsewhere, each with the reason and the beginning.
@@ -174,7 +226,9 @@ impl Answer<Inspect> for Shards {
 
 impl Answer<Suspensions> for Shards {
     fn answer(&self, _: &QueryContext, _: Suspensions) -> Vec<(String, String)> {
-        self.suspensions().into_iter().map(|(member, reason, _)| (member.name.clone(), reason)).collect()
+        let suspended =
+            self.suspensions().into_iter().map(|(member, reason, _)| (member.name.clone(), reason));
+        suspended.chain(self.waiting().map(|member| (member.name.clone(), CRASH_LOOP.into()))).collect()
     }
 }
 

@@ -7,6 +7,7 @@
 //! | `handovers` | joins, departures, restarts and changes of the layout |
 //! | `supervision` | deadlines, ranks and releases |
 //! | `health`, `legacy` | members and shards that keep failing: today, and in 0.1.3 |
+//! | `newcomers` | an instance that keeps failing under new names |
 //! | `handlers` | handlers that fail or are slow, operators, and limits |
 
 mod handlers;
@@ -14,6 +15,7 @@ mod handovers;
 mod health;
 mod legacy;
 mod model;
+mod newcomers;
 mod supervision;
 mod team;
 

@@ -1,11 +1,12 @@
 //! The state against a naive model. Processes read their events late, and claim shards without an offer.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use atomix_resource::fencing::{FenceRefusal, FencingToken};
 use atomix_resource::grant::Verdict;
-use atomix_resource::{Bytes, Handle, Index, Registry, Sequence, Sharing, Subscription};
+use atomix_resource::{Bytes, Handle, Index, Registry, ResourceError, Sequence, Sharing, Subscription};
 use atomix_testkit::loopback::{Loopback, ready};
 use test_histories::{Client, PATH, Step};
 
@@ -16,7 +17,7 @@ use crate::shards::*;
 const NAMES: [&str; 4] = ["a", "b", "c", "d"];
 const MOST: u32 = 9;
 
-const WEIGHTS: [(&str, usize); 8] = [
+const WEIGHTS: [(&str, usize); 9] = [
     ("Join", 8),
     ("JoinWith", 2),
     ("Leave", 3),
@@ -25,6 +26,7 @@ const WEIGHTS: [(&str, usize); 8] = [
     ("EndSession", 3),
     ("Obey", 8),
     ("Advance", 3),
+    ("UseToken", 4),
 ];
 /// The model knows no trial, which takes three failures.
 const MAX_FAILURES: u32 = 2;
@@ -62,6 +64,10 @@ struct Model {
     absent: BTreeMap<&'static str, u64>,
     held: BTreeMap<ShardId, Holding>,
     last_token: Index,
+    /// The tokens of all grants so far.
+    tokens: Vec<Index>,
+    /// The members that wait because of a crash loop, as the state tells. `newcomers` tests which ones must.
+    waiting: BTreeSet<String>,
 }
 
 impl Model {
@@ -83,6 +89,8 @@ impl Model {
             absent,
             held,
             last_token: Index::ZERO,
+            tokens: Vec::new(),
+            waiting: BTreeSet::new(),
         }
     }
 
@@ -131,9 +139,49 @@ impl Model {
                 assert!(page.into_iter().map(|(key, _)| key).eq(behind));
             }
             "GetLayout" => assert_eq!(self.observer.ask(GetLayout {}).0, Layout::from(self.count)),
-            "Suspensions" => assert!(self.observer.ask(Suspensions {}).is_empty()),
+            "Suspensions" => assert!(
+                self.observer.ask(Suspensions {}).iter().all(|(_, why)| why.starts_with("new members"))
+            ),
+            "UseToken" => self.use_token(step),
             _ => self.take_at_process(step),
         }
+        self.follow_waits();
+    }
+
+    /// A member that waits has no grace period, and the end of its wait can end those of others.
+    fn follow_waits(&mut self) {
+        let waiting =
+            BTreeSet::from_iter(self.observer.ask(Suspensions {}).into_iter().map(|(name, _)| name));
+        if !self.waiting.is_subset(&waiting) {
+            let members = self.observer.ask(Inspect {}).members;
+            self.absent.retain(|name, _| {
+                members.iter().any(|it| it.name == *name && it.presence != Presence::Leaving)
+            });
+        }
+        self.waiting = waiting;
+    }
+
+    /// Fences a command with a stale, a current or a future token.
+    fn use_token(&self, step: &Step) {
+        if self.tokens.is_empty() {
+            return;
+        }
+        let greatest = self.last_token;
+        let token =
+            step.pick(&[step.pick(&self.tokens), step.pick(&self.tokens), greatest, greatest.plus(1)]);
+        let expected = if self.held.values().any(|holding| holding.token == token) {
+            Ok(false)
+        } else if token < greatest {
+            Err(FenceRefusal::OutOfDate { token, greatest })
+        } else {
+            Err(FenceRefusal::NotAToken)
+        };
+        let Some(Process { handle, .. }) = self.processes.first() else { return };
+        let fenced = handle.fenced(&FencingToken { lock: handle.resource(), token });
+        assert_eq!(
+            ready(fenced.command(&Remove { name: "none".into() })).map(|(_, reply)| reply),
+            expected.map_err(ResourceError::Fenced)
+        );
     }
 
     fn take_at_process(&mut self, step: &Step) {
@@ -239,6 +287,7 @@ impl Model {
         assert!(token > self.last_token && count == Some(self.count) && shard.number() < count);
         assert!(self.held.values().all(|holding| holding.count == count), "two layouts are in use");
         self.last_token = token;
+        self.tokens.push(token);
         let earlier = self.held.insert(shard, Holding { name, join: (session, *join), claim, token, count });
         assert!(earlier.is_none(), "a shard has two owners");
     }
@@ -293,6 +342,7 @@ impl Model {
         });
         assert!(members.iter().map(|member| (&*member.name, member.presence)).eq(expected), "{members:?}");
         let active = members.iter().filter(|member| !self.absent.contains_key(&*member.name));
+        let active = active.filter(|member| !self.waiting.contains(&member.name));
         let counts = Vec::from_iter(active.map(|member| member.assigned));
         if let Some((least, most)) = counts.iter().min().zip(counts.iter().max()) {
             assert!(most - least <= 1, "{members:?}");
@@ -349,11 +399,12 @@ fn l21_each_change_moves_the_fewest_shards() {
         let mut model = Model::new(shard_count(limits));
         for step in steps {
             let before = model.settle();
-            let was_complete = model.absent.is_empty();
+            let was_complete = model.absent.is_empty() && model.waiting.is_empty();
             let members_before = model.active_names();
             model.take(step);
             let after = model.settle();
-            if was_complete && model.absent.is_empty() && step.name != "SetLayout" {
+            if was_complete && model.absent.is_empty() && model.waiting.is_empty() && step.name != "SetLayout"
+            {
                 let kept = before.iter().filter(|(shard, name)| after.get(shard) == Some(name)).count();
                 // A joiner with terms can win a larger share by its rank, which costs one more move.
                 let members = model.active_names();

@@ -44,7 +44,7 @@ pub(super) fn quotas(shards: usize, mut loads: Vec<Load>, is_deploying: bool) ->
     quotas
 }
 
-fn total(quotas: &Quotas) -> usize {
+pub(super) fn total(quotas: &Quotas) -> usize {
     quotas.iter().map(|(_, quota)| quota).sum()
 }
 
