@@ -29,7 +29,7 @@ const MS: Duration = Duration::from_millis(1);
 /// Time to commit an expiry and to tell the next holder. It also covers the simulator's late timers, which the
 /// leader takes for stalls and does not count as silence.
 const SLACK: Duration = Duration::from_secs(1);
-/// Maximum mean time of a handshake. A client gives up a dial that takes longer.
+/// Maximum mean time of a handshake. It is well below the 2 s for which a client waits for one.
 const MAX_SERVICE_TIME: Duration = Duration::from_millis(250);
 /// Maximum mean number of handshakes for one client and one failover, at all servers together.
 const HANDSHAKES_PER_CLIENT: u32 = 8;
