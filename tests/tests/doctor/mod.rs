@@ -7,6 +7,7 @@ mod faults;
 mod members;
 mod servers;
 mod setups;
+mod shards;
 mod state;
 
 type Test<T = ()> = Result<T, Box<dyn std::error::Error>>;

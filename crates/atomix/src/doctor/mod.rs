@@ -27,6 +27,7 @@ mod report;
 mod resources;
 mod servers;
 mod setup;
+mod shards;
 mod words;
 
 use std::cmp::Reverse;
@@ -172,7 +173,7 @@ impl Doctor {
     /// # Errors
     /// [`Error::Unreachable`] if no server answers, and [`Error::Denied`] if they refuse this client.
     pub async fn examine(&self) -> Result<Report, Error> {
-        let evidence = Evidence::gather(self).await?;
+        let mut evidence = Evidence::gather(self).await?;
         let mut findings = Vec::new();
         members::examine(&evidence, &mut findings);
         disks::examine(&evidence, &mut findings);
@@ -182,6 +183,7 @@ impl Doctor {
         findings.extend(backups::examine(&evidence, &self.thresholds));
         copies::examine(&evidence, &mut findings);
         resources::examine(&evidence, &self.thresholds, &mut findings);
+        shards::examine(&mut evidence, &mut findings);
         clients::examine(&evidence, &self.thresholds, &mut findings);
         findings.extend(evidence.gaps.findings());
         // The sort is stable, so causes stay beside their effects.

@@ -163,6 +163,8 @@ pub enum Subject {
     SickInstance,
     /// The last backup is old.
     OldBackup,
+    /// Shards stay without a working owner.
+    IdleShards,
 }
 
 impl fmt::Display for Subject {
@@ -194,6 +196,7 @@ impl fmt::Display for Subject {
             Subject::NextChange => "next-change",
             Subject::SickInstance => "sick-instance",
             Subject::OldBackup => "old-backup",
+            Subject::IdleShards => "idle-shards",
         })
     }
 }

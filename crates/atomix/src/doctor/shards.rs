@@ -1,0 +1,56 @@
+//! Findings about shards that stay without a working owner.
+
+use std::collections::BTreeSet;
+
+use atomix_session::FAILING;
+
+use super::evidence::Evidence;
+use super::resources::add_first;
+use super::words::{argument, count, time};
+use super::{Finding, Severity, Subject};
+use crate::overview::Participant;
+
+/// Returns the finding for an entry that is about idle shards or a crash loop, and not about its own session.
+fn idle_shards(entry: &Participant) -> Option<Finding> {
+    let trouble = entry.detail.strip_prefix(FAILING).filter(|_| entry.kind == "shards")?;
+    let path = argument(&entry.path);
+    let mut problem = format!("at {}, {trouble}", entry.path);
+    let mut remedy = format!(
+        "`atomix shards status {path}` shows the members; read the logs of those that fail, and repair or stop them"
+    );
+    if trouble.starts_with("new members") {
+        return Some(Finding::new(Severity::Warning, Subject::SickInstance, &problem, &remedy));
+    }
+    if !trouble.starts_with("no owner") {
+        return None;
+    }
+    if entry.duration.is_lower_bound {
+        remedy += &format!("; `atomix shards remove {path} NAME` frees the shards of an absent member");
+    } else {
+        problem += &format!("; the last failure was {} ago", time(entry.duration.time));
+    }
+    Some(Finding::new(Severity::Warning, Subject::IdleShards, &problem, &remedy))
+}
+
+/// Takes its entries out of the evidence, so that no later finding blames the sessions under which they are listed.
+pub(super) fn examine(evidence: &mut Evidence, findings: &mut Vec<Finding>) {
+    without_members(evidence, findings);
+    add_first(evidence.participants.iter().filter_map(idle_shards), findings);
+    evidence.participants.retain(|entry| idle_shards(entry).is_none());
+}
+
+/// Names the shards without any process. That is only advice, because their service may be stopped on purpose.
+fn without_members(evidence: &Evidence, findings: &mut Vec<Finding>) {
+    // The list of participants may be missing.
+    if evidence.gaps.findings().next().is_some() {
+        return;
+    }
+    let in_use = BTreeSet::from_iter(evidence.participants.iter().map(|entry| &entry.path));
+    let all = evidence.sizes.iter().filter(|size| size.kind == "shards" && size.entries > 0);
+    let unused = all.filter(|size| !in_use.contains(&size.path)).map(|size| {
+        let problem = format!("{} has {} and no running member", size.path, count(size.entries, "shard"));
+        let remedy = "start the service, or delete the shards if it is gone for good";
+        Finding::new(Severity::Advice, Subject::IdleShards, &problem, remedy)
+    });
+    add_first(unused, findings);
+}
