@@ -98,6 +98,7 @@ async fn an_entry_is_edited_and_deleted_only_in_the_version_that_was_shown() {
     let entry = "/v1/maps/entry/prices?key=7&json_key=true";
     http.put(&format!("{entry}&ttl_ms=600000"), 30).await.ok();
     let browser = Browser::open(&http, "/#/resources?path=/prices").await;
+    browser.until(r#"$("td[data-label='Time to live']")?.textContent.includes(' min ')"#).await;
     browser.click("[aria-label='Edit entry 7']").await;
     browser.click("dialog textarea").await;
     browser.press("5").await;
@@ -119,7 +120,8 @@ async fn an_entry_is_edited_and_deleted_only_in_the_version_that_was_shown() {
 
     atomix.map::<u8, Vec<f64>>("/prices").await.unwrap().put(&8, &vec![f64::NAN]).await.unwrap();
     browser.until(r#"$("[aria-label='Edit entry 8']")?.ariaDisabled === 'true'"#).await;
-    browser.close(&[412]).await;
+    // The page may ask for the time to live of an entry that has just gone.
+    browser.close(&[404, 412]).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -131,7 +133,10 @@ async fn a_queue_is_paused_and_its_dead_tasks_are_discarded() {
         tasks.submit(&task).await.unwrap();
         tasks.take().await.unwrap().fail(Failure::permanent(Failure::new("no address"))).await.unwrap();
     }
-    let browser = Browser::open(&http, "/#/tasks?path=/mail").await;
+    let browser = Browser::open(&http, "/").await;
+    browser.until("shows('In memory') && shows('3 dead tasks') && !shows('Sign in')").await;
+    browser.click(".findings a[href='#/tasks?path=/mail']").await;
+    browser.shows("Running").await;
     let act = async |label: &str, report: &str| {
         let button = format!("all('button').find((button) => button.textContent === '{label}')");
         browser.until(&format!("!$('dialog') && {button}")).await;

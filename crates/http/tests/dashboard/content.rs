@@ -103,5 +103,6 @@ async fn content_is_live_and_exact() {
     atomix.delete("/number").await.unwrap();
     browser.shows("The list has nothing at this path.").await;
     assert_eq!(atomix.exists("/number").await.unwrap(), None);
-    browser.close(&[]).await;
+    // The page may ask for the time to live of an entry that has just gone.
+    browser.close(&[404]).await;
 }

@@ -22,7 +22,7 @@ import { participantTable } from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
 import { jsonBlock, jsonCell, keyCell, message, paragraph, visible } from "../parts/text.js";
 import { href } from "../route.js";
-import { entryActions } from "./entries.js";
+import { entryActions, useTimesToLive } from "./entries.js";
 import { groupView, shardsView } from "./groups.js";
 
 /** @import { View } from "../dom.js" */
@@ -147,11 +147,21 @@ function mapView(path) {
   const entries = (found) => {
     if (found.entries.length === 0)
       return [empty(prefix ? "No key begins with this." : "The map is empty."), buttons(null)];
+    const times = useTimesToLive(path, `${page} ${prefix}`, found.entries);
     const rows = found.entries.map((entry) => ({
       key: entry.key,
-      cells: [keyCell(entry.key), jsonCell(entry.value), entry.version, entryActions(path, entry)],
+      cells: [
+        keyCell(entry.key),
+        jsonCell(entry.value),
+        entry.version,
+        times?.get(entry.key),
+        entryActions(path, entry),
+      ],
     }));
-    return [table("entries", ["Key", "Value", "#Version", "!Actions"], rows), buttons(found.next)];
+    return [
+      table("entries", ["Key", "Value", "#Version", "#Time to live", "!Actions"], rows),
+      buttons(found.next),
+    ];
   };
   return liveCard("Entries", stream, filterField("Keys that begin with", keys), loaded(poll, entries));
 }

@@ -1,13 +1,38 @@
-// Editing and deleting one entry of a map. Both happen only if it still has the version that was shown.
+// The entries of a map: their time to live, and changes, which need the version that was shown.
 
 import { at, call, Problem } from "../data/api.js";
 import { indented } from "../data/json.js";
+import { usePoll } from "../data/poll.js";
 import { h } from "../dom.js";
+import { duration } from "../format.js";
+import { useState } from "../live.js";
 import { button } from "../parts/blocks.js";
 import { confirm } from "../parts/dialog.js";
 import { paragraph, visible } from "../parts/text.js";
 
 /** @typedef {EntryPage["entries"][number]} Entry */
+
+/** Each entry's time to live takes a request, so these reads do not follow the map's events. */
+const TTL_PAUSE_MS = 5000;
+
+/**
+ * Returns the time to live of the shown entries as text, by key. A new entry lacks it until the next round.
+ * @param {string} path
+ * @param {string} listing Identifies the page and the filter.
+ * @param {Entry[]} entries
+ */
+export function useTimesToLive(path, listing, entries) {
+  const shown = useState(`shown ${path}`, { entries });
+  shown.entries = entries;
+  const poll = usePoll(`ttl ${path} ${listing}`, TTL_PAUSE_MS, async (signal) => {
+    /** @type {Map<RawJson, string>} */
+    const times = new Map();
+    // One at a time, so that the browser has connections left for the status.
+    for (const entry of shown.entries) times.set(entry.key, duration(await timeToLive(path, entry, signal)));
+    return times;
+  });
+  return poll.error ? undefined : poll.data;
+}
 
 /**
  * @param {string} path
@@ -59,11 +84,12 @@ async function write(path, { key, version }, options) {
  * Returns the time that an entry has left. A write without it would let the entry stay for ever.
  * @param {string} path
  * @param {Entry} entry
+ * @param {AbortSignal} [signal]
  * @returns {Promise<number | null>}
  */
-async function timeToLive(path, { key }) {
+async function timeToLive(path, { key }, signal) {
   try {
-    const { ttl_ms } = await call(at("maps/ttl", path), { query: { key, json_key: "true" } });
+    const { ttl_ms } = await call(at("maps/ttl", path), { query: { key, json_key: "true" }, signal });
     return ttl_ms === null ? null : Math.max(ttl_ms, 1);
   } catch (error) {
     // The write reports a missing entry. A map of the first release has no such times.

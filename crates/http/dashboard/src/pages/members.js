@@ -85,7 +85,7 @@ function memberCard(member, cluster, conditions) {
 /** @param {ServerStatus} status */
 function disk({ gauges, full }) {
   const { disk_total_bytes: total, disk_free_bytes: free = 0, data_directory_bytes: used = 0 } = gauges;
-  if (!total) return h("p.muted.small", {}, "Its storage reports no disk space, as in memory.");
+  if (!total) return h("p.muted.small", {}, "In memory");
   const share = 1 - free / total;
   const tone = full ? "bad" : share > 0.9 ? "warn" : "plain";
   return [

@@ -9,6 +9,7 @@ import { useState } from "../live.js";
 import { badge, button, card, empty, loaded, pageHead } from "../parts/blocks.js";
 import { chart, linear, logarithmic } from "../parts/chart.js";
 import { message } from "../parts/text.js";
+import { href } from "../route.js";
 import { members } from "./members.js";
 
 /** @import { View } from "../dom.js" */
@@ -19,6 +20,21 @@ const DOCTOR_PAUSE_MS = 60_000;
 const SETTLE_MS = 1500;
 /** @type {Record<string, string>} */
 const SEVERITIES = { critical: "bad", warning: "warn" };
+/**
+ * The page for each subject of a finding, and where its text names a resource. Findings about servers have
+ * no link, because the overview is their page.
+ * @type {Record<string, { page: string, path?: RegExp }>}
+ */
+const PAGES = {
+  "busy-client": { page: "sessions" },
+  "dead-tasks": { page: "tasks", path: /^(\/.*) has / },
+  "idle-shards": { page: "resources", path: /^(?:at )?(\/.*?)(?:, | has )/ },
+  "large-resource": { page: "resources", path: /^(\/.*) is large/ },
+  "long-wait": { page: "holders" },
+  quota: { page: "resources" },
+  "sick-instance": { page: "resources", path: /(?:^|failing )at (\/.*?)[,:] / },
+  "stopped-resource": { page: "resources", path: /^(\/.*?): / },
+};
 
 /** @returns {View} */
 export function overview() {
@@ -98,15 +114,32 @@ function doctor() {
 /** @param {DoctorReport} report */
 function findings(report) {
   if (report.findings.length === 0) return empty("The doctor has found nothing wrong.");
-  const rows = report.findings.map(({ severity, problem, remedy }) =>
+  const rows = report.findings.map(({ severity, subject, problem, remedy }) =>
     h(
       "li",
       {},
       badge(severity, SEVERITIES[severity]),
-      h("div", {}, h("p", {}, message(sentence(problem))), h("p.muted.small", {}, message(sentence(remedy)))),
+      h(
+        "div",
+        {},
+        h("p", {}, message(sentence(problem)), pageLink(subject, problem)),
+        h("p.muted.small", {}, message(sentence(remedy))),
+      ),
     ),
   );
   return h("ul.findings", {}, rows);
+}
+
+/**
+ * @param {string} subject
+ * @param {string} problem
+ * @returns {View}
+ */
+function pageLink(subject, problem) {
+  const target = PAGES[subject];
+  if (!target) return null;
+  const path = target.path?.exec(problem)?.[1];
+  return [" ", h("a", { href: href(target.page, path ? { path } : {}) }, `Show ${target.page}`)];
 }
 
 function changes() {

@@ -105,7 +105,7 @@ function queue(path, chosen) {
       );
     const tabs = [
       tab("waiting", "Waiting", due + delayed + unreadable),
-      tab("in-hand", "In hand", in_hand),
+      tab("in-hand", "Running", in_hand),
       tab("dead", "Dead", dead),
     ];
     return [

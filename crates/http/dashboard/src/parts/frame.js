@@ -58,6 +58,8 @@ export function frame(pages, present, content) {
   const askForToken = () => {
     access.isAsking = true;
   };
+  // Only rules limit a caller, and a token adds nothing for a caller that has all rights.
+  const isLimited = useManages() === false;
   const skip = () => document.querySelector("main")?.focus();
   return [
     h("button.skip", { type: "button", onclick: skip }, "Skip to the content"),
@@ -70,11 +72,11 @@ export function frame(pages, present, content) {
         "div.tools",
         {},
         h("span", { id: "health", role: "status" }, health()),
-        useManages() === false && badge("Limited rights"),
+        isLimited && badge("Limited rights"),
         button(`Theme: ${theme}`, nextTheme, { tone: "quiet" }),
         access.token
           ? button("Sign out", () => changeToken(null), { tone: "quiet" })
-          : button("Sign in", askForToken, { tone: "quiet" }),
+          : isLimited && button("Sign in", askForToken, { tone: "quiet" }),
       ),
     ),
     h("main", { tabindex: -1, "data-page": present }, h("div.page", { key: present }, content)),
