@@ -305,7 +305,7 @@ impl<'a> Service<'a> {
 }
 
 #[test]
-fn l33_a_failing_instance_costs_one_share_and_sound_ones_get_theirs() {
+fn l32_a_failing_instance_costs_one_share_and_sound_ones_get_theirs() {
     let seeds = test_sizes::seeds(0..40);
     let is_replay = seeds.end - seeds.start == 1;
     let mut runs = Vec::new();

@@ -1,4 +1,4 @@
-//! An instance that keeps failing holds at most one share under all its new names together (L33).
+//! An instance that keeps failing holds at most one share under all its new names together (L32).
 //!
 //! Servers can't tell which names belong to one instance, but those names never run at the same time. So a *crash
 //! loop* shows when a process ends early, and then also a member that has joined after that process died. The

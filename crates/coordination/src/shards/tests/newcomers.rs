@@ -177,12 +177,12 @@ fn check_crash_loop(seed: u64) {
 }
 
 #[test]
-fn l33_an_instance_that_keeps_failing_has_at_most_one_share() {
+fn l32_an_instance_that_keeps_failing_has_at_most_one_share() {
     test_sizes::seeds(0..200).for_each(check_crash_loop);
 }
 
 #[test]
-fn l33_an_instance_that_keeps_handing_over_prolongs_no_deployment() {
+fn l32_an_instance_that_keeps_handing_over_prolongs_no_deployment() {
     for (life, pause) in [(10, 5_000), (5_000, 10), (10_000, 10_000), (100_000, 100_000)] {
         let mut service = Service::new(register(Registry::new()), &Step::new("HandOvers", 0));
         ready(service.shards.set_layout(12)).unwrap();
@@ -231,7 +231,7 @@ fn deploy(registry: Registry, seed: u64) -> Vec<Vec<(String, u32)>> {
 }
 
 #[test]
-fn l33_a_deployment_that_kills_is_no_crash_loop() {
+fn l32_a_deployment_that_kills_is_no_crash_loop() {
     for seed in test_sizes::seeds(0..200) {
         let former = deploy(register(Registry::new()).as_of(Feature::OneShare.name(), 0), seed);
         let present = deploy(register(Registry::new()), seed);
@@ -256,7 +256,7 @@ fn after_two_crashes(grace_ms: u64, has_sound_member: bool) -> Service {
 }
 
 #[test]
-fn l33_a_new_name_waits_under_one_leader_and_then_replaces_its_predecessor() {
+fn l32_a_new_name_waits_under_one_leader_and_then_replaces_its_predecessor() {
     let mut service = after_two_crashes(60_000, true);
     service.join("third", 0, 1_000);
     service.pass(1_999);
