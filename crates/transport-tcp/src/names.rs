@@ -10,13 +10,16 @@
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
+use std::pin::pin;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 
-/// How long an attempt waits for a new result if an earlier one is known. Then it uses the earlier one.
+use crate::race;
+
+/// How long an attempt waits for a new result if an earlier one is known. Then it begins with the earlier one.
 const LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long an unused result stays valid. After that the name may point to another address.
 const MAX_AGE: Duration = Duration::from_secs(30);
@@ -46,6 +49,48 @@ struct Name {
 }
 
 impl Names {
+    /// Connects to one of the addresses of a name. If the lookup is slow, the attempt begins with the addresses
+    /// found last, and adds new ones when they arrive. A replaced pod's previous address does not even refuse
+    /// a connection, so it would use up the attempt's timeout.
+    pub(crate) async fn connect<T, A, C>(
+        &self,
+        name: &str,
+        ask: impl FnOnce(String) -> A,
+        connect: impl Fn(SocketAddr) -> C,
+    ) -> io::Result<T>
+    where
+        T: Send + 'static,
+        A: Future<Output = io::Result<Vec<SocketAddr>>> + Send + 'static,
+        C: Future<Output = io::Result<T>> + Send + 'static,
+    {
+        let dial = |address| {
+            self.note_attempt(name, address);
+            connect(address)
+        };
+        let known = self.in_turn(name, self.find(name, ask).await?);
+        let mut to_known = pin!(race::first(&known, &dial));
+        let new = tokio::select! {
+            result = &mut to_known => return result,
+            Some(new) = self.new_addresses(name, &known) => new,
+        };
+        let mut to_new = pin!(race::first(&new, &dial));
+        tokio::select! {
+            result = &mut to_known => if result.is_ok() { result } else { to_new.await },
+            result = &mut to_new => if result.is_ok() { result } else { to_known.await },
+        }
+    }
+
+    /// Waits for the running lookup. Returns the addresses that it adds to `known`, if there are any. The
+    /// result stays for the next attempt.
+    async fn new_addresses(&self, name: &str, known: &[SocketAddr]) -> Option<Vec<SocketAddr>> {
+        let mut current =
+            self.names.lock().unwrap_or_else(PoisonError::into_inner).get(name)?.current.clone()?;
+        let (_, answer) = current.wait_for(Option::is_some).await.ok()?.clone()?;
+        let mut found = answer.ok()?;
+        found.retain(|address| !known.contains(address));
+        (!found.is_empty()).then_some(found)
+    }
+
     /// Returns the addresses of `address`. Joins the running lookup, or starts one with `ask`. The lookup
     /// continues if this future is dropped.
     pub(crate) async fn find<F>(
@@ -75,7 +120,7 @@ impl Names {
 
     /// Sorts the addresses of a name: first those that were never dialled, then those that were dialled
     /// longest ago.
-    pub(crate) fn in_turn(&self, address: &str, mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
+    fn in_turn(&self, address: &str, mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(name) = names.get_mut(address) {
             name.dialled.retain(|dialled| found.contains(dialled));
@@ -86,7 +131,7 @@ impl Names {
     }
 
     /// Notes that one of the addresses of a name is being dialled.
-    pub(crate) fn note_attempt(&self, address: &str, dialled: SocketAddr) {
+    fn note_attempt(&self, address: &str, dialled: SocketAddr) {
         let mut names = self.names.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(name) = names.get_mut(address) {
             name.dialled.retain(|earlier| *earlier != dialled);
@@ -189,5 +234,38 @@ mod tests {
         assert_eq!(names.find(HERE, unknown).await.expect_err("unknown").to_string(), "no such name");
         let found = |_| ready(Ok(addresses(1)));
         assert_eq!(names.find(HERE, found).await.expect("found"), addresses(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_attempt_also_dials_the_address_that_a_slow_lookup_finds() {
+        const NEVER: u64 = 1_000_000;
+        let after = |millis| tokio::time::sleep(Duration::from_millis(millis));
+        // Port 1 was found last. A port accepts or refuses after its delay, and all times are in milliseconds.
+        for (lookup_time, found, ports, expected) in [
+            (50, 2, [(NEVER, false), (1, true)], (Some(2), 51)),
+            (101, 2, [(NEVER, false), (1, true)], (Some(2), 102)),
+            (5_000, 2, [(NEVER, false), (1, true)], (Some(2), 5_001)),
+            (NEVER, 2, [(1, true), (1, true)], (Some(1), 101)),
+            (NEVER, 2, [(1, false), (1, true)], (None, 101)),
+            (150, 1, [(200, true), (1, true)], (Some(1), 300)),
+            (150, 2, [(200, true), (1, false)], (Some(1), 300)),
+            (150, 2, [(200, false), (400, true)], (Some(2), 550)),
+            (150, 2, [(200, false), (1, false)], (None, 300)),
+        ] {
+            let resolve = |millis, port: u16| async move {
+                after(millis).await;
+                Ok(vec![SocketAddr::from(([127, 0, 0, 1], port))])
+            };
+            let connect = |address: SocketAddr| async move {
+                let (delay, accepts) = ports[usize::from(address.port()) - 1];
+                after(delay).await;
+                accepts.then_some(address.port()).ok_or_else(|| io::Error::other("refused"))
+            };
+            let names = Names::default();
+            names.find("pod:1", |_| resolve(1, 1)).await.unwrap();
+            let begin = Instant::now();
+            let port = names.connect("pod:1", |_| resolve(lookup_time, found), connect).await.ok();
+            assert_eq!((port, begin.elapsed().as_millis()), expected, "{lookup_time} {ports:?}");
+        }
     }
 }

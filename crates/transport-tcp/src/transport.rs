@@ -14,7 +14,6 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 use crate::address::addresses;
 use crate::listener::TcpFrameListener;
 use crate::names::Names;
-use crate::race;
 use crate::receiver::TcpReceiver;
 use crate::sender::TcpSender;
 
@@ -74,15 +73,6 @@ impl TcpTransport {
     pub fn new(options: TcpOptions) -> Self {
         TcpTransport { options, names: Arc::default() }
     }
-
-    async fn connect_by_name(&self, name: &str) -> io::Result<TcpStream> {
-        let addresses = self.names.in_turn(name, self.names.find(name, look_up).await?);
-        let connect = |address| {
-            self.names.note_attempt(name, address);
-            TcpStream::connect(address)
-        };
-        race::first(&addresses, connect).await
-    }
 }
 
 #[async_trait]
@@ -99,7 +89,7 @@ impl Transport for TcpTransport {
         let unreachable = |reason: String| TransportError::Unreachable { address: address.into(), reason };
         let stream = match address.parse::<SocketAddr>() {
             Ok(address) => TcpStream::connect(address).await,
-            Err(_) => self.connect_by_name(address).await,
+            Err(_) => self.names.connect(address, look_up, TcpStream::connect).await,
         };
         let stream = stream.map_err(|error| unreachable(error.to_string()))?;
         // The system may choose the target port as the local port of the attempt, if both ends are on this
