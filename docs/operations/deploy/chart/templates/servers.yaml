@@ -2,6 +2,11 @@
 {{- $selector := include "atomix.selector" . }}
 {{- if and .Values.replicas (lt (int .Values.replicas) (int .Values.voters)) }}
 {{- fail "`replicas` is below `voters`: lower `voters` too, and in a running cluster do that first" }}
+{{- end }}
+{{- /* Any pod may have a vote, and Kubernetes stops all surplus pods at once. */}}
+{{- $current := lookup "apps/v1" "StatefulSet" .Release.Namespace $name | dig "spec" "replicas" 0 }}
+{{- if and .Values.replicas (gt (sub $current .Values.replicas) 1) }}
+{{- fail (printf "lower `replicas` from %d by one at a time, or the cluster may lose its majority" $current) }}
 {{- end -}}
 apiVersion: v1
 kind: Service
