@@ -73,3 +73,14 @@ async fn data_directories_that_can_not_be_used() {
     first.shutdown().await.expect("it had not failed");
     start(folder.path().join("data")).await.expect("free again").shutdown().await.expect("it had not failed");
 }
+
+#[tokio::test(start_paused = true)]
+async fn closing_the_client_ends_its_wait_for_peers() {
+    let replica = memory("here").start(["here", "there", "elsewhere"]).await.expect("it starts");
+    let atomix = replica.atomix();
+    let mut opening = Box::pin(atomix.lock("/job"));
+    tokio::time::timeout(Duration::from_secs(15), &mut opening).await.expect_err("the call waits");
+    atomix.close().await.expect("it closes");
+    let opened = tokio::time::timeout(Duration::from_secs(1), opening).await.expect("the call ends");
+    assert!(opened.expect_err("there is no cluster").is_not_done());
+}

@@ -56,7 +56,10 @@ impl Atomix {
     pub async fn close(&self) -> Result<(), Error> {
         match self.inner.client.get() {
             Some(client) => Ok(client.close().await?),
-            None => Ok(()),
+            None => {
+                self.inner.closing.notify_waiters();
+                Ok(())
+            }
         }
     }
 }

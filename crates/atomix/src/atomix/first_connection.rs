@@ -9,7 +9,7 @@ use tokio::time::{Instant, sleep};
 use tracing::warn;
 
 use super::{Atomix, Inner};
-use crate::{Error, join};
+use crate::{Error, NotDone, join};
 
 /// Pause between two looks at the server's status, and between two attempts to connect.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -58,6 +58,7 @@ impl Atomix {
         // Concurrent calls take turns at connecting, so each call watches the server by itself.
         let status = tokio::select! {
             biased;
+            () = self.inner.closing.notified() => return Err(NotDone::SessionEnded.into()),
             decided = attempts => return decided,
             status = end_of_wait(server, options.connect_timeout) => status,
         };

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use atomix_client::{Client, ClientOptions};
 use atomix_session::ClientState;
 use atomix_transport::Transport;
-use tokio::sync::{OnceCell, watch};
+use tokio::sync::{Notify, OnceCell, watch};
 
 pub use self::builder::AtomixBuilder;
 #[cfg(unix)]
@@ -52,6 +52,8 @@ struct Inner {
     transport: Arc<dyn Transport>,
     routes: GuestRoutes,
     first_connection: FirstConnection,
+    /// Ends the calls that wait for a replica's server when the program closes the client.
+    closing: Notify,
     client: OnceCell<Client>,
     states: watch::Sender<ClientState>,
 }
@@ -67,8 +69,11 @@ impl Atomix {
         #[cfg(feature = "collections")]
         crate::families::register_errors();
         let states = watch::Sender::new(ClientState::Suspended);
+        let closing = Notify::new();
         let client = OnceCell::new();
-        Atomix { inner: Arc::new(Inner { options, transport, routes, first_connection, client, states }) }
+        Atomix {
+            inner: Arc::new(Inner { options, transport, routes, first_connection, closing, client, states }),
+        }
     }
 
     #[cfg(feature = "messaging")]

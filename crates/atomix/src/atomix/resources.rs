@@ -61,6 +61,8 @@ impl Atomix {
         &self,
         open: impl Fn(&Arc<dyn Session>) -> F,
     ) -> Result<R, Error> {
+        // The wait for a replica's server must not use up the time for retries.
+        self.client().await?;
         let begun = Instant::now();
         loop {
             let session = self.session().await?;

@@ -142,7 +142,8 @@ impl Replica {
     /// the last client has ended for good, the call returns a new client.
     ///
     /// Until the client has its first session, calls wait for as long as the server is not ready, for example
-    /// because its peers start late. They fail as *not done* if the server ends or is removed. To wait less, use
+    /// because its peers start late. They fail as *not done* if the program closes the client, or, after
+    /// ten seconds at the earliest, if the server has ended or was removed. To wait less, use
     /// `tokio::time::timeout`, or [`Replica::client_builder`] with a connect timeout.
     ///
     /// The client learns the members from this replica's server. It never connects to the seeds, because a seed
