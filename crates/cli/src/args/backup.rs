@@ -16,7 +16,7 @@ pub(crate) struct Backup {
     #[arg(value_name = "BACKUP")]
     pub(crate) verified: Option<PathBuf>,
     /// Write a new file into the directory, verify it, and then remove all but this many backups of the cluster.
-    /// The volume needs room for one more
+    /// The volume needs room for two more
     #[arg(long, value_name = "NUMBER", conflicts_with = "output")]
     pub(crate) keep: Option<NonZeroUsize>,
     /// Accept a backup whose checksums are right, also if this program lacks kinds of resources
