@@ -59,10 +59,23 @@ def test_the_blocks_of_one_thread_may_overlap(atomix: Client, path: str) -> None
         assert outer.is_valid and not second.is_valid
     older, newer = ExitStack(), ExitStack()
     first, second = older.enter_context(semaphore), newer.enter_context(semaphore)
-    older.close()
+    older.pop_all().close()
     assert second.is_valid and not first.is_valid
-    newer.pop_all().close()
+    newer.close()
     assert not second.is_valid
+
+
+def test_a_bare_block_ends_beside_running_ones(atomix: Client, path: str) -> None:
+    semaphore = atomix.semaphore(path, 3)
+    with semaphore as plain, ExitStack() as outer:
+        stacked = outer.enter_context(semaphore)
+        with ExitStack() as inner:
+            pushed = semaphore.__enter__()
+            inner.push(semaphore)
+        assert not pushed.is_valid
+        hooks: list[Any] = [semaphore.__enter__, lambda: semaphore.__exit__(None, None, None)]
+        hooked, _ = [hook() for hook in hooks]
+        assert plain.is_valid and stacked.is_valid and not hooked.is_valid
 
 
 async def test_blocks_may_change_their_tasks(atomix: AsyncClient, path: str) -> None:

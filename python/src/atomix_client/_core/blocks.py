@@ -7,6 +7,7 @@ call has the `with` statement, or runs a framework's hooks. A pool's loop is at 
 
 import os
 from collections.abc import Iterator
+from dis import opname
 from inspect import CO_ASYNC_GENERATOR, CO_GENERATOR
 from types import FrameType
 from typing import Any, Generic, TypeVar
@@ -24,8 +25,13 @@ def _callers(frame: FrameType | None) -> Iterator[FrameType]:
 
 def _exit_stack(frame: FrameType | None) -> object:
     if frame and frame.f_globals.get("__name__") == "contextlib":
-        return frame.f_locals.get("self")
+        # `pop_all` moves this object to another stack.
+        return getattr(frame.f_locals.get("self"), "_exit_callbacks", None)
     return None
+
+
+def _is_at_with(frame: FrameType | None) -> bool:
+    return frame is not None and opname[frame.f_code.co_code[frame.f_lasti]] in ("SETUP_WITH", "BEFORE_WITH")
 
 
 class _Block(Generic[T]):
@@ -33,6 +39,8 @@ class _Block(Generic[T]):
         self.value = value
         self.frame = frame
         self.exit_stack = _exit_stack(frame)
+        self.is_bound = self.exit_stack is not None or _is_at_with(frame)
+        """Whether only its `ExitStack` or its `with` statement can end it."""
         self.pid = os.getpid()
         self.exits = 0
         """Number of exits that belong to this block or to an earlier one."""
@@ -63,7 +71,7 @@ class Blocks(Generic[T]):
         """
         pid = os.getpid()
         with self._locks.setdefault(pid, native.RLock()):
-            local = [block for block in self._open.copy() if block.pid == pid]
+            local = [block for block in self._open.copy() if block.pid == pid and not block.is_bound]
             ended = []
             if own := self._find(frame):
                 candidates = [own.value]
@@ -92,13 +100,16 @@ class Blocks(Generic[T]):
             for block in newest_first:
                 if block.exit_stack is exit_stack:
                     return block
+        possible = [block for block in newest_first if block.frame is frame or not block.is_bound]
         for caller in _callers(frame):
-            known = [block for block in newest_first if caller in block.places]
-            for block in known:
-                # A `with` statement ends what a `with` statement has begun, and an `ExitStack` the others.
-                is_alike = (block.frame is caller) == (frame is caller)
-                if is_alike and block.places[caller] != caller.f_lasti:
-                    return block
-            if known:
-                break
+            if known := [block for block in possible if caller in block.places]:
+                moved = [block for block in known if block.places[caller] != caller.f_lasti]
+                # A function usually ends what it has begun itself, and its callees the other blocks.
+                alike = [block for block in moved if (block.frame is caller) == (frame is caller)]
+                own = next(iter(alike or moved), None)
+                if own and not own.is_bound:
+                    # This may be the exit of an outer `with`, whose grant a later exit must then release.
+                    for block in alike:
+                        block.is_bound = False
+                return own
         return None
