@@ -246,3 +246,9 @@ def test_exactly_the_values_that_would_change_are_refused(has_unions: bool, seed
             refused += 1
             assert repr(unchecked) != repr(value), f"seed {seed}"
     assert bool(refused) == has_unions
+
+
+def test_a_key_of_a_map_of_texts_may_stand_for_its_text(atomix: Client, path: str) -> None:
+    table: Any = atomix.map(path)
+    table.put(UUID(int=1), 7)
+    assert table.get(UUID(int=1)) == table.get(str(UUID(int=1))) == 7

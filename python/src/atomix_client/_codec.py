@@ -75,7 +75,7 @@ ValueType: TypeAlias = type[V] | Codec[V] | UnionType | _Alias | None
 _MISFITS = (TypeError, ValueError, ArithmeticError)
 
 
-def codec_of(kind: ValueType[V]) -> Codec[V]:
+def codec_of(kind: ValueType[V], *, is_exact: bool = True) -> Codec[V]:
     if isinstance(kind, Codec):
         return kind
     if kind in (None, Any, object):
@@ -88,7 +88,7 @@ def codec_of(kind: ValueType[V]) -> Codec[V]:
             copy = _typed(kind, data)
         except _MISFITS as error:
             raise TypeError(f"the argument does not fit the handle's `type` or `key`: {error}") from error
-        if copy is not value and (change := first_change(value, copy)):
+        if is_exact and copy is not value and (change := first_change(value, copy)):
             raise TypeError(_describe(*change))
         return data
 

@@ -81,7 +81,8 @@ class Client:
     def map(self, path: str, type: ValueType[V] = None, *, key: ValueType[K] = None) -> Map[K, V]:
         """Returns a map with values of `type`. Its keys are texts, unless `key` names another type."""
         keys: Any = key or str
-        return Map(self._link, path, codec_of(keys), codec_of(type))
+        # A UUID or a date names the entry of its text.
+        return Map(self._link, path, codec_of(keys, is_exact=keys is not str), codec_of(type))
 
     def value(self, path: str, type: ValueType[V] = None) -> Value[V]:
         """Returns a single value."""
