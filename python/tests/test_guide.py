@@ -98,7 +98,7 @@ def test_a_new_installation_runs_the_programs(
     if source == "wheels":
         monkeypatch.setenv("PATH", str(python.parent))
         monkeypatch.setattr("tests.support.servers.BINARY", "atomix")
-        subprocess.run([python, "-m", "pytest", "-vn2"], cwd=tmp_path, env={"PATH": ""}, check=True)
+        subprocess.run([python, "-m", "pytest", "-n2"], cwd=tmp_path, env={"PATH": ""}, check=True)
     url = Dev(stack).url
     monkeypatch.setenv("ATOMIX_URL", url)
     atomix = stack.enter_context(Client())
