@@ -35,7 +35,7 @@ pub struct Limits {
     /// Maximum time to live of a session: 1 h.
     #[doc(alias = "max_ttl")]
     pub longest_ttl: Duration,
-    /// Maximum time for which one request waits for a grant: 30 s.
+    /// Maximum time for which one request waits for a grant or for the outcome of a task: 30 s.
     pub wait_time: Duration,
     /// Maximum number of open streams of events: 8,192.
     pub streams: usize,

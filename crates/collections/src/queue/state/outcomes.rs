@@ -1,10 +1,10 @@
 //! Outcomes for submitters without a session, which may ask any server, and may ask late.
 
+use std::mem::{replace, take};
 use std::time::Duration;
 
-use atomix_resource::parts::Deadlines;
 use atomix_resource::{
-    Answer, Apply, ClusterTime, CommandContext, Context, Index, QueryContext, TimerId, memory, ordered,
+    Answer, Apply, CommandContext, Context, Index, QueryContext, TimerId, memory, ordered,
 };
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
@@ -12,7 +12,8 @@ use serde::{Deserialize, Serialize};
 use super::Queue;
 use crate::queue::op::{AddTracked, Outcome, Rejected, Submitted, Track, Tracking};
 
-/// Time for which an outcome stays after its task has left the queue. A retry of the submission may take as long.
+/// Minimum time for which an outcome stays after its task has left the queue, as long as the receipt of its
+/// submission. Outcomes expire by generations, because a deadline for each would cost a log entry for each.
 const KEPT_FOR: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -21,20 +22,21 @@ pub(super) struct Outcomes {
     #[serde(with = "ordered")]
     present: OrdMap<Index, ()>,
     #[serde(with = "ordered")]
-    ended: OrdMap<Index, Outcome>,
-    /// Invariant: has the keys of `ended`.
-    expiry: Deadlines<Index>,
+    recent: OrdMap<Index, Outcome>,
+    #[serde(with = "ordered")]
+    older: OrdMap<Index, Outcome>,
+    /// Fires when `recent` replaces `older`. Invariant: set while either has an outcome.
+    timer: Option<TimerId>,
 }
 
 impl Outcomes {
     pub(super) fn is_empty(&self) -> bool {
-        self.present.is_empty() && self.ended.is_empty()
+        self.present.is_empty() && self.timer.is_none()
     }
 
     /// Counts an outcome from its submission on, because no quota may refuse the end of a task.
     pub(super) fn memory(&self) -> usize {
-        let each = memory::item::<(Index, Outcome)>() + 2 * memory::item::<(Index, ClusterTime)>();
-        (self.present.len() + self.ended.len()) * each
+        (self.present.len() + self.recent.len() + self.older.len()) * memory::item::<(Index, Outcome)>()
     }
 
     pub(super) fn present(&self) -> impl Iterator<Item = &Index> {
@@ -43,14 +45,16 @@ impl Outcomes {
 
     pub(super) fn record(&mut self, cx: &mut Context<'_>, id: Index, outcome: Outcome) {
         if outcome != Outcome::Dead && self.present.remove(&id).is_some() {
-            self.ended.insert(id, outcome);
-            self.expiry.set(cx, id, KEPT_FOR);
+            self.recent.insert(id, outcome);
+            self.timer.get_or_insert_with(|| cx.set_timer_after(KEPT_FOR));
         }
     }
 
     pub(super) fn expire(&mut self, cx: &mut Context<'_>, timer: TimerId) {
-        while let Some(id) = self.expiry.next_due(cx, timer) {
-            self.ended.remove(&id);
+        if self.timer == Some(timer) {
+            let expired = replace(&mut self.older, take(&mut self.recent));
+            cx.discard(expired.len() * memory::item::<(Index, Outcome)>(), expired);
+            self.timer = (!self.older.is_empty()).then(|| cx.set_timer_after(KEPT_FOR));
         }
     }
 }
@@ -71,7 +75,8 @@ impl Apply<AddTracked> for Queue {
 impl Answer<Track> for Queue {
     fn answer(&self, _: &QueryContext, Track { task: id }: Track) -> Tracking {
         if !self.outcomes.present.contains_key(&id) {
-            return self.outcomes.ended.get(&id).copied().map_or(Tracking::Untracked, Tracking::Ended);
+            let kept = self.outcomes.recent.get(&id).or_else(|| self.outcomes.older.get(&id));
+            return kept.copied().map_or(Tracking::Untracked, Tracking::Ended);
         }
         if self.dead.contains_key(&id) { Tracking::Ended(Outcome::Dead) } else { Tracking::Pending }
     }

@@ -1,7 +1,7 @@
 //! How long a queue keeps outcomes, and their bytes. The model checks which outcome a task has.
 
 use atomix_resource::{Index, Registry};
-use atomix_testkit::loopback::ready;
+use atomix_testkit::loopback::{Loopback, ready};
 
 use super::tasks::{SECOND, defaults, numbers, take};
 use super::{Numbers, loopback};
@@ -20,15 +20,24 @@ fn an_outcome_outlasts_all_handles_for_ten_minutes_from_the_end_of_its_task() {
     let ids = [(); 20].map(|()| submit(&tasks));
     loopback.advance(700 * SECOND);
     ready(take(&tasks).unwrap().done()).unwrap();
+    loopback.advance(599 * SECOND);
     ready(tasks.handle().command(&Clear {})).unwrap();
     drop(tasks);
     loopback.advance(599 * SECOND);
     loopback.snapshot_and_restore(register(Registry::new()));
     let track = |id| ready(numbers(&loopback, defaults()).track(id)).unwrap();
     assert_eq!([ids[0], ids[19]].map(track), [Outcome::Done, Outcome::Removed].map(Tracking::Ended));
-    loopback.advance(2 * SECOND);
+    loopback.advance(3 * SECOND);
     assert_eq!(ids.map(track), [Tracking::Untracked; 20]);
     loopback.assert_undone();
+}
+
+#[test]
+fn no_tracked_task_is_added_before_an_upgrade_is_finished() {
+    let loopback = Loopback::new(register(Registry::new()).as_of("std/queue", 46));
+    let tasks = numbers(&loopback, defaults());
+    assert!(ready(tasks.submit_tracked(&1, TaskOptions::new())).unwrap_err().is_not_done());
+    assert!(take(&tasks).is_none());
 }
 
 #[test]
@@ -50,8 +59,7 @@ fn the_bytes_of_outcomes_never_change() {
             r"\x00\x00\x00\x01\xf0.\x01\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01",
             r"\xfa\x01\xe0\xa7\x12\x00\x01\xf0.\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x01\x00\x00\x00",
             r"\x00\x00\x00\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x01\x00\x01\x00\x01\x00\x00\x01\x00\x00",
-            r"\x01\x01\xf0.\x01\xa0\x1f\x02\x01\xa0\x1f\xc0\xcf$\x01\x00\xc0\xcf$\x00\xc9\x00\x00",
-            r"\x00\x00\x00\x00\x00",
+            r"\x01\x01\xf0.\x01\xa0\x1f\x02\x00\x01\x00\xc0\x00\x00\x00\x00\x00\x00\x00",
         )
     );
 }

@@ -355,7 +355,7 @@ fn a_task_queue_does_what_its_model_does() {
         world.compare_outcomes();
         world.undo();
         // The outcomes expire.
-        world.loopback.advance(Duration::from_secs(601));
+        world.loopback.advance(Duration::from_secs(1_201));
         world.client.assert_size(first_size);
         if !is_large {
             world.loopback.assert_undone();
