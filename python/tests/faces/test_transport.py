@@ -90,6 +90,13 @@ async def test_a_wait_of_any_length_gets_past_a_frozen_server(dev: Dev, stack: E
     await together(lambda: wait(0.1, True), lambda: wait(3, True), lambda: wait(2, False))
 
 
+async def test_a_short_wait_gives_a_slow_server_a_whole_attempt(relay: Relay, path: str) -> None:
+    async with Client(relay.url) as atomix, atomix.lock(f"{path}/first"):
+        relay.delay = 1.2
+        async with atomix.lock(f"{path}/second", timeout=0.05):
+            relay.delay = 0
+
+
 async def test_calls_locks_and_views_fail_over(
     stack: ExitStack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -2,6 +2,7 @@
 
 import socket
 import threading
+import time
 from contextlib import suppress
 
 
@@ -13,6 +14,7 @@ class Relay:
         self._is_cut = False
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
         self.answers_to_lose = 0
+        self.delay = 0.0
         self.requests: list[bytes] = []
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -57,6 +59,7 @@ class Relay:
                     break
                 if not is_answer:
                     self.requests.append(data)
+                    time.sleep(self.delay)
                     # A stream then resumes as at another server, which does not know its position.
                     data = data.replace(b"Last-Event-ID: ", b"Last-Event-ID: other")
                 target.sendall(data)

@@ -16,11 +16,11 @@ from weakref import WeakValueDictionary
 from .._errors import AtomixError, Closed, Lost, Unavailable, Unknown
 from .._time import milliseconds, now
 from .holding import Holding
-from .job import STALLED, Job
+from .job import LEEWAY, STALLED, Job
 from .loop import log, post, spawn
 from .request import NO_BODY, Request
 from .session import CLOSING_TIME, Session
-from .transport import ATTEMPT_TIME, Transport, attempt_time_before
+from .transport import Transport
 
 POLL_TIME = 10.0
 """Maximum seconds for which one request waits for a grant."""
@@ -42,9 +42,9 @@ class Grants:
     def acquire(self, holding: Holding, timeout: float) -> Job[bool]:
         """Returns whether the holding has got its grant in time. After an exception, call `abandon`."""
         until = now() + timeout
-        deadline = until + (ATTEMPT_TIME if timeout else self._transport.settings.timeout)
+        deadline = until + self._transport.overtime(timeout)
         work = self._acquire(holding, until if timeout else 0, deadline)
-        return Job(work, deadline + WITHDRAWAL_TIME - now(), lambda: Unavailable(STALLED))
+        return Job(work, deadline - now(), lambda: Unavailable(STALLED))
 
     async def _acquire(self, holding: Holding, until: float, deadline: float) -> bool:
         self._check_open()
@@ -77,7 +77,8 @@ class Grants:
                 return await self._poll(holding, until, deadline)
             finally:
                 if not holding.grant and (session := self._session_of(holding)):
-                    await asyncio.wait([session.give_back(holding)], timeout=WITHDRAWAL_TIME)
+                    patience = min(WITHDRAWAL_TIME, deadline - now())
+                    await asyncio.wait([session.give_back(holding)], timeout=patience)
 
     async def _poll(self, holding: Holding, until: float, deadline: float) -> bool:
         while True:
@@ -85,9 +86,7 @@ class Grants:
                 session = self._session_of(holding) or await self._place(holding, deadline)
                 wait = max(0, min(until - now(), session.validity, POLL_TIME))
                 request = session.asking(holding, wait, until)
-                reply = await session.send(
-                    request, min(deadline, now() + wait + POLL_TIME), attempt_time_before(deadline)
-                )
+                reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
             except AtomixError as error:
                 if isinstance(error, Unavailable) and now() < deadline:
                     log.warning("still waiting for %s: %s", holding, error)
@@ -130,7 +129,7 @@ class Grants:
             if self._opening is None or self._opening.done():
                 self._opening = spawn(self._open(min(deadline, now() + POLL_TIME)))
             opening = self._opening
-            await asyncio.wait([opening], timeout=min(deadline - now(), POLL_TIME) + 0.5)
+            await asyncio.wait([opening], timeout=min(deadline - now(), POLL_TIME) + LEEWAY / 2)
             if not opening.done():
                 raise Unavailable("no server has opened a session in time")
             opening.result()
@@ -141,7 +140,7 @@ class Grants:
         program = os.path.basename(sys.argv[0] if sys.argv else "").encode(errors="replace").decode()
         process = {"program": program or "python", "host": socket.gethostname(), "pid": os.getpid()}
         request = Request("POST", "sessions", body=body | process)
-        reply = await self._transport.send(request, deadline, attempt_time_before(deadline))
+        reply = await self._transport.send(request, deadline)
         self._sessions.append(Session(self._transport, reply))
 
     def abandon(self, holding: Holding) -> None:

@@ -35,11 +35,6 @@ def backoff() -> Iterator[float]:
         pause = min(pause * 2, 0.5)
 
 
-def attempt_time_before(deadline: float) -> float:
-    """Returns the time for a server's answer, so that a short wait leaves some for another server."""
-    return min(ATTEMPT_TIME, max(ATTEMPT_TIME, deadline - now()) / 2)
-
-
 class Transport:
     def __init__(self, settings: Settings) -> None:
         self.settings = settings
@@ -57,6 +52,10 @@ class Transport:
         if self.url == url:
             self.url = following
         return following
+
+    def overtime(self, wait: float) -> float:
+        """Returns the time for answers after a wait: a whole attempt, and a short one at the next server."""
+        return ATTEMPT_TIME * 1.5 if wait else self.settings.timeout
 
     def call(self, request: Request) -> Job[Reply]:
         """Sends a read or a write of the user, within the client's timeout and the request's wait."""

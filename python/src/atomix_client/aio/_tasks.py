@@ -8,7 +8,6 @@ from .._core.grants import POLL_TIME
 from .._core.job import STALLED, Job
 from .._core.link import Link
 from .._core.request import Poll, Request
-from .._core.transport import ATTEMPT_TIME, attempt_time_before
 from .._errors import NotDone, ResultLost, Unavailable
 from .._records import Deferred, Outcome, QueueSettings, Submitted, Task, TaskCounts
 from .._signals import at_sigterm
@@ -59,7 +58,7 @@ class TaskQueue(Handle, Generic[V]):
             rerun: If a worker has the task with this key, this one runs afterwards all the same.
             group: The tasks of a group run one at a time, in the order of their submission.
             headers: Texts for the handler, such as a trace context.
-            keep_outcome: Lets any client `wait` for the task. It needs servers of 0.1.5.
+            keep_outcome: Lets any client `wait` for the task. It needs a finished upgrade to 0.1.5.
         """
         query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
@@ -117,14 +116,13 @@ class TaskQueue(Handle, Generic[V]):
     async def wait(self, id: int, timeout: Duration | None = None) -> Outcome | None:
         """Waits for a task that was submitted with `keep_outcome`. Returns `None` after `timeout`.
 
-        The queue keeps an outcome for ten minutes. Without one, this raises `NotDone`.
+        The queue keeps an outcome for at least ten minutes. Without one, this raises `NotDone`.
         """
         until = now() + seconds(timeout)
-        # The last answer leaves its server only at the end of the wait.
-        deadline = until + ATTEMPT_TIME
+        deadline = until + self._link.local.transport.overtime(seconds(timeout))
         while True:
             request = Poll("GET", f"tasks/outcome{self.path}", {"id": id}, wait=POLL_TIME, until=until)
-            sending = self._link.local.transport.send(request, deadline, attempt_time_before(deadline))
+            sending = self._link.local.transport.send(request, deadline)
             reply = await _bridge.run(Job(sending, deadline - now(), lambda: Unavailable(STALLED)))
             outcome: Outcome | Literal["pending"] = reply.data["outcome"]
             if outcome != "pending":
