@@ -81,6 +81,9 @@ def codec_of(kind: ValueType[V], *, is_exact: bool = True) -> Codec[V]:
     if kind in (None, Any, object):
         return Codec(_plain, _plain)
 
+    def plain_parts(sent: Any, got: Any) -> list[tuple[Any, Any]] | None:
+        return None if _has_choice(kind, []) else _plain_parts(sent, got)
+
     def encode(value: V) -> Any:
         data = _plain(value)
         # A value of another type would otherwise fail in each reader, far from its cause.
@@ -88,11 +91,42 @@ def codec_of(kind: ValueType[V], *, is_exact: bool = True) -> Codec[V]:
             copy = _typed(kind, data)
         except _MISFITS as error:
             raise TypeError(f"the argument does not fit the handle's `type` or `key`: {error}") from error
-        if is_exact and copy is not value and (change := first_change(value, copy)):
+        if is_exact and copy is not value and (change := first_change(value, copy, plain_parts)):
             raise TypeError(_describe(*change))
         return data
 
     return Codec(encode, lambda data: _typed(kind, data))
+
+
+def _has_choice(kind: Any, seen: list[Any]) -> bool:
+    """Returns whether a type contains a union, other than with `None`."""
+    if kind in seen:
+        return False
+    seen.append(kind)
+    kind = _meaning(kind)
+    origin = get_origin(kind) or kind
+    if origin in (Union, UnionType) and sum(it is not NoneType for it in _choices(kind)) > 1:
+        return True
+    inner = list(get_args(kind))
+    if hasattr(origin, "model_fields"):
+        inner += [field.annotation for field in origin.model_fields.values()]
+    elif dataclasses.is_dataclass(origin) or is_typeddict(origin) or hasattr(origin, "_fields"):
+        inner += get_type_hints(origin).values()
+    return any(_has_choice(it, seen) for it in inner)
+
+
+def _plain_parts(sent: Any, got: Any) -> list[tuple[Any, Any]] | None:
+    """Accepts the JSON form in place of the declared type, such as a text for a UUID, if nothing is lost."""
+    if type(got) in (*SCALARS, dict, list):
+        return None
+    if type(sent) in SCALARS:
+        return []
+    if type(sent) in (list, tuple) and isinstance(got, set | frozenset | bytes):
+        is_plain = all(type(item) in SCALARS for item in sent)
+        return [] if is_plain and len(sent) == len(got) else None
+    if type(sent) is dict and isinstance(fields := _plain(got), dict) and sent.keys() <= fields.keys():
+        return [(item, getattr(got, name, fields[name])) for name, item in sent.items()]
+    return None
 
 
 def _describe(sent: Any, got: Any) -> str:

@@ -16,8 +16,13 @@ SCALARS = frozenset({str, int, float, bool, NoneType})
 _Parts = Iterable[tuple[Any, Any]]
 
 
-def first_change(value: Any, copy: Any) -> tuple[Any, Any] | None:
-    """Returns a part of the value that differs in the copy, with its counterpart."""
+def first_change(
+    value: Any, copy: Any, plain_parts: Callable[[Any, Any], _Parts | None] | None = None
+) -> tuple[Any, Any] | None:
+    """Returns a part of the value that differs in the copy, with its counterpart.
+
+    `plain_parts` gets each pair that differs, and may return other pairs to compare in its place.
+    """
     pending = [(value, copy)]
     # A field that the constructor sets may lead back to its owner. The pairs keep their ids from reuse.
     seen = {}
@@ -27,6 +32,8 @@ def first_change(value: Any, copy: Any) -> tuple[Any, Any] | None:
             continue
         seen[id(sent), id(got)] = pair
         parts = _parts(sent, got)
+        if parts is None and plain_parts:
+            parts = plain_parts(sent, got)
         if parts is None:
             return pair
         pending += [part for part in parts if part[0] is not part[1]]
