@@ -134,6 +134,10 @@ impl Queue {
             op::Add::NUMBER => {
                 return Some(added(measure, postcard::from_bytes::<op::Add>(body).ok()?.tasks.into_iter()));
             }
+            op::AddTracked::NUMBER => {
+                let op::AddTracked { task, extras } = postcard::from_bytes(body).ok()?;
+                return Some(added(measure, std::iter::once((task, extras))));
+            }
             _ => return None,
         };
         let task = self.in_hand.get(&id).or_else(|| self.waiting.tasks().get(&id))?;
