@@ -95,10 +95,12 @@ impl Plan {
     }
 }
 
+/// The session and the beginning of a task's attempts, by their numbers.
+type Attempts = BTreeMap<u32, (SessionId, Duration)>;
+
 struct Service {
     plan: Plan,
-    /// The session and the beginning of each task's attempts, by their numbers.
-    attempts: RefCell<BTreeMap<u32, BTreeMap<u32, (SessionId, Duration)>>>,
+    attempts: RefCell<BTreeMap<u32, Attempts>>,
     /// The task of each attempt, by its token.
     order: RefCell<BTreeMap<u64, u32>>,
     /// The times in which a worker that does not keep failing has surely taken or run tasks.
