@@ -113,9 +113,22 @@ impl<R: Resource> Client<R> {
         self.watches.borrow_mut().pop().unwrap_or(NO_REQUEST)
     }
 
+    /// As [`pop_watch`](Self::pop_watch), but the number may be stale or in the future.
+    pub fn draw_watch(&self, step: &Step) -> Sequence {
+        let mut watches = self.watches.borrow_mut();
+        let drawn = step.request(watches.last().copied());
+        watches.retain(|watch| *watch != drawn);
+        drawn
+    }
+
     /// Returns whether the client has a watch.
     pub fn is_watching(&self) -> bool {
         !self.watches.borrow().is_empty()
+    }
+
+    /// Returns the number of the client's watches.
+    pub fn watches(&self) -> usize {
+        self.watches.borrow().len()
     }
 
     /// Takes the events that have arrived.

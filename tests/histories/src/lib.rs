@@ -4,16 +4,19 @@
 //! [`Step::unknown`]. So a new operation fails the test until the reference model has it.
 
 mod client;
+mod state;
 mod turns;
 
 use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::{env, fmt, iter};
 
+use atomix_resource::Sequence;
 use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 pub use crate::client::{Client, NO_REQUEST, PATH};
+pub use crate::state::State;
 pub use crate::turns::TurnModel;
 
 /// Number of histories at the full size, unless `PROPTEST_CASES` asks for more.
@@ -61,6 +64,22 @@ impl Step {
     /// Draws one of the choices.
     pub fn pick<T: Clone>(&self, choices: &[T]) -> T {
         choices[self.index(choices.len())].clone()
+    }
+
+    /// Draws an epoch, token, version or id. Half are `current`, a quarter stale, and a quarter in the future.
+    pub fn around(&self, current: u64) -> u64 {
+        match self.below(8) {
+            0 => current.saturating_sub(1),
+            1 => self.below(current.max(1)),
+            2 => current + 1,
+            3 => self.pick(&[current + 2, current + (1 << 32), u64::MAX]),
+            _ => current,
+        }
+    }
+
+    /// Draws the number of a request [`around`](Self::around) the `current` one, if there is one.
+    pub fn request(&self, current: Option<Sequence>) -> Sequence {
+        Sequence(self.around(current.unwrap_or(NO_REQUEST).0))
     }
 
     /// Returns whether the step is the fenced form of a command.

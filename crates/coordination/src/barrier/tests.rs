@@ -42,7 +42,7 @@ fn open(
 // Rule: L7
 #[test]
 fn a_barrier_does_what_its_model_does() {
-    let weights = [("Arrive", 8), ("Leave", 2), ("Advance", 2), ("EndSession", 1)];
+    let weights = [("Arrive", 8), ("Leave", 4), ("Advance", 2), ("EndSession", 1)];
     test_histories::check(BarrierOperations::LIST, &weights, run_history);
 }
 
@@ -75,9 +75,8 @@ fn run_history(limits: &Step, steps: &[Step]) {
                 }
             }
             "Leave" => {
-                let named =
-                    waiting.get(step.index(waiting.len())).copied().filter(|party| party.0 == session);
-                let request = named.map_or(Sequence(1), |party| party.1);
+                let request = step.request(waiting.get(step.index(waiting.len())).map(|party| party.1));
+                let named = waiting.iter().copied().find(|party| (party.0, party.1) == (session, request));
                 assert_eq!(ready(handle.command(&Leave { request })).unwrap().1, named.is_some());
                 if named.is_some() {
                     end(&mut waiting, &mut expected, BROKEN, named);

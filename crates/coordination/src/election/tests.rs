@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use atomix_resource::grant::{GrantEvent, Refusal, Verdict};
-use atomix_resource::{Bytes, Registry, Resource, Sequence, SessionId};
-use test_histories::{Client, NO_REQUEST, Step};
+use atomix_resource::{Bytes, Index, Registry, Resource, Sequence, SessionId, StateSize};
+use test_histories::{Client, State, Step};
 
 use super::op::*;
 use super::*;
@@ -59,13 +59,14 @@ impl Model {
         self.change(client.index().0, |queue| queue.push(candidate));
     }
 
-    /// Ends a candidacy of the client. Returns whether the client had that many.
-    fn leave(&mut self, client: &Client<Election>, nth: usize) -> bool {
-        let named = self.queue.iter().copied().filter(|(owner, _)| *owner == client.session()).nth(nth);
-        let candidate = named.map_or(NO_REQUEST, |(_, candidate)| candidate);
-        assert_eq!(client.run(Leave { candidate }), named.is_some());
-        self.change(client.index().0, |queue| queue.retain(|found| Some(*found) != named));
-        named.is_some()
+    fn candidacy(&self, client: &Client<Election>, nth: usize) -> Option<Sequence> {
+        self.queue.iter().filter(|(owner, _)| *owner == client.session()).nth(nth).map(|(_, number)| *number)
+    }
+
+    fn leave(&mut self, client: &Client<Election>, candidate: Sequence) {
+        let named = (client.session(), candidate);
+        assert_eq!(client.run(Leave { candidate }), self.queue.contains(&named));
+        self.change(client.index().0, |queue| queue.retain(|found| *found != named));
     }
 
     fn take(&mut self, clients: &[Client<Election>], step: &Step) {
@@ -73,20 +74,21 @@ impl Model {
         match step.name {
             "Stand" => self.stand(client, None),
             "StandWith" => {
-                let length = step.pick(&[0, 1, 2, 3, DATA_BYTES + 1]);
+                let length = step.pick(&[0, 1, 2, DATA_BYTES, DATA_BYTES + 1]);
                 self.stand(client, Some(vec![step.below(256) as u8; length].into()));
             }
-            "Leave" => _ = self.leave(client, step.pick(&[0, 0, 1])),
+            "Leave" => self.leave(client, step.request(self.candidacy(client, step.pick(&[0, 0, 1])))),
             "Evict" => {
                 let before = self.leader();
-                let is_current = !step.one_in(3);
-                let evicted = client.run(Evict { epoch: (self.epoch + u64::from(!is_current)).into() });
-                assert_eq!(evicted, is_current && before.is_some());
+                let epoch = step.around(self.epoch).into();
+                let evicted = client.run(Evict { epoch });
+                let leads = before.is_some_and(|leader| leader.epoch == epoch);
+                assert_eq!(evicted, leads, "only the leader's own epoch evicts it");
                 self.evicted |= evicted;
                 self.tell(before);
             }
             "Promote" => {
-                let session = clients[step.index(clients.len())].session();
+                let session = SessionId(step.around(clients[step.index(clients.len())].session().0));
                 let waiting = self.queue.iter().skip(1).position(|(owner, _)| *owner == session);
                 assert_eq!(client.run(Promote { session }), waiting.is_some());
                 if let Some(place) = waiting {
@@ -94,18 +96,34 @@ impl Model {
                 }
             }
             "Watch" => assert_eq!(client.watch(Watch {}), self.leader()),
-            "Unwatch" => client.run(Unwatch { watch: client.pop_watch() }),
-            "IsLeader" | "Inspect" | "ReadLeader" => self.compare(client),
+            "Unwatch" => client.run(Unwatch { watch: client.draw_watch(step) }),
+            "IsLeader" | "Inspect" | "ReadLeader" => self.compare(client, step),
             _ => step.unknown(),
         }
     }
 
-    fn compare(&self, client: &Client<Election>) {
+    fn compare_state(&self, state: &State<Election>, clients: &[Client<Election>]) {
+        assert_eq!(state.0.is_idle(), self.queue.is_empty());
+        // An evicted leader keeps its token until it has left.
+        assert_eq!(
+            state.0.held_tokens(),
+            Some(Vec::from_iter(self.queue.first().map(|_| Index(self.epoch))))
+        );
+        let bytes = self.queue.iter().filter_map(|candidate| self.data.get(candidate)).map(Bytes::len).sum();
+        let requests = self.queue.len() + clients.iter().map(Client::watches).sum::<usize>();
+        let expected = StateSize::new(self.queue.len(), bytes).with_requests(requests);
+        assert_eq!(state.size(), expected, "the election counts other entries or bytes than it has");
+    }
+
+    fn compare(&self, client: &Client<Election>, step: &Step) {
         let leader = self.leader();
         let candidates = self.queue.iter().skip(1).map(|(session, _)| *session).collect();
         assert_eq!(client.ask(Inspect {}), Inspection { leader, candidates });
-        let leads = leader.is_some_and(|leader| leader.session == client.session());
-        assert_eq!(client.ask(IsLeader { epoch: self.epoch.into() }), leads);
+        let epoch = step.around(self.epoch).into();
+        assert_eq!(
+            client.ask(IsLeader { epoch }),
+            leader == Some(Leader { session: client.session(), epoch })
+        );
         let with_data = leader.map(|leader| (leader, self.data.get(&self.queue[0]).cloned()));
         assert_eq!(client.ask(ReadLeader {}), with_data);
         let mut told = client.events();
@@ -117,7 +135,15 @@ impl Model {
 // Rule: L4
 #[test]
 fn an_election_does_what_its_model_does() {
-    let weights = [("Stand", 3), ("StandWith", 4), ("Leave", 6), ("Watch", 2), ("EndSession", 1)];
+    let weights = [
+        ("Stand", 3),
+        ("StandWith", 4),
+        ("Leave", 10),
+        ("Evict", 4),
+        ("Promote", 2),
+        ("Watch", 2),
+        ("EndSession", 1),
+    ];
     test_histories::check(ElectionOperations::LIST, &weights, |_, steps| {
         let loopback = loopback();
         let mut model = Model::default();
@@ -133,12 +159,17 @@ fn an_election_does_what_its_model_does() {
             } else {
                 model.take(&clients, step);
             }
-            loopback.snapshot_and_restore(crate::register(Registry::new()));
-            clients.iter().for_each(|client| model.compare(client));
+            let snapshot = loopback.snapshot_and_restore(crate::register(Registry::new()));
+            if step.one_in(8) {
+                model.compare_state(&State::read(&snapshot), &clients);
+            }
+            clients.iter().for_each(|client| model.compare(client, step));
             model.told.clear();
         }
         for client in &clients {
-            while model.leave(client, 0) {}
+            while let Some(candidate) = model.candidacy(client, 0) {
+                model.leave(client, candidate);
+            }
             while client.is_watching() {
                 client.run(Unwatch { watch: client.pop_watch() });
             }
@@ -146,6 +177,19 @@ fn an_election_does_what_its_model_does() {
         clients[0].assert_size(first_size);
         loopback.assert_undone();
     });
+}
+
+#[test]
+fn the_end_of_a_session_removes_more_watches_than_fit_into_one_entry() {
+    let loopback = crate::register::bulk_loopback();
+    let [client, observer] = [0; 2].map(|_| Client::<Election>::open(&loopback, &()));
+    let first_size = observer.size();
+    for _ in 0..129 {
+        client.watch(Watch {});
+    }
+    loopback.close(client.session());
+    loopback.settle();
+    observer.assert_size(first_size);
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::time::Duration;
 use atomix_resource::grant::{GrantEvent, Refusal, Verdict, Wait};
 use atomix_resource::{Registry, Resource, Sequence};
 use atomix_testkit::loopback::ready;
-use test_histories::{Client, NO_REQUEST};
+use test_histories::Client;
 
 use super::op::*;
 use super::*;
@@ -14,7 +14,7 @@ use crate::register::{bulk_loopback, loopback};
 // Rule: L7
 #[test]
 fn a_latch_does_what_its_model_does() {
-    let weights = [("CountDown", 4), ("Await", 8), ("Leave", 2), ("Advance", 2), ("EndSession", 1)];
+    let weights = [("CountDown", 4), ("Await", 8), ("Leave", 4), ("Advance", 2), ("EndSession", 1)];
     test_histories::check(LatchOperations::LIST, &weights, |limits, steps| {
         let loopback = loopback();
         let count = limits.below(14);
@@ -45,8 +45,9 @@ fn a_latch_does_what_its_model_does() {
                     waiting.extend((verdict == Verdict::Waiting).then_some((client.sequence(), wait)));
                 }
                 "Leave" => {
-                    let request = waiting.get(step.index(3)).map_or(NO_REQUEST, |(request, _)| *request);
-                    assert_eq!(client.run(Leave { request }), request != NO_REQUEST);
+                    let request = step.request(waiting.get(step.index(3)).map(|(request, _)| *request));
+                    let waits = waiting.iter().any(|(other, _)| *other == request);
+                    assert_eq!(client.run(Leave { request }), waits);
                     waiting.retain(|(other, _)| *other != request);
                 }
                 "Advance" => {

@@ -1,4 +1,6 @@
-use test_histories::{Client, Step};
+use atomix_resource::delegation::{Held, Standing};
+use atomix_resource::grant::Wait;
+use test_histories::{Client, State, Step};
 
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Inspect, LockOperations, Share, Shares};
@@ -33,4 +35,19 @@ impl Subject for Lock {
 fn a_read_write_lock_does_what_its_model_does() {
     let weights = [("Acquire", 4), ("Share", 7), ("Leave", 8), ("Advance", 2), ("EndSession", 2)];
     test_histories::check(LockOperations::LIST, &weights, |_, steps| run::<Lock>(WRITE, &(), steps));
+}
+
+#[test]
+fn a_delegated_session_gets_a_token_only_as_a_writer() {
+    for is_writer in [false, true] {
+        let loopback = crate::register::loopback();
+        let client = Client::<Lock>::open(&loopback, &());
+        let wait = Wait::No;
+        _ = if is_writer { client.run(Acquire { wait }) } else { client.run(Share { wait }) };
+        let standing = State::read(&loopback.snapshot()).standing(&client.handle, client.sequence());
+        assert_eq!(
+            standing,
+            Standing::Held(Held { token: is_writer.then(|| client.index()), ..Held::default() })
+        );
+    }
 }

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use atomix_engine::Notice;
 use atomix_protocol::access::{AccessToken, Denial, Right};
 use atomix_protocol::client::{
-    BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader,
+    Attach, BackupAnswer, BackupRequest, ClientRequest, ClientResponse, Consistency, NotAnswered, QueryHeader,
 };
 use atomix_protocol::codec::Frame;
 use atomix_protocol::envelope::{DeleteResource, Envelope};
@@ -195,6 +196,41 @@ fn a1_a_client_does_not_take_over_the_session_of_another_name() {
 }
 
 #[test]
+fn a1_the_key_of_a_named_session_serves_only_its_owner_and_managers() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    for name in ["owner", "other", "anonymous"] {
+        world.permit(permissions, name, Right::Own, "/");
+    }
+    let leader = world.leader().expect("a leader");
+    for (owner, name, attaches) in [
+        (Some("owner"), Some("owner"), true),
+        (Some("owner"), Some("operator"), true),
+        (Some("owner"), Some("other"), false),
+        (Some("owner"), None, false),
+        // The client may have got its name after it opened the session.
+        (None, Some("other"), true),
+    ] {
+        let opener = match owner {
+            Some(owner) => world.named(owner),
+            None => world.client(None),
+        };
+        let session = world.session(opener);
+        let key = world.engine(leader).table().session(session).expect("open").key;
+        let attach =
+            ClientRequest::Attach(Attach { session, key, last_event: Index::ZERO, read_only: false });
+        let frames = [Frame::Hello(client(None)), Frame::Request(attach)];
+        world.servers[leader].notices.clear();
+        let (_, heard) = world.exchange(name.map(certificate).as_deref(), &frames);
+        let is_attached =
+            heard.iter().any(|frame| matches!(frame, Frame::Response(ClientResponse::Attached(_))));
+        assert_eq!(is_attached, attaches, "{name:?} at the session of {owner:?}: {heard:?}");
+        let is_logged =
+            world.servers[leader].notices.iter().any(|notice| matches!(notice, Notice::Denied { .. }));
+        assert_eq!(is_logged, !attaches);
+    }
+}
+
+#[test]
 fn a1_without_rules_tls_still_needs_a_certificate_or_a_token() {
     let (mut world, permissions) = World::without_rules(1, |_| ());
     world.certificates.extend([1, 2].map(|client| (CLIENTS + client, "atomix://test/anonymous".into())));
@@ -210,6 +246,7 @@ fn a1_a_superuser_needs_no_rule() {
     let (mut world, _) = World::with_rules(1, |options| options.superusers = vec!["anonymous".into()]);
     let client = world.client(None);
     world.open(client, Permissions::KIND, PATH);
+    world.open(client, Long::KIND, "/new");
 }
 
 #[test]
@@ -314,4 +351,18 @@ fn a7_a_probe_is_answered_and_leaves_room_for_the_token() {
     let heard = world.go_on(link, &[token, Frame::Hello(client(None))]);
     assert!(matches!(heard[..], [Frame::Hello(_), ..]), "{heard:?}");
     assert_eq!(world.counter("requests_denied_total"), 0);
+}
+
+#[test]
+fn a_link_takes_one_token_of_limited_length() {
+    for (lengths, is_refused) in
+        [(&[AccessToken::LONGEST][..], false), (&[AccessToken::LONGEST + 1], true), (&[16, 16], true)]
+    {
+        let mut rig = SingleServer::member(3);
+        let link = rig.accept();
+        for length in lengths {
+            rig.hear(link, &Frame::Token(AccessToken::new(&"t".repeat(*length))));
+        }
+        assert_eq!(rig.is_closed(link), is_refused, "{lengths:?}");
+    }
 }

@@ -22,6 +22,7 @@ fn a3_only_the_certificate_of_a_server_passes_for_that_server() {
         ("a name from the transport of a program", true),
         (&format!("atomix://{:032x}/server/2", 8), false),
         ("atomix://test/server/server-3", false),
+        ("atomix://test/server/1", false),
         ("atomix://test/server/3", false),
         ("atomix://test/client/server-2", false),
         ("atomix://test/client/2 atomix://test/server/2", false),
@@ -43,6 +44,7 @@ fn a3_a_client_certificate_forms_and_joins_no_cluster() {
         rig.step(Input::Identified(link, Origin::new(Some(&certificate("operator")), "host:1")));
         rig.hear(link, &Frame::Hello(Hello { cluster: None, server: None, ..peer(4) }));
         assert!(rig.is_closed(link) && matches!(rig.sent(link)[..], [Frame::Refusal(_)]));
+        assert_eq!(rig.engine.stats().denied, 1);
     }
 }
 
@@ -62,12 +64,14 @@ fn join(world: &mut World) -> Result<(), String> {
 
 #[test]
 fn a3_a_server_joins_only_at_the_address_of_its_certificate() {
-    let (mut world, _) = World::with_rules(1, |_| ());
-    world.certificates.insert(3, "atomix://test/server/server-5".into());
-    let notice = join(&mut world).expect_err("refused");
-    assert!(notice.contains("names neither server-4 nor the server id 4"), "{notice}");
-    world.certificates.insert(3, "atomix://test/server/server-4".into());
-    assert_eq!(join(&mut world), Ok(()));
+    for (other, own) in [("server-5", "server-4"), ("5", "4")] {
+        let (mut world, _) = World::with_rules(1, |_| ());
+        world.certificates.insert(3, format!("atomix://test/server/{other}"));
+        let notice = join(&mut world).expect_err("refused");
+        assert!(notice.contains("names neither server-4 nor the server id 4"), "{notice}");
+        world.certificates.insert(3, format!("atomix://test/server/{own}"));
+        assert_eq!(join(&mut world), Ok(()));
+    }
 }
 
 #[test]

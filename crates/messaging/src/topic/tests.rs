@@ -8,7 +8,9 @@ use std::time::Duration;
 
 use atomix_resource::management::delete;
 use atomix_resource::stream::StreamEnd;
-use atomix_resource::{Bytes, Registry, Resource, ResourceError, Sequence, Session, Transaction, limits};
+use atomix_resource::{
+    Bytes, Registry, Resource, ResourceError, Sequence, Session, StateSize, Transaction, limits,
+};
 use atomix_testkit::loopback::ready;
 
 use super::op::*;
@@ -219,7 +221,15 @@ fn a_topic_does_what_its_model_does() {
                 "Subscriptions" => assert_eq!(ready(topic.subscriptions()), Ok(streams.len() as u64)),
                 _ => step.unknown(),
             }
-            loopback.snapshot_and_restore(crate::register(Registry::new()));
+            let snapshot = loopback.snapshot_and_restore(crate::register(Registry::new()));
+            if let Some((session, _)) = clients.get(&client)
+                && step.one_in(8)
+            {
+                let state = test_histories::State::<Topic>::read(&snapshot);
+                assert_eq!(state.size(), StateSize::of_requests(streams.len()));
+                let is_subscribed = streams.iter().any(|(of, ..)| *of == client);
+                assert_eq!(state.participations(session.id()), usize::from(is_subscribed));
+            }
             for (_, messages, expected) in &mut streams {
                 assert_eq!(arrived(messages), std::mem::take(expected));
             }

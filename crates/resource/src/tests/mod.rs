@@ -5,6 +5,7 @@ mod handles;
 mod opening;
 mod permissions;
 mod receipts;
+mod rights;
 mod session_end;
 mod snapshots;
 mod support;

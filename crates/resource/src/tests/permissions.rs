@@ -4,9 +4,9 @@ use atomix_testkit::loopback::{Loopback, ready};
 use crate::CallError::Refused;
 use crate::client::management;
 use crate::permissions::*;
-use crate::wire::permissions::PermissionRefusal::{BadName, BadPrefix, BadToken, NoManager};
+use crate::wire::permissions::PermissionRefusal::{BadName, BadPrefix, BadToken, NoManager, TooMany};
 use crate::wire::permissions::{Add, hash};
-use crate::{Registry, ResourceError};
+use crate::{Handle, Registry, ResourceError, Sharing};
 
 fn open() -> (Loopback, DistributedPermissions) {
     let cluster = Loopback::new(Registry::new().with::<Permissions>());
@@ -29,6 +29,7 @@ fn rules_always_have_a_manager_and_go_only_on_purpose() {
     );
     ready(permissions.clear()).expect("done");
     assert_eq!(ready(permissions.list()), Ok(Listing::default()));
+    assert_eq!(ready(management::delete(&cluster.session(), PATH, false)), Ok(management::Deleted::Gone));
 }
 
 #[test]
@@ -65,7 +66,18 @@ fn a_token_has_one_client_and_is_never_printed() {
     assert_eq!(ready(permissions.add_token("other", &token)), Err(Refused(BadToken)));
     assert_eq!(ready(permissions.add_token("other", &AccessToken::new("short"))), Err(Refused(BadToken)));
     assert!(!format!("{token:?} {:?}", ready(permissions.list())).contains(token.expose()));
+    assert_eq!([id - 1, id + 1].map(|other| ready(permissions.remove_token(other))), [Ok(false), Ok(false)]);
     assert_eq!([(); 2].map(|()| ready(permissions.remove_token(id))), [Ok(true), Ok(false)]);
+}
+
+#[test]
+fn a_cluster_has_at_most_4096_rules() {
+    let (cluster, _permissions) = open();
+    let handle = ready(Handle::<Permissions>::open(&cluster.session(), PATH, &(), Sharing::Shared)).unwrap();
+    for (count, expected) in [(4_097, Err(TooMany)), (4_096, Ok(true))] {
+        let rules = (0..count).map(|number| Rule::new(&format!("{number:04}"), Right::Manage, "/")).collect();
+        assert_eq!(ready(handle.command(&Add { rules })).unwrap().1, expected);
+    }
 }
 
 #[test]

@@ -12,12 +12,14 @@ use atomix_resource::{Bytes, Handle, Index, InstanceId, Registry, Resource, Sequ
 use atomix_testkit::loopback::{Loopback, ready};
 use proptest::{collection::vec, prelude::*};
 use serde::{Deserialize, Serialize};
+use test_histories::{Client, PATH};
 
 use super::op::*;
 use super::{Members, *};
 use crate::register::loopback;
 
 mod handles;
+mod limits;
 mod model;
 mod serving;
 
@@ -239,6 +241,28 @@ fn the_tasks_of_a_member_that_goes_are_lost() {
     assert_eq!(poll(&mut delayed.as_mut()), Poll::Ready(Err(GroupError::Lost { may_have_run: false })));
     let gone = ready(target.execute(&Double(3))).unwrap_err();
     assert_eq!(gone, GroupError::NotRun(TaskRefusal::NoMember));
+}
+
+#[test]
+fn l8_no_other_member_can_finish_a_task_and_a_deletion_loses_it() {
+    let loopback = loopback();
+    let [ada, bob, cyd] = ["ada", "bob", "cyd"].map(|id| {
+        let client = Client::<Group>::open(&loopback, &());
+        let how = How::Persistent { id: id.into(), forget_after_ms: None };
+        client.run(Join { how, data: Bytes::new() }).unwrap();
+        assert!(client.run(Serve { names: vec!["t".into()] }));
+        client
+    });
+    let execute = Execute { to: "bob".into(), name: "t".into(), body: Bytes::new(), after_ms: 0 };
+    assert_eq!(bob.run(execute), Verdict::Waiting);
+    for other in [ada, cyd] {
+        assert!(!other.run(Finish { task: bob.index(), end: TaskEnd::Done(Bytes::new()) }));
+    }
+    assert_eq!(ready(delete(&loopback.session(), PATH, true)), Ok(Deleted::Gone));
+    let verdict = Verdict::Granted(TaskEnd::Lost { may_have_run: true });
+    assert!(
+        bob.events().contains(&GroupEvent::Ended(GrantEvent::Decided { request: bob.sequence(), verdict }))
+    );
 }
 
 #[test]

@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use atomix_resource::delegation::{Held, Standing};
 use atomix_resource::grant::{GrantEvent, Verdict};
-use atomix_resource::{Bytes, Index, Registry, Sequence, SessionId};
+use atomix_resource::{Bytes, Index, Registry, Resource, Sequence, SessionId};
 use atomix_testkit::loopback::Loopback;
-use test_histories::{Client, NO_REQUEST, Step};
+use test_histories::{Client, State, Step};
 
 use crate::group::Group;
 use crate::group::op::*;
@@ -46,6 +47,8 @@ struct Task {
 struct Model {
     now: u64,
     longest_data: usize,
+    /// Size of the empty group.
+    first_bytes: u64,
     members: BTreeMap<String, Member>,
     /// The `Serve` of each client, and whether its handler is stuck.
     serving: BTreeMap<SessionId, (Sequence, bool)>,
@@ -156,7 +159,7 @@ impl Model {
                 }
             }
             "Watch" => client.watch(Watch {}),
-            "Unwatch" => client.run(Unwatch { watch: client.pop_watch() }),
+            "Unwatch" => client.run(Unwatch { watch: client.draw_watch(step) }),
             "Members" => self.compare_members(client),
             "Execute" => self.execute(client, step),
             _ => self.work(client, present, step),
@@ -186,29 +189,35 @@ impl Model {
     /// Takes a step that serves or ends tasks. `present` is the member that the client is.
     fn work(&mut self, client: &Client<Group>, present: Option<String>, step: &Step) {
         let session = client.session();
-        let serve = self.serving.get(&session).map_or(NO_REQUEST, |(serve, _)| *serve);
+        let current = self.serving.get(&session).map(|(serve, _)| *serve);
+        let serve = step.request(current);
         let named = self.tasks.get(step.index(self.tasks.len()));
         match step.name {
             "Serve" => {
-                assert_eq!(client.run(Serve { names: vec![TASK.into()] }), serve == NO_REQUEST);
+                assert_eq!(client.run(Serve { names: vec![TASK.into()] }), current.is_none());
                 self.serving.entry(session).or_insert((client.sequence(), false));
             }
             "Report" => {
                 let is_stuck = step.one_in(2);
                 let handlers = is_stuck.then(|| TASK.to_owned()).into_iter().collect();
                 client.run(Report { serve, stalls: Stalls { handlers, ..Stalls::default() } });
-                self.serving.entry(session).and_modify(|serving| serving.1 = is_stuck);
+                if current == Some(serve) {
+                    self.serving.insert(session, (serve, is_stuck));
+                }
             }
             "StopServing" => {
                 client.run(StopServing { serve });
-                if let Some(id) = self.serving.remove(&session).and(present) {
+                if current == Some(serve)
+                    && let Some(id) = self.serving.remove(&session).and(present)
+                {
                     self.lose_in_hand(&id);
                     let refused = TaskEnd::Refused(TaskRefusal::NotServed);
                     self.end_tasks(&refused, &|task| task.to == id && task.due.is_none());
                 }
             }
             "Finish" => {
-                let index = named.map_or(Index::ZERO, |task| task.index);
+                let index = Index(step.around(named.map_or(0, |task| task.index.0)));
+                let named = self.tasks.iter().find(|task| task.index == index);
                 let has_task =
                     named.is_some_and(|task| task.is_in_hand && Some(&task.to) == present.as_ref());
                 let end = TaskEnd::Done(vec![0; step.pick(&[1, 256])].into());
@@ -216,7 +225,7 @@ impl Model {
                 self.end_tasks(&end, &|task| has_task && task.index == index);
             }
             "Cancel" => {
-                let request = named.map_or(NO_REQUEST, |task| task.call.1);
+                let request = step.request(named.map(|task| task.call.1));
                 let is_free = |task: &mut Task| task.call == (session, request) && !task.is_in_hand;
                 let cancelled = self.tasks.extract_if(.., is_free).count();
                 assert_eq!(client.run(Cancel { task: request }), cancelled == 1);
@@ -256,6 +265,26 @@ impl Model {
         assert_eq!(expected.count(), 0, "members are missing");
     }
 
+    fn compare_state(&self, state: &State<Group>, clients: &[Client<Group>]) {
+        assert_eq!(state.0.is_idle(), self.members.is_empty());
+        for client in clients {
+            let id = self.id_of(client.session());
+            let roles = usize::from(id.is_some()) + usize::from(client.is_watching());
+            assert_eq!(state.participations(client.session()), roles);
+            let held = id.map(|id| Standing::Held(Held { details: id.into(), ..Held::default() }));
+            assert_eq!(state.standing(&client.handle, client.sequence()), held.unwrap_or(Standing::Gone));
+        }
+        // A member counts 64 bytes and a request of 32 bytes, a watch one request, and a task three.
+        let members: usize =
+            self.members.iter().map(|(id, member)| id.len() + member.data.len() + 64 + 32).sum();
+        let watches = clients.iter().map(Client::watches).sum::<usize>() * 32;
+        let tasks = self.tasks.len() * (TASK.len() + "body".len() + 3 * 32);
+        assert_eq!(
+            clients[0].size(),
+            [self.members.len() as u64, self.first_bytes + (members + watches + tasks) as u64]
+        );
+    }
+
     /// Compares the events of one step, in any order.
     fn compare_events(&self, client: &Client<Group>) {
         let mut found = client.events();
@@ -277,10 +306,11 @@ fn a_group_and_its_tasks_do_what_their_model_does() {
         ("Join", 7),
         ("Leave", 2),
         ("Serve", 6),
-        ("Report", 3),
+        ("Report", 5),
+        ("StopServing", 2),
         ("Execute", 10),
-        ("Finish", 6),
-        ("Cancel", 3),
+        ("Finish", 10),
+        ("Cancel", 5),
         ("Pass", 4),
         ("EndSession", 1),
     ];
@@ -291,6 +321,7 @@ fn a_group_and_its_tasks_do_what_their_model_does() {
         let mut model = Model { longest_data: if is_large { LARGE } else { 2 }, ..Model::default() };
         let mut clients = [0; 2].map(|_| Client::<Group>::open(&loopback, &()));
         let first_size = clients[0].size();
+        model.first_bytes = first_size[1];
         for step in steps {
             let client = &mut clients[step.index(2)];
             match step.name {
@@ -310,6 +341,9 @@ fn a_group_and_its_tasks_do_what_their_model_does() {
             model.settle();
             model.compare_members(client);
             clients.iter().for_each(|client| model.compare_events(client));
+            if !is_large && step.one_in(8) {
+                model.compare_state(&State::read(&loopback.snapshot()), &clients);
+            }
             model.events.clear();
         }
         for id in model.members.into_keys() {

@@ -4,8 +4,14 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use atomix_resource::{Consistency, Handle, Index, Operation, Registry, Sequence, SessionId, Sharing};
+use atomix_resource::delegation::{Held, Standing};
+use atomix_resource::management::{Deleted, delete};
+use atomix_resource::{
+    Consistency, Handle, Index, Operation, Registry, Resource, ResourceError, Sequence, SessionId, Sharing,
+    StateSize,
+};
 use atomix_testkit::loopback::{Loopback, ready};
+use test_histories::{Client, PATH, State};
 
 use super::op::*;
 use super::*;
@@ -43,6 +49,16 @@ impl Model {
         }
     }
 
+    fn compare_state(&self, state: &State<LockState>, locks: &[Handle<LockState>]) {
+        assert_eq!(state.size(), StateSize::of_requests(self.queue.len()));
+        assert_eq!(state.0.held_tokens(), Some(Vec::from_iter(self.queue.first().map(|_| self.token))));
+        for (place, (client, contender, _)) in self.queue.iter().enumerate() {
+            let held = Standing::Held(Held { token: Some(self.token), ..Held::default() });
+            let expected = if place == 0 { held } else { Standing::Waiting };
+            assert_eq!(state.standing(&locks[*client], *contender), expected);
+        }
+    }
+
     fn pass(&mut self, now: u64) {
         let waiting = self.queue.len().min(1)..;
         let mut over: Vec<_> = self.queue.extract_if(waiting, |name| name.2 <= now).collect();
@@ -61,7 +77,7 @@ fn open(loopback: &Loopback, client: usize, received: &Arc<Mutex<[Vec<LockEvent>
 
 #[test]
 fn a_lock_does_what_its_model_does() {
-    let weights = [("Acquire", 9), ("Release", 4), ("Cancel", 4), ("EndSession", 1)];
+    let weights = [("Acquire", 9), ("Release", 8), ("Cancel", 6), ("EndSession", 1)];
     test_histories::check(LockOperations::LIST, &weights, |_, steps| {
         let loopback = loopback();
         let mut model = Model::default();
@@ -86,16 +102,18 @@ fn a_lock_does_what_its_model_does() {
                     assert_eq!(reply, model.acquire((client, contender, now + limit), now, index));
                 }
                 "Release" => {
-                    let holder = model.queue.first().filter(|name| name.0 == client).copied();
-                    let (index, released) = ready(lock.command(&Release { token: model.token })).unwrap();
+                    let token = Index(step.around(model.token.0));
+                    let holder =
+                        model.queue.first().filter(|name| name.0 == client && token == model.token).copied();
+                    let (index, released) = ready(lock.command(&Release { token })).unwrap();
                     assert_eq!(released, holder.is_some());
                     model.leave(index, |name| Some(*name) == holder);
                 }
                 "Cancel" => {
                     let name = model.queue.iter().filter(|name| name.0 == client).nth(step.index(3)).copied();
-                    let contender = name.map_or(Sequence(1), |name| name.1);
+                    let contender = step.request(name.map(|name| name.1));
                     let (index, ()) = ready(lock.command(&Cancel { contender })).unwrap();
-                    model.leave(index, |queued| Some(*queued) == name);
+                    model.leave(index, |queued| (queued.0, queued.1) == (client, contender));
                 }
                 "EndSession" => {
                     loopback.close(lock.session().id());
@@ -106,7 +124,10 @@ fn a_lock_does_what_its_model_does() {
                 "Inspect" => {}
                 _ => step.unknown(),
             }
-            loopback.snapshot_and_restore(crate::register(Registry::new()));
+            let snapshot = loopback.snapshot_and_restore(crate::register(Registry::new()));
+            if step.one_in(8) {
+                model.compare_state(&State::read(&snapshot), &locks);
+            }
             loopback.advance(Duration::from_millis(pause));
             model.pass(now + pause);
             let (_, inspection) = ready(locks[client].query(&Inspect, Consistency::Linearizable)).unwrap();
@@ -119,6 +140,22 @@ fn a_lock_does_what_its_model_does() {
         }
         loopback.assert_undone();
     });
+}
+
+#[test]
+fn l3_only_a_forced_deletion_revokes_a_held_lock() {
+    let loopback = loopback();
+    let client = Client::<LockState>::open(&loopback, &());
+    client.run(Acquire { wait: Wait::No });
+    let operator = loopback.session();
+    assert_eq!(ready(delete(&operator, PATH, false)), Err(ResourceError::InUse(PATH.into())));
+    assert_eq!(ready(delete(&operator, PATH, true)), Ok(Deleted::Revoking));
+    assert_eq!(client.events(), [LockEvent::Revoked { token: client.index() }]);
+    assert_eq!(
+        State::read(&loopback.snapshot()).standing(&client.handle, client.sequence()),
+        Standing::Revoked
+    );
+    assert_eq!(client.run(Acquire { wait: Wait::Forever }), Acquired::Deleting);
 }
 
 #[test]

@@ -20,7 +20,7 @@ const MOST: u32 = 9;
 const WEIGHTS: [(&str, usize); 9] = [
     ("Join", 8),
     ("JoinWith", 2),
-    ("Leave", 3),
+    ("Leave", 5),
     ("Claim", 5),
     ("SetLayout", 2),
     ("EndSession", 3),
@@ -122,7 +122,7 @@ impl Model {
                 self.count = count;
             }
             "Watch" => self.observer.watch(Watch {}),
-            "Unwatch" => self.observer.run(Unwatch { watch: self.observer.pop_watch() }),
+            "Unwatch" => self.observer.run(Unwatch { watch: self.observer.draw_watch(step) }),
             "OwnerOfKey" => {
                 let key = Bytes::from(vec![step.below(256) as u8]);
                 // During a change of the layout, the grants are still those of the earlier one.
@@ -192,8 +192,11 @@ impl Model {
             "Leave" => {
                 let departure = step.pick(&[Departure::HandOver, Departure::Restart]);
                 let Process { handle, join, .. } = &self.processes[process];
-                ready(handle.command(&Leave { process: *join, departure })).unwrap();
-                self.leave(process, departure);
+                let named = step.request(Some(*join));
+                ready(handle.command(&Leave { process: named, departure })).unwrap();
+                if named == *join {
+                    self.leave(process, departure);
+                }
             }
             "EndSession" => {
                 let session = self.processes[process].handle.session().id();

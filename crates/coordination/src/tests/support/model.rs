@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::register::loopback;
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict, Wait};
-use atomix_resource::{Registry, Sequence, SessionId};
-use test_histories::{Client, NO_REQUEST, Step};
+use atomix_resource::{Operation, Registry, Sequence, SessionId, StateSize};
+use test_histories::{Client, State, Step};
 
 /// Draws how long a request waits.
 pub(crate) fn wait(step: &Step) -> Wait {
@@ -71,14 +71,17 @@ impl Model {
         }
     }
 
-    /// Ends a request of the client: the granted ones first. Returns whether the client had that many.
-    fn leave<S: Subject>(&mut self, client: &Client<S>, nth: usize) -> bool {
-        let session = client.session();
+    /// Returns a request of the session: the granted ones first.
+    fn request_of(&self, session: SessionId, nth: usize) -> Option<Sequence> {
         let mut own = self.granted.iter().chain(&self.waiting).filter(|request| request.session == session);
-        let leaving = own.nth(nth).map_or(NO_REQUEST, |request| request.sequence);
-        client.run(S::Leave::from(leaving));
-        self.remove(|request| (request.session, request.sequence) == (session, leaving));
-        leaving != NO_REQUEST
+        own.nth(nth).map(|request| request.sequence)
+    }
+
+    fn leave<S: Subject>(&mut self, client: &Client<S>, leaving: Sequence) {
+        let is_named = |request: &Request| (request.session, request.sequence) == (client.session(), leaving);
+        let exists = self.granted.iter().chain(&self.waiting).any(is_named);
+        assert_eq!(client.run(S::Leave::from(leaving)), exists);
+        self.remove(is_named);
     }
 
     pub(crate) fn resize(&mut self, total: u32) {
@@ -91,6 +94,16 @@ impl Model {
         self.remove(|_| false);
     }
 
+    fn compare_state<S: Subject>(&self, state: &State<S>, client: &Client<S>) {
+        let requests = self.granted.len() + self.waiting.len();
+        assert_eq!(state.size(), StateSize::of_requests(requests));
+        assert!(requests == 0 || !state.0.is_idle());
+        assert_eq!(state.0.held_tokens().map(|tokens| tokens.len()), Some(self.granted.len()));
+        let own =
+            self.granted.iter().chain(&self.waiting).filter(|request| request.session == client.session());
+        assert_eq!(state.participations(client.session()), own.count());
+    }
+
     fn advance(&mut self, now: u64) {
         let due = |request: &&Request| request.until.is_some_and(|until| until <= now);
         while let Some(late) = self.waiting.iter().filter(due).min_by_key(|late| late.until).copied() {
@@ -101,7 +114,9 @@ impl Model {
 }
 
 /// A resource that grants permits.
-pub(crate) trait Subject: Granting<Grant = (), Event = GrantEvent<()>> {
+pub(crate) trait Subject:
+    Granting<Grant = (), Event = GrantEvent<()>, Leave: Operation<Reply = bool>>
+{
     /// Takes a step that only this kind has.
     fn take(client: &Client<Self>, model: &mut Model, step: &Step);
 
@@ -124,7 +139,10 @@ pub(crate) fn run<S: Subject>(total: u32, configuration: &S::Configuration, step
     for step in steps {
         let client = &mut clients[step.index(3)];
         match step.name {
-            "Leave" => _ = model.leave(client, step.index(3)),
+            "Leave" => {
+                let request = model.request_of(client.session(), step.pick(&[0, 0, 0, 1, 2]));
+                model.leave(client, step.request(request));
+            }
             "Advance" => {
                 loopback.advance(Duration::from_millis(step.below(8) * 250));
                 model.advance(loopback.applied().1.0);
@@ -136,14 +154,19 @@ pub(crate) fn run<S: Subject>(total: u32, configuration: &S::Configuration, step
             }
             _ => S::take(client, &mut model, step),
         }
-        loopback.snapshot_and_restore(crate::register(Registry::new()));
+        let snapshot = loopback.snapshot_and_restore(crate::register(Registry::new()));
+        if step.one_in(8) {
+            model.compare_state(&State::read(&snapshot), client);
+        }
         S::check(client, &model);
         for client in &clients {
             assert_eq!(client.events(), model.received.remove(&client.session()).unwrap_or_default());
         }
     }
     for client in &clients {
-        while model.leave(client, 0) {}
+        while let Some(request) = model.request_of(client.session(), 0) {
+            model.leave(client, request);
+        }
     }
     clients[0].assert_size(first_size);
     loopback.assert_undone();

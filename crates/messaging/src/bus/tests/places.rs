@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use atomix_resource::{Consistency, Handle, Sharing};
+use atomix_resource::{Consistency, Handle, Resource, Sharing};
 use atomix_testkit::loopback::ready;
-use test_histories::Client;
+use test_histories::{Client, State};
 
 use super::*;
 
@@ -33,6 +33,22 @@ fn a_place_has_a_maximum_size_and_large_places_are_read_in_pages() {
 }
 
 #[test]
+fn the_end_of_a_session_removes_more_places_than_fit_into_one_entry() {
+    let loopback = crate::register::bulk_loopback();
+    let observer = Client::<Bus>::open(&loopback, &());
+    let session = loopback.session();
+    let place = Place { address: "a:1".into(), identity: 1, names: ["n".into()].into() };
+    let _clients = [(); 129].map(|()| {
+        let bus = ready(Handle::<Bus>::open(&session, test_histories::PATH, &(), Sharing::Own)).unwrap();
+        ready(bus.command(&Show { place: place.clone() })).unwrap();
+        bus
+    });
+    loopback.close(session.id());
+    loopback.settle();
+    assert_eq!(observer.ask(Places { after: None }), []);
+}
+
+#[test]
 fn the_places_are_those_of_their_model() {
     test_histories::check(
         BusOperations::LIST,
@@ -55,7 +71,7 @@ fn the_places_are_those_of_their_model() {
                     }
                     "Leave" => assert_eq!(client.run(Leave {}), model.remove(&id).is_some()),
                     "Watch" => client.watch(Watch {}),
-                    "Unwatch" => client.run(Unwatch { watch: client.pop_watch() }),
+                    "Unwatch" => client.run(Unwatch { watch: client.draw_watch(step) }),
                     "Places" => {
                         let after = step.pick(&[None, Some(id)]);
                         let behind = model.clone().into_iter().filter(|(other, _)| Some(*other) > after);
@@ -69,6 +85,11 @@ fn the_places_are_those_of_their_model() {
                     _ => step.unknown(),
                 }
                 let after = model.get(&id).cloned();
+                if step.one_in(8) {
+                    let state = State::<Bus>::read(&loopback.snapshot());
+                    assert_eq!(state.0.is_idle(), model.is_empty());
+                    assert_eq!(state.participations(client.session()), usize::from(client.is_watching()));
+                }
                 for client in &clients {
                     let is_told = after != before && client.is_watching();
                     assert_eq!(

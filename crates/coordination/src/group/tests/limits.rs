@@ -1,0 +1,139 @@
+//! Both sides of each limit of a group.
+
+use atomix_resource::{Caller, Measure, Operation, SizeChange, limits};
+use test_histories::{Client, NO_REQUEST, PATH, State};
+
+use super::*;
+
+/// Bytes that a member counts beside its id and its data.
+const MEMBER_BYTES: usize = 64;
+const MIB: usize = 1 << 20;
+
+/// Returns a cluster without audits, which take too long with large data, and a client.
+fn start() -> (Loopback, Client<Group>) {
+    let loopback = Loopback::new(crate::register(Registry::new()));
+    let client = Client::open(&loopback, &());
+    (loopback, client)
+}
+
+fn join(id: &str, bytes: usize) -> Join {
+    Join { how: How::Persistent { id: id.into(), forget_after_ms: None }, data: vec![0; bytes].into() }
+}
+
+/// Returns a task of this size for the member `a`.
+fn task(bytes: usize) -> Execute {
+    Execute { to: "a".into(), name: "t".into(), body: vec![0; bytes - 1].into(), after_ms: 0 }
+}
+
+fn serve(client: &Client<Group>) {
+    client.run(join("a", 0)).unwrap();
+    assert!(client.run(Serve { names: vec!["t".into()] }));
+}
+
+#[test]
+fn ids_and_data_have_a_maximum_size() {
+    let (_loopback, client) = start();
+    let most = MIB - 256 - MEMBER_BYTES;
+    for (id, bytes, refusal) in [
+        (0, 0, Some(JoinRefusal::BadId)),
+        (257, 0, Some(JoinRefusal::BadId)),
+        (256, most + 1, Some(JoinRefusal::Full)),
+        (256, most, None),
+    ] {
+        assert_eq!(client.run(join(&"i".repeat(id), bytes)).err(), refusal, "{id}, {bytes}");
+    }
+}
+
+#[test]
+fn a_handle_reads_the_members_behind_a_full_page() {
+    let full = (64 << 10) - 1 - MEMBER_BYTES;
+    for (bytes, first_page) in [(full - 1, 2), (full, 1), (full + 1, 1)] {
+        let (loopback, client) = start();
+        client.run(join("a", bytes)).unwrap();
+        let page = client.ask(op::Members { after: None });
+        assert_eq!(state::is_last_page(&page), bytes < full);
+        Client::<Group>::open(&loopback, &()).run(join("b", 0)).unwrap();
+        assert_eq!(client.ask(op::Members { after: None }).len(), first_page);
+        let group = ready(Texts::open(&loopback.session(), PATH)).unwrap();
+        assert_eq!(ready(group.members()).unwrap().len(), 2);
+    }
+}
+
+#[test]
+fn only_a_new_or_growing_persistent_member_needs_room_in_the_quota() {
+    let (loopback, client) = start();
+    client.run(join("a", 0)).unwrap();
+    let State(group) = State::<Group>::read(&loopback.snapshot());
+    let caller =
+        Caller { session: client.session(), instance: client.handle.instance(), sequence: NO_REQUEST };
+    for (join, added) in [
+        (join("a", 1_024), None),
+        (join("a", 1_025), Some(1_026 + MEMBER_BYTES)),
+        (join("b", 5), Some(6 + MEMBER_BYTES)),
+        (Join { how: How::Temporary, data: Bytes::new() }, None),
+    ] {
+        let body = postcard::to_allocvec(&join).unwrap().into();
+        let change = |measure, number| (Group::HOOKS.size_change)(&group, measure, caller, number, &body);
+        assert_eq!(change(Measure::Memory, Join::NUMBER), added.map(SizeChange::adding));
+        assert_eq!(change(Measure::Bytes, Join::NUMBER), None);
+        assert_eq!(change(Measure::Memory, SetData::NUMBER), None);
+    }
+}
+
+#[test]
+fn a_member_has_at_most_256_tasks_or_one_mebibyte_at_a_time() {
+    for (bytes, most) in [(1, 256), (MIB / 4, 4), (MIB / 4 + 1, 3)] {
+        let (_loopback, client) = start();
+        serve(&client);
+        for _ in 0..=most {
+            assert_eq!(client.run(task(bytes)), Verdict::Waiting);
+        }
+        assert_eq!(client.events().len(), most, "tasks of {bytes} bytes");
+    }
+}
+
+#[test]
+fn a_full_group_drops_only_the_tasks_of_ended_callers() {
+    let (loopback, client) = start();
+    serve(&client);
+    let stalls = Stalls { handlers: ["t".into()].into(), ..Stalls::default() };
+    client.run(Report { serve: client.sequence(), stalls });
+    let callers = [0; 2].map(|_| Client::<Group>::open(&loopback, &()));
+    let fill = |caller: &Client<Group>, tasks| {
+        (0..tasks).for_each(|_| assert_eq!(caller.run(task(MIB / 2)), Verdict::Waiting));
+    };
+    let busy = Verdict::Granted(TaskEnd::Refused(TaskRefusal::Busy));
+    fill(&callers[0], 2);
+    fill(&callers[1], 126);
+    assert_eq!(client.run(task(1)), busy);
+    loopback.close(callers[0].session());
+    fill(&client, 2);
+    assert_eq!(client.run(task(1)), busy);
+}
+
+#[test]
+fn only_a_large_output_of_a_reporting_member_waits_for_a_full_outbox() {
+    for (reports, bytes, waits) in [(true, 256, true), (true, 255, false), (false, 256, false)] {
+        let (loopback, client) = start();
+        let first_size = client.size();
+        serve(&client);
+        if reports {
+            client.run(Report { serve: client.sequence(), stalls: Stalls::default() });
+        }
+        let caller = Client::<Group>::open(&loopback, &());
+        let filling = (limits::OPTIONAL_EVENTS_BYTES as usize / 4 * 3).div_ceil(MIB / 2);
+        let outputs = std::iter::repeat_n(MIB / 2, filling).chain([bytes]);
+        let finishes = Vec::from_iter(outputs.map(|bytes| {
+            assert_eq!(caller.run(task(1)), Verdict::Waiting);
+            Finish { task: caller.index(), end: TaskEnd::Done(vec![0; bytes].into()) }
+        }));
+        loopback.mute(caller.session());
+        assert!(finishes.into_iter().all(|finish| client.run(finish)));
+        loopback.unmute(caller.session());
+        assert_eq!(caller.events().len(), filling + usize::from(!waits), "{reports}, {bytes}");
+        loopback.advance(Duration::from_millis(50));
+        assert_eq!(caller.events().len(), usize::from(waits));
+        assert!(client.run(Remove { id: "a".into() }));
+        client.assert_size(first_size);
+    }
+}
