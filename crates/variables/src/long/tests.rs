@@ -45,7 +45,7 @@ fn a_number_does_what_its_model_does() {
                     model = if old == before { other } else { before };
                 }
                 "Watch" => assert_eq!(watcher.watch(Watch {}), model),
-                "Unwatch" => watcher.run(Unwatch { watch: watcher.pop_watch() }),
+                "Unwatch" => watcher.run(Unwatch { watch: watcher.draw_watch(step) }),
                 "Get" => assert_eq!(watcher.ask(Get {}), model),
                 _ => step.unknown(),
             }

@@ -65,11 +65,14 @@ impl Model {
     fn write(&mut self, client: &Client<Value>, step: &Step, new: Option<u8>, keep_ms: Option<u64>) {
         let before = client.ask(Get {});
         let version = before.as_ref().map_or(Index::ZERO, |held| held.version);
+        let drawn = Index(step.around(version.0));
+        let at_version = (When::Version(drawn), before.is_some() && drawn == version);
         let (when, is_done) = step.pick(&[
             (When::Always, true),
             (When::Absent, before.is_none()),
-            (When::Version(version), before.is_some()),
-            (When::Version(version.next()), false),
+            at_version,
+            at_version,
+            at_version,
         ]);
         let is_keeping = step.unfenced() == "SetKeeping";
         let value = encoded(new);
@@ -105,7 +108,7 @@ impl Model {
                 self.left = self.value.and(keep_ms);
             }
             "Watch" => assert_eq!(client.watch(Watch {}), encoded(self.value)),
-            "Unwatch" => client.run(Unwatch { watch: client.pop_watch() }),
+            "Unwatch" => client.run(Unwatch { watch: client.draw_watch(step) }),
             "TakeTurn" => {
                 let turn = client.run(TakeTurn { request: TurnModel::request(&[]) });
                 assert_eq!(turn, self.turns.take(client.session(), client.sequence()));

@@ -6,7 +6,7 @@ use std::time::Duration;
 use atomix_resource::{Index, Registry, Sequence, SessionId, Ttl};
 use atomix_testkit::loopback::Loopback;
 use bytes::Bytes;
-use test_histories::{Client, NO_REQUEST, Step, TurnModel};
+use test_histories::{Client, Step, TurnModel};
 
 use crate::map::table::op::*;
 use crate::map::table::{Span, Table};
@@ -80,12 +80,15 @@ impl Model {
         match step.unfenced() {
             name @ ("Write" | "WriteKeeping") => {
                 let version = before.as_ref().map_or(Index::ZERO, |entry| entry.version);
+                let drawn = Index(step.around(version.0));
+                let at_version = (When::Version(drawn), exists && drawn == version);
                 let (when, done) = step.pick(&[
                     (When::Always, true),
                     (When::Absent, !exists),
                     (When::Present, exists),
-                    (When::Version(version), exists),
-                    (When::Version(version.next()), false),
+                    at_version,
+                    at_version,
+                    at_version,
                 ]);
                 let new = (!step.one_in(4)).then_some(value);
                 let value = new.clone();
@@ -131,11 +134,13 @@ impl Model {
         Some(())
     }
 
-    /// Ends the oldest watch of a client. Returns whether it had one.
-    fn unwatch(&mut self, client: &Client<Table>) -> bool {
-        let oldest = self.watches.iter().position(|(session, ..)| *session == client.session());
-        client.run(Unwatch { watch: oldest.map_or(NO_REQUEST, |position| self.watches.remove(position).1) });
-        oldest.is_some()
+    fn oldest_watch(&self, client: &Client<Table>) -> Option<Sequence> {
+        self.watches.iter().find(|(session, ..)| *session == client.session()).map(|(_, watch, _)| *watch)
+    }
+
+    fn unwatch(&mut self, client: &Client<Table>, watch: Sequence) {
+        client.run(Unwatch { watch });
+        self.watches.retain(|(session, other, _)| (*session, *other) != (client.session(), watch));
     }
 
     fn take(&mut self, client: &Client<Table>, step: &Step) {
@@ -151,7 +156,7 @@ impl Model {
                 assert_eq!(client.run(Watch { scope: scope.clone() }), Ok(held));
                 self.watches.push((client.session(), client.sequence(), scope));
             }
-            "Unwatch" => _ = self.unwatch(client),
+            "Unwatch" => self.unwatch(client, step.request(self.oldest_watch(client))),
             "TimeLeft" => {
                 let left = self.left.get(&key).map(|left| Ttl::Remaining(Duration::from_millis(*left)));
                 assert_eq!(
@@ -246,7 +251,9 @@ fn a_table_does_what_its_model_does() {
             model.events.clear();
         }
         for client in &clients {
-            while model.unwatch(client) {}
+            while let Some(watch) = model.oldest_watch(client) {
+                model.unwatch(client, watch);
+            }
         }
         // `Clear` would reset the counters.
         while clients[0].run(RemoveRange { span: Span::default() }).more {}

@@ -100,7 +100,7 @@ impl Model {
             "Read" => self.compare(it),
             "BeginImport" => self.begin_import(it),
             "Import" | "ImportMany" => self.import(it, step, Record { key, lease: id, ..Record::default() }),
-            "FinishImport" => self.finish_import(it),
+            "FinishImport" => self.finish_import(it, step.around(self.import.unwrap_or(0))),
             _ => step.unknown(),
         }
     }
@@ -124,7 +124,7 @@ impl Model {
     }
 
     fn import(&mut self, it: &Clocked, step: &Drawn, record: Record) {
-        let import = self.import.unwrap_or(0) + u64::from(step.one_in(4));
+        let import = step.around(self.import.unwrap_or(0));
         let leases = vec![(record.lease, 3)];
         let entries = vec![Record { created: 2, modified: 3, version: 1, ..record.clone() }.into()];
         let reply = match step.name {
@@ -138,9 +138,9 @@ impl Model {
         }
     }
 
-    fn finish_import(&mut self, it: &Clocked) {
-        let reply = it.run(FinishImport { import: self.import.unwrap_or(0), revision: 9 });
-        assert_eq!(reply.is_ok(), self.import.take().is_some());
+    fn finish_import(&mut self, it: &Clocked, import: u64) {
+        let reply = it.run(FinishImport { import, revision: 9 });
+        assert_eq!(reply.is_ok(), self.import.take_if(|current| *current == import).is_some());
         if let Ok(revision) = reply {
             self.revision = revision;
             self.compacted = revision;
@@ -180,8 +180,8 @@ fn a_random_history_does_what_its_model_does_and_can_be_undone() {
     let weights = [
         ("Write", 7),
         ("Grant", 4),
-        ("Import", 2),
-        ("FinishImport", 3),
+        ("Import", 3),
+        ("FinishImport", 5),
         ("Read", 3),
         ("Pass", 4),
         ("ChangeLeader", 1),
@@ -194,7 +194,7 @@ fn a_random_history_does_what_its_model_does_and_can_be_undone() {
             model.begin_import(&it);
         }
         steps.iter().for_each(|step| model.take(&it, step));
-        model.finish_import(&it);
+        model.finish_import(&it, model.import.unwrap_or(0));
         model.compare(&it);
         model.pass(&it, 60);
         assert!(model.leases.is_empty(), "a lease outlasts its time");

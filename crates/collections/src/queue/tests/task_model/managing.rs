@@ -27,10 +27,21 @@ impl World {
         (before - self.tasks.len()) as u64
     }
 
+    /// Checks that a stale or future id does not stand for a task beside it.
+    fn try_unknown_id(&self, id: Index) {
+        if self.tasks.iter().all(|task| task.id != id) {
+            assert!(self.client.ask(Find { task: Selector::Id(id) }).is_none());
+            assert_eq!(ready(self.queue.cancel(id)), Ok(false));
+            assert_eq!(ready(self.queue.revive(id)), Ok(false));
+            assert_eq!(ready(self.queue.discard(id)), Ok(false));
+        }
+    }
+
     /// Takes a step that names one task, in any state.
     pub(super) fn manage_one(&mut self, step: &Step) {
         let at = step.index(self.tasks.len());
         let Some(&Task { id, state, key, group, attempts, .. }) = self.tasks.get(at) else { return };
+        self.try_unknown_id(Index(step.around(id.0)));
         match (step.name, key.filter(|_| step.one_in(2))) {
             ("Cancel", Some(name)) => {
                 let removed = self.remove_all(TaskState::Waiting, &|task| task.key == key);

@@ -168,7 +168,7 @@ impl World {
                 self.manage(step)
             }
             "Watch" => self.client.watch(Watch {}),
-            "Unwatch" => self.client.run(Unwatch { watch: self.client.pop_watch() }),
+            "Unwatch" => self.client.run(Unwatch { watch: self.client.draw_watch(step) }),
             "List" | "ListExtras" | "Count" => self.compare(),
             _ => self.configure(step),
         }
