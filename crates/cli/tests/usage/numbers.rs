@@ -189,7 +189,7 @@ async fn a_rounded_token_names_no_task() {
     let address = &free_addresses(1).expect("a port").remove(0);
     let (_cluster, shell) = restored(&["--http", address.as_str()]).await;
     let session = open_session(address, r#"{"ttl_ms":600000}"#).await;
-    shell.write("lines", &"a\n".repeat(20));
+    shell.write("lines", "a\n".repeat(20));
     shell.out("tasks submit /t --lines lines").await;
     let reply = ask(address, &format!("POST /v1/tasks/cancel/t?id={}", 1u64 << 54), "", "").await;
     assert!(reply.contains("`id_text`"), "{reply}");

@@ -48,7 +48,7 @@ pub(super) static ABANDONED: AtomicU32 = AtomicU32::new(0);
 pub(super) static BUSY_TIMES: Mutex<BTreeMap<String, Duration>> = Mutex::new(BTreeMap::new());
 
 fn add_busy_time(server: Process, time: Duration) {
-    *BUSY_TIMES.lock().entry(server.name().into()).or_default() += time;
+    *BUSY_TIMES.lock().entry(server.name()).or_default() += time;
 }
 
 /// The speed of a server. One slow handshake stands for many real ones, so the queues have fewer places.
