@@ -1,6 +1,8 @@
 use atomix_resource::delegation::{Held, Standing};
 use atomix_resource::grant::Wait;
-use test_histories::{Client, State, Step};
+use atomix_resource::management::{Deleted, delete};
+use atomix_testkit::loopback::ready;
+use test_histories::{Client, PATH, State, Step};
 
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Inspect, LockOperations, Share, Shares};
@@ -50,4 +52,13 @@ fn a_delegated_session_gets_a_token_only_as_a_writer() {
             Standing::Held(Held { token: is_writer.then(|| client.index()), ..Held::default() })
         );
     }
+}
+
+#[test]
+fn a_revoked_writer_does_not_count_as_readers() {
+    let loopback = crate::register::loopback();
+    let client = Client::<Lock>::open(&loopback, &());
+    _ = client.run(Acquire { wait: Wait::No });
+    assert_eq!(ready(delete(&loopback.session(), PATH, true)), Ok(Deleted::Revoking));
+    assert_eq!(client.ask(Shares {}), 0);
 }

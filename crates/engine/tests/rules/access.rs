@@ -14,7 +14,7 @@ use atomix_protocol::handshake::{Hello, RefusalReason};
 use atomix_protocol::question::{Delivered, FindKind, List};
 use atomix_protocol::{ClientId, DecodeError, Index, InstanceId, Sequence};
 use atomix_resource::Resource;
-use atomix_resource::permissions::op::{Add as AddRules, RemoveToken};
+use atomix_resource::permissions::op::{Add as AddRules, AddToken, RemoveToken};
 use atomix_resource::permissions::{PATH, Permissions};
 use atomix_variables::long::Long;
 use atomix_variables::long::op::{Add, Get, Watch};
@@ -227,6 +227,9 @@ fn a1_the_key_of_a_named_session_serves_only_its_owner_and_managers() {
         let is_logged =
             world.servers[leader].notices.iter().any(|notice| matches!(notice, Notice::Denied { .. }));
         assert_eq!(is_logged, !attaches);
+        let is_takeover =
+            |notice: &Notice| matches!(notice, Notice::Audit(record) if record.act == "session-take");
+        assert_eq!(world.servers[leader].notices.iter().any(is_takeover), name == Some("operator"));
     }
 }
 
@@ -282,6 +285,7 @@ fn a2_the_session_of_a_removed_token_gets_no_events_and_lasts_for_its_timeout() 
     assert!(world.call(permissions, &RemoveToken { id }));
     world.call(number, &Add { delta: 1 }).expect("it fits");
     assert_eq!((world.denial(team), world.clients[team].events.len()), (Some(Denial::UnknownToken), 1));
+    assert_eq!(world.clients[team].core.missing_right(), None, "no rule would help");
     world.until("an expiry", |world| world.engine(0).table().session(session).is_none());
     assert!(world.now >= valid_until);
 }
@@ -365,4 +369,22 @@ fn a_link_takes_one_token_of_limited_length() {
         }
         assert_eq!(rig.is_closed(link), is_refused, "{lengths:?}");
     }
+}
+
+#[test]
+fn the_audit_log_tells_a_new_token_from_a_known_one() {
+    let (mut world, permissions) = World::with_rules(1, |_| ());
+    let add = AddToken { client: "team".into(), hash: [1; 32] };
+    let id = world.call(permissions, &add).expect("a token");
+    assert_eq!(world.call(permissions, &add), Ok(id));
+    let leader = world.leader().expect("a leader");
+    let records = world.servers[leader].notices.iter().filter_map(|notice| match notice {
+        Notice::Audit(record) => Some([&*record.object, &*record.result]),
+        _ => None,
+    });
+    let token = &*format!("token {id} of team");
+    assert_eq!(
+        Vec::from_iter(records),
+        [["operator manage /", "done"], [token, "done"], [token, "unchanged"]]
+    );
 }

@@ -33,6 +33,10 @@ fn a3_only_the_certificate_of_a_server_passes_for_that_server() {
             rig.step(Input::Identified(link, Origin::new(Some(name), "host:1")));
             rig.hear(link, &Frame::Hello(peer(2)));
             assert_eq!(rig.engine.is_member_link(link), passes, "wrong verdict on {name}");
+            if name == "atomix://test/server/3" {
+                let sent = format!("{:?}", rig.sent(link));
+                assert!(sent.contains("the certificate is not that of server 2"), "{sent}");
+            }
         }
     }
 }

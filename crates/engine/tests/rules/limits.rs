@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use atomix_engine::Input;
+use atomix_engine::{Input, Notice};
 use atomix_protocol::access::{Denial, Limit, Right};
 use atomix_protocol::client::{
     ClientRequest, ClientResponse, Consistency, NotAnswered, NotLogged, QueryHeader,
@@ -48,6 +48,13 @@ fn a4_connections_count_by_name_or_else_by_host() {
         assert_ne!(world.exchange(peer.as_deref(), &hello).1, denied);
     }
     assert_eq!(world.counter("max_client_connections_refusals_total"), 3);
+    let notices = &world.servers[world.leader().expect("a leader")].notices;
+    assert!(
+        notices
+            .iter()
+            .any(|notice| matches!(notice, Notice::Denied { denial: Denial::Limit(Limit::Connections), .. }))
+    );
+    assert!(Denial::Limit(Limit::Connections).to_string().contains("`max-client-connections`"));
     let silent = (0..100).filter(|_| world.exchange(None, &[]).1.is_empty());
     assert_eq!(silent.count(), 64, "connections without a handshake count too");
 }

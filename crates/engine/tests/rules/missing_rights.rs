@@ -43,4 +43,11 @@ fn a_refused_client_learns_the_right_and_nothing_about_the_path() {
     assert_eq!(world.call(permissions, &Remove { rules: rule("team", Right::Write, "/write") }), Ok(true));
     world.denial(team);
     assert_eq!(world.clients[team].core.missing_right(), Some(&lacks(Right::Read, "/write/n")));
+
+    world.permit(permissions, "anonymous", Right::Read, "/read");
+    let anonymous = world.client(None);
+    assert_eq!(world.command(anonymous, opening(Long::KIND, "/used")), FORBIDDEN);
+    let missing = world.clients[anonymous].core.missing_right().expect("a rule would help");
+    assert_eq!((missing.client(), missing.path()), ("anonymous", "/used"));
+    assert_eq!((missing.right(), missing.right_to_change()), (Right::Read, Some(Right::Write)));
 }

@@ -423,6 +423,27 @@ fn a8_a_server_with_old_rules_calls_no_new_server() {
 }
 
 #[test]
+fn a8_a_reserve_member_asks_a_voter_only_if_a_token_decides() {
+    let billing = certificate("billing");
+    for (name, has_token, asks) in
+        [(&*billing, true, true), (&*billing, false, false), (SECOND_SERVER, true, false)]
+    {
+        let mut recovered = on_disk(3);
+        recovered.configuration.as_mut().expect("a member").members[0].kind = MemberKind::Reserve;
+        let mut rig = SingleServer::recovered(recovered, vec![address(1)]);
+        rig.meet_second(Some(SECOND_SERVER), OPERATORS);
+        let dials = rig.dials();
+        let link = rig.accept_from(Some(name), "far:7");
+        if has_token {
+            rig.hear(link, &Frame::Token(AccessToken::new("secret")));
+        }
+        rig.hear(link, &Frame::Hello(client(None)));
+        assert_eq!(rig.dials() != dials, asks, "{name}, {has_token}");
+        assert_eq!(matches!(rig.sent(link)[..], [Frame::Hello(_), ..]), !asks);
+    }
+}
+
+#[test]
 fn a8_a_reserve_member_lets_a_voter_check_tokens() {
     let (mut world, permissions) = World::with_rules(1, |_| ());
     world.permit(permissions, "billing", Right::Write, "/billing");

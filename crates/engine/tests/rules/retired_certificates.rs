@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use atomix_engine::{Input, Origin};
 use atomix_protocol::access::{Denial, Right};
 use atomix_protocol::client::{BackupRequest, ClientRequest, ClientResponse};
 use atomix_protocol::codec::Frame;
@@ -12,7 +13,7 @@ use atomix_variables::long::Long;
 use atomix_variables::long::op::{Add, Watch};
 
 use crate::support::access_rules::Open;
-use crate::support::single_server::client;
+use crate::support::single_server::{SingleServer, address, client, on_disk, peer};
 use crate::support::world::{CLIENTS, World};
 
 fn of_server(name: impl std::fmt::Display) -> String {
@@ -29,6 +30,14 @@ fn secured() -> (World, Open, usize) {
     world.permit(permissions, "anonymous", Right::Manage, "/");
     let follower = (world.leader().expect("a leader") + 1) % 3;
     (world, permissions, follower)
+}
+
+/// Returns whether a server accepts a handshake with this certificate.
+fn accepts(rig: &mut SingleServer, certificate: &str, hello: Hello) -> bool {
+    let link = rig.accept();
+    rig.step(Input::Identified(link, Origin::new(Some(certificate), "host:1")));
+    rig.hear(link, &Frame::Hello(hello));
+    !rig.is_closed(link)
 }
 
 fn remove(world: &mut World, server: usize) {
@@ -73,6 +82,32 @@ fn a6_only_the_certificate_of_a_member_has_rights_as_a_client() {
             );
             assert_eq!(denial(&mut world, &name, ACCESS, request), Some(Denial::Forbidden), "{name}");
         }
+    }
+}
+
+#[test]
+fn a6_a_server_accepts_its_own_certificate_although_that_names_no_member() {
+    let mut rig = SingleServer::with(on_disk(3), vec![address(1)], |options| {
+        options.certificate = Origin::new(Some(&of_server("own")), "");
+    });
+    for (names, passes) in [(&["own"][..], true), (&["other", "own"], true), (&["other"], false)] {
+        let certificate = Vec::from_iter(names.iter().map(of_server)).join(" ");
+        assert_eq!(accepts(&mut rig, &certificate, client(None)), passes, "{names:?}");
+    }
+}
+
+#[test]
+fn a6_only_a_restored_server_accepts_the_handshake_of_a_removed_one() {
+    for (id, is_restored, passes) in [(4, false, false), (4, true, true), (5, false, true)] {
+        let mut recovered = on_disk(4);
+        let members = &mut recovered.configuration.as_mut().expect("a member").members;
+        members.pop();
+        if is_restored {
+            members[2].peer_address = "".into();
+        }
+        let mut rig = SingleServer::recovered(recovered, vec![address(1)]);
+        let empty = Hello { cluster: None, server: None, ..peer(9) };
+        assert_eq!(accepts(&mut rig, &of_server(id), empty), passes, "{id}, {is_restored}");
     }
 }
 

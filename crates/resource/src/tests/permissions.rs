@@ -6,7 +6,7 @@ use crate::client::management;
 use crate::permissions::*;
 use crate::wire::permissions::PermissionRefusal::{BadName, BadPrefix, BadToken, NoManager, TooMany};
 use crate::wire::permissions::{Add, hash};
-use crate::{Handle, Registry, ResourceError, Sharing};
+use crate::{Handle, Registry, Resource, ResourceError, Sharing, StateSize, memory};
 
 fn open() -> (Loopback, DistributedPermissions) {
     let cluster = Loopback::new(Registry::new().with::<Permissions>());
@@ -66,6 +66,7 @@ fn a_token_has_one_client_and_is_never_printed() {
     assert_eq!(ready(permissions.add_token("other", &token)), Err(Refused(BadToken)));
     assert_eq!(ready(permissions.add_token("other", &AccessToken::new("short"))), Err(Refused(BadToken)));
     assert!(!format!("{token:?} {:?}", ready(permissions.list())).contains(token.expose()));
+    assert_eq!(format!("{token:?}"), "AccessToken(..)");
     assert_eq!([id - 1, id + 1].map(|other| ready(permissions.remove_token(other))), [Ok(false), Ok(false)]);
     assert_eq!([(); 2].map(|()| ready(permissions.remove_token(id))), [Ok(true), Ok(false)]);
 }
@@ -81,6 +82,16 @@ fn a_cluster_has_at_most_4096_rules() {
 }
 
 #[test]
+fn a_cluster_has_at_most_4096_tokens() {
+    let (_cluster, permissions) = open();
+    let add = |number: u32| ready(permissions.add_token("team", &AccessToken::new(&format!("{number:016}"))));
+    let ids = Vec::from_iter((0..4_096).map(|number| add(number).unwrap()));
+    assert_eq!(add(4_096), Err(Refused(TooMany)));
+    assert_eq!(add(0), Ok(ids[0]), "a known token needs no room");
+    assert!(ready(permissions.list()).unwrap().tokens.iter().map(|token| token.id).eq(ids));
+}
+
+#[test]
 fn golden_bytes() {
     let rules = b"\x04\x01a\x01/\x00\x01a\x01/\x01\x01a\x01/\x02\x01a\x01/\x03";
     assert_eq!(
@@ -92,4 +103,6 @@ fn golden_bytes() {
     let state: Permissions =
         codec::from_bytes(&[rules, &[1][..], &hash(&token), b"\x07\x01a\x09"].concat()).expect("a state");
     assert_eq!((state.rules_of("a").len(), state.client_of(&token), state.changed.0), (4, Some("a"), 9));
+    let size = StateSize::new(5, 5 * 64).with_memory(5 * (64 + memory::REQUEST));
+    assert_eq!(Permissions::HOOKS.state_size.unwrap()(&state), size);
 }

@@ -3,7 +3,7 @@
 use atomix_protocol::overview::{ListParticipants, Position, Selection};
 use atomix_protocol::trouble::FindTroubles;
 use atomix_session::table::{Limits, Table};
-use atomix_session::{Access, Action, Usage};
+use atomix_session::{Access, Action, Scope, Usage};
 
 use super::*;
 use crate::Right::{Manage, Own, Read, Write};
@@ -25,6 +25,8 @@ const SECRET: [u8; 16] = [1; 16];
 impl Resource for Jobs {
     const KIND: &'static str = "jobs";
     const RIGHT: Right = Own;
+    const IS_REMOVED_UNUSED: bool = true;
+    const CONFIRMS_DELIVERY: bool = false;
     const COMMANDS_OF_READERS: &'static [u16] = &[COMPLETE];
     type Operations = NoOperations;
     type Configuration = ();
@@ -41,6 +43,10 @@ struct Scene {
     session: SessionId,
     jobs: InstanceId,
     desk: InstanceId,
+    /// A session that is not delegated.
+    later: SessionId,
+    /// Its instance of a deleted resource.
+    deleted: InstanceId,
     /// The rules of each client.
     clients: Vec<Vec<Rule>>,
 }
@@ -62,7 +68,10 @@ impl Scene {
         let jobs = ready(Handle::<Jobs>::open(&session, "/a", &(), Sharing::Shared)).unwrap();
         let desk = open_desk(&session, "/b");
         // What a later session has open does not count.
-        let _later = open_desk(&loopback.session(), "/later");
+        let later = loopback.session();
+        let _desk = open_desk(&later, "/later");
+        let deleted = open_desk(&later, "/deleted");
+        assert_eq!(ready(management::delete(&operator, "/deleted", true)), Ok(management::Deleted::Gone));
         let terms = Terms {
             secret: SECRET,
             caller: SECRET,
@@ -73,7 +82,15 @@ impl Scene {
         };
         ready(crate::delegation::send(&*session, &Command::Delegate(terms))).unwrap();
         Table::new(Limits { sessions: 3, window: 8 }).restore(&loopback.snapshot(), &mut registry).unwrap();
-        Scene { registry, session: session.id(), jobs: jobs.instance(), desk: desk.instance(), clients }
+        Scene {
+            registry,
+            session: session.id(),
+            jobs: jobs.instance(),
+            desk: desk.instance(),
+            later: later.id(),
+            deleted: deleted.instance(),
+            clients,
+        }
     }
 
     /// Checks that exactly the clients with all the `needed` rights may act.
@@ -102,6 +119,16 @@ impl Scene {
 
 fn call(instance: InstanceId, number: u16) -> Call {
     Call { operation: envelope::Operation { instance, number }, body: Bytes::new() }
+}
+
+fn opening(kind: &str, path: &str) -> Bytes {
+    let open = OpenResource {
+        path: path.into(),
+        kind: kind.into(),
+        configuration: Bytes::new(),
+        sharing: Sharing::Shared,
+    };
+    Envelope::Open(open).encode()
 }
 
 fn condition(call: &Call) -> Condition {
@@ -133,13 +160,13 @@ fn a1_a_transaction_needs_the_rights_of_all_its_parts() {
         scene.command(&keyed(Some(commit)).encode("/other"), &needed);
     }
     scene.command(&keyed(None).encode("/b"), &[(Write, "/b")]);
-    let unreadable = Envelope::Open(OpenResource {
-        path: "/other".into(),
-        kind: atomix_session::TRANSACTIONS.into(),
-        configuration: Bytes::new(),
-        sharing: Sharing::Shared,
-    });
-    for body in [unreadable.encode(), keyed(Some(Bytes::new())).encode("/other")] {
+    // The reply only reports the deletion.
+    let call = call(scene.deleted, Sit::NUMBER);
+    let effects = vec![Effect { call, expectation: Expectation::done(&[]), wants_reply: false }];
+    let commit = Commit { conditions: for_another(), effects }.encode("/other");
+    scene.check(Action::Command(scene.later, &commit), &[]);
+    let unreadable = opening(atomix_session::TRANSACTIONS, "/other");
+    for body in [unreadable, keyed(Some(Bytes::new())).encode("/other")] {
         assert!(!scene.registry.allows("operator", Action::Command(scene.session, &body)));
     }
 }
@@ -192,7 +219,7 @@ fn a1_a_delegated_session_needs_rights_to_go_on_but_none_to_give_back() {
     let takes = [(Own, "/a"), (Read, "/b")];
     for (action, needed) in [
         (Renew, &reads[..]),
-        (delegation::Action::Ask(ask.into(), poll), &takes),
+        (delegation::Action::Ask(ask.clone().into(), poll), &takes),
         (Resume(name(), SECRET, poll), &takes),
         (Extend(name(), 1, call(TAKE)), &takes),
         (Extend(name(), 1, call(COMPLETE)), &reads),
@@ -212,6 +239,54 @@ fn a1_a_delegated_session_needs_rights_to_go_on_but_none_to_give_back() {
     // A refusal would name a path of the session to a sender without its secret.
     for secret in [[0; 16], [2; 16]] {
         scene.command(&act(secret, Renew).encode(), &[]);
+    }
+    // A session that is not delegated has no secret, and no request to repeat.
+    let act =
+        |action| Command::Act(Key { session: scene.later, secret: SECRET, caller: SECRET }, action).encode();
+    scene.command(&act(Renew), &[]);
+    let body = act(delegation::Action::Ask(ask.into(), poll));
+    assert!(scene.registry.usage("operator", scene.session, &body).is_some());
+}
+
+#[test]
+fn a1_a_reader_opens_only_what_exists_or_goes_with_it() {
+    let scene = Scene::new();
+    for (kind, path, right) in [
+        (Jobs::KIND, "/a", Read),
+        (Jobs::KIND, "/new", Read),
+        (Desk::KIND, "/b", Read),
+        (Desk::KIND, "/new", Write),
+        // The jobs can go before the opening is applied, whereas the desk stays.
+        (Desk::KIND, "/a", Write),
+        ("unknown", "/b", Read),
+    ] {
+        scene.command(&opening(kind, path), &[(right, path)]);
+    }
+}
+
+#[test]
+fn a5_a_client_counts_as_a_reader_only_where_writers_wait_for_it() {
+    let scene = Scene::new();
+    for (scope, is_awaited) in [
+        (Scope::Session(scene.session), true),
+        (Scope::Opening(&opening(Jobs::KIND, "/a")), false),
+        (Scope::Opening(&opening(Desk::KIND, "/b")), true),
+        (Scope::Opening(&opening("unknown", "/b")), false),
+    ] {
+        assert_eq!(scene.registry.only_reads("all", scope), is_awaited, "{scope:?}");
+        // This client may read the jobs, and write the desk.
+        assert!(!scene.registry.only_reads("0-1", scope), "{scope:?}");
+    }
+}
+
+#[test]
+fn a_command_is_for_readers_only_if_its_open_resource_says_so() {
+    let scene = Scene::new();
+    for (session, number, expected) in
+        [(scene.session, COMPLETE, true), (scene.session, TAKE, false), (scene.later, COMPLETE, false)]
+    {
+        let body = Envelope::encode_operation(&call(scene.jobs, number).operation, &()).unwrap();
+        assert_eq!(scene.registry.is_for_readers(session, &body), expected, "{session:?}, {number}");
     }
 }
 

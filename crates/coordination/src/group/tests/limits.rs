@@ -1,6 +1,6 @@
 //! Both sides of each limit of a group.
 
-use atomix_resource::{Caller, Measure, Operation, SizeChange, limits};
+use atomix_resource::{Caller, Content, Measure, Operation, SizeChange, limits, memory};
 use test_histories::{Client, NO_REQUEST, PATH, State};
 
 use super::*;
@@ -8,6 +8,8 @@ use super::*;
 /// Bytes that a member counts beside its id and its data.
 const MEMBER_BYTES: usize = 64;
 const MIB: usize = 1 << 20;
+/// Number of outputs of half a mebibyte that fill an outbox.
+const FILLING: usize = (limits::OPTIONAL_EVENTS_BYTES as usize / 4 * 3).div_ceil(MIB / 2);
 
 /// Returns a cluster without audits, which take too long with large data, and a client.
 fn start() -> (Loopback, Client<Group>) {
@@ -28,6 +30,20 @@ fn task(bytes: usize) -> Execute {
 fn serve(client: &Client<Group>) {
     client.run(join("a", 0)).unwrap();
     assert!(client.run(Serve { names: vec!["t".into()] }));
+}
+
+/// Lets the member `a` run a task of the caller, with an output of this size.
+fn answer(member: &Client<Group>, caller: &Client<Group>, bytes: usize) {
+    assert_eq!(caller.run(task(1)), Verdict::Waiting);
+    assert!(member.run(Finish { task: caller.index(), end: TaskEnd::Done(vec![0; bytes].into()) }));
+}
+
+/// Returns a muted caller whose outbox is full.
+fn slow_caller(loopback: &Loopback, member: &Client<Group>) -> Client<Group> {
+    let caller = Client::open(loopback, &());
+    loopback.mute(caller.session());
+    (0..FILLING).for_each(|_| answer(member, &caller, MIB / 2));
+    caller
 }
 
 #[test]
@@ -81,14 +97,42 @@ fn only_a_new_or_growing_persistent_member_needs_room_in_the_quota() {
 }
 
 #[test]
+fn members_and_their_data_and_deadlines_count_as_memory() {
+    let estimate = |members: usize, bytes: usize, forget_after_ms| {
+        let (loopback, client) = start();
+        for id in 0..members {
+            let how = How::Persistent { id: id.to_string(), forget_after_ms };
+            client.run(Join { how, data: vec![0; bytes].into() }).unwrap();
+            assert!(client.run(Leave { how: Leaving::Stays }));
+        }
+        // A size does not expose its fields.
+        let size = State::<Group>::read(&loopback.snapshot()).size();
+        (0..MIB).find(|memory| size.with_memory(*memory) == size).expect("less than a mebibyte")
+    };
+    let three = estimate(3, 0, None);
+    assert!(three - estimate(2, 0, None) > MEMBER_BYTES + memory::REQUEST + memory::item::<String>());
+    assert_eq!(estimate(3, 100, None) - three, 300);
+    // Each deadline has room for two copies of the longest id.
+    assert_eq!(estimate(3, 0, Some(1_000)) - three, memory::deadlines::<String>(3) + 3 * 2 * 256);
+    let listed = Listed { data: "data".into(), status: Status::Alive };
+    assert_eq!(<Group as Content>::bytes(&"ada".into(), &listed), 7, "the size in a client's view");
+}
+
+#[test]
 fn a_member_has_at_most_256_tasks_or_one_mebibyte_at_a_time() {
     for (bytes, most) in [(1, 256), (MIB / 4, 4), (MIB / 4 + 1, 3)] {
-        let (_loopback, client) = start();
+        let (loopback, client) = start();
         serve(&client);
         for _ in 0..=most {
             assert_eq!(client.run(task(bytes)), Verdict::Waiting);
         }
         assert_eq!(client.events().len(), most, "tasks of {bytes} bytes");
+        // The last task waits for a successor, whose stale command does not refuse it.
+        let successor = Client::<Group>::open(&loopback, &());
+        successor.run(join("a", 0)).unwrap();
+        successor.run(StopServing { serve: NO_REQUEST });
+        serve(&successor);
+        assert_eq!(successor.events().len(), 1);
     }
 }
 
@@ -120,20 +164,37 @@ fn only_a_large_output_of_a_reporting_member_waits_for_a_full_outbox() {
         if reports {
             client.run(Report { serve: client.sequence(), stalls: Stalls::default() });
         }
-        let caller = Client::<Group>::open(&loopback, &());
-        let filling = (limits::OPTIONAL_EVENTS_BYTES as usize / 4 * 3).div_ceil(MIB / 2);
-        let outputs = std::iter::repeat_n(MIB / 2, filling).chain([bytes]);
-        let finishes = Vec::from_iter(outputs.map(|bytes| {
-            assert_eq!(caller.run(task(1)), Verdict::Waiting);
-            Finish { task: caller.index(), end: TaskEnd::Done(vec![0; bytes].into()) }
-        }));
-        loopback.mute(caller.session());
-        assert!(finishes.into_iter().all(|finish| client.run(finish)));
+        let caller = slow_caller(&loopback, &client);
+        answer(&client, &caller, bytes);
+        loopback.advance(Duration::from_millis(30));
+        // A later output does not postpone the check of the outbox.
+        answer(&client, &caller, bytes);
         loopback.unmute(caller.session());
-        assert_eq!(caller.events().len(), filling + usize::from(!waits), "{reports}, {bytes}");
-        loopback.advance(Duration::from_millis(50));
-        assert_eq!(caller.events().len(), usize::from(waits));
+        let held = if waits { 2 } else { 0 };
+        assert_eq!(caller.events().len(), FILLING + 2 - held, "{reports}, {bytes}");
+        loopback.advance(Duration::from_millis(20));
+        assert_eq!(caller.events().len(), held);
+        let (before, _) = loopback.applied();
+        loopback.advance(Duration::from_secs(1));
+        assert!(loopback.applied().0.0 < before.0 + 10, "the checks go on without a held output");
         assert!(client.run(Remove { id: "a".into() }));
         client.assert_size(first_size);
     }
+}
+
+#[test]
+fn at_most_256_mebibytes_of_outputs_wait_for_slow_callers() {
+    let (loopback, client) = start();
+    serve(&client);
+    client.run(Report { serve: client.sequence(), stalls: Stalls::default() });
+    let caller = slow_caller(&loopback, &client);
+    // A held output also counts the name of its task.
+    (0..511).for_each(|_| answer(&client, &caller, MIB / 2 - 1));
+    answer(&client, &caller, MIB / 2 + 1);
+    let request = caller.sequence();
+    answer(&client, &caller, MIB / 2);
+    loopback.unmute(caller.session());
+    let verdict =
+        Verdict::Granted(TaskEnd::NoOutput("256 MiB of outputs wait for slow callers already".into()));
+    assert_eq!(caller.events()[FILLING..], [GroupEvent::Ended(GrantEvent::Decided { request, verdict })]);
 }

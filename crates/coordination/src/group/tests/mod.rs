@@ -266,6 +266,26 @@ fn l8_no_other_member_can_finish_a_task_and_a_deletion_loses_it() {
 }
 
 #[test]
+fn the_fate_of_a_former_id_does_not_concern_a_member() {
+    let join =
+        |id: &str| Join { how: How::Persistent { id: id.into(), forget_after_ms: None }, data: Bytes::new() };
+    for (present, is_removed) in [("a", false), ("a", true), ("z", false), ("z", true)] {
+        let loopback = loopback();
+        let [client, other] = [0; 2].map(|_| Client::<Group>::open(&loopback, &()));
+        client.run(join("former")).unwrap();
+        assert!(client.run(Leave { how: Leaving::Stays }));
+        client.run(join(present)).unwrap();
+        if is_removed {
+            assert!(other.run(Remove { id: "former".into() }));
+        } else {
+            other.run(join("former")).unwrap();
+        }
+        assert_eq!(client.events(), []);
+        assert!(client.run(Leave { how: Leaving::Gone }), "{present}, {is_removed}");
+    }
+}
+
+#[test]
 fn l19_a_member_whose_session_an_operator_has_ended_gets_no_task() {
     let loopback = loopback();
     let (session, operator) = (loopback.session(), loopback.session());

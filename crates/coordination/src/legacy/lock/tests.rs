@@ -8,7 +8,7 @@ use atomix_resource::delegation::{Held, Standing};
 use atomix_resource::management::{Deleted, delete};
 use atomix_resource::{
     Consistency, Handle, Index, Operation, Registry, Resource, ResourceError, Sequence, SessionId, Sharing,
-    StateSize,
+    StateSize, limits,
 };
 use atomix_testkit::loopback::{Loopback, ready};
 use test_histories::{Client, PATH, State};
@@ -156,6 +156,18 @@ fn l3_only_a_forced_deletion_revokes_a_held_lock() {
         Standing::Revoked
     );
     assert_eq!(client.run(Acquire { wait: Wait::Forever }), Acquired::Deleting);
+}
+
+#[test]
+fn a_full_queue_refuses() {
+    // The audit of a long queue takes too long.
+    let loopback = Loopback::new(crate::register(Registry::new()));
+    let client = Client::<LockState>::open(&loopback, &());
+    client.run(Acquire { wait: Wait::No });
+    for _ in 0..limits::LOCK_WAITERS {
+        assert_eq!(client.run(Acquire { wait: Wait::Forever }), Acquired::Waiting);
+    }
+    assert_eq!(client.run(Acquire { wait: Wait::Forever }), Acquired::QueueFull);
 }
 
 #[test]
