@@ -120,9 +120,16 @@ fn members_and_their_data_and_deadlines_count_as_memory() {
 
 #[test]
 fn a_member_has_at_most_256_tasks_or_one_mebibyte_at_a_time() {
-    for (bytes, most) in [(1, 256), (MIB / 4, 4), (MIB / 4 + 1, 3)] {
+    for (bytes, most, reports) in
+        [(1, 256, false), (MIB / 4, 4, false), (MIB / 4, 4, true), (MIB / 4 + 1, 3, false)]
+    {
         let (loopback, client) = start();
         serve(&client);
+        if reports {
+            // A stuck handler does not lift the limit of the others.
+            let stalls = Stalls { handlers: ["other".into()].into(), ..Stalls::default() };
+            client.run(Report { serve: client.sequence(), stalls });
+        }
         for _ in 0..=most {
             assert_eq!(client.run(task(bytes)), Verdict::Waiting);
         }
