@@ -1,5 +1,7 @@
 //! The replicated state of a bus: who listens where. Requests and replies never pass it.
 
+use std::ops::Bound;
+
 use atomix_resource::parts::Watchers;
 use atomix_resource::{
     Answer, Apply, BadConfiguration, Caller, CommandContext, Content, Context, Deletion, Fact, InstanceId,
@@ -108,12 +110,9 @@ impl Apply<Unwatch> for Bus {
 
 impl Answer<Places> for Bus {
     fn answer(&self, _: &QueryContext, Places { after }: Places) -> Vec<(PlaceId, Place)> {
-        let behind = match after {
-            Some(after) => self.places.range((after.0, InstanceId(after.1.0 + 1))..),
-            None => self.places.range((SessionId(0), InstanceId(0))..),
-        };
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let mut bytes = 0;
-        let page = behind.take_while(|(_, place)| {
+        let page = self.places.range((start, Bound::Unbounded)).take_while(|(_, place)| {
             let is_first = bytes == 0;
             bytes += size(place);
             is_first || bytes <= PAGE_BYTES

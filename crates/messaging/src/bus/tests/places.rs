@@ -73,7 +73,7 @@ fn the_places_are_those_of_their_model() {
                     "Watch" => client.watch(Watch {}),
                     "Unwatch" => client.run(Unwatch { watch: client.draw_watch(step) }),
                     "Places" => {
-                        let after = step.pick(&[None, Some(id)]);
+                        let after = step.pick(&[None, Some(id), Some((id.0, InstanceId(u64::MAX)))]);
                         let behind = model.clone().into_iter().filter(|(other, _)| Some(*other) > after);
                         assert_eq!(client.ask(Places { after }), Vec::from_iter(behind));
                     }
