@@ -57,6 +57,8 @@ struct Plan {
     fault: Fault,
     /// Hits the next leader while the crowd returns.
     second_fault: Option<Fault>,
+    /// Whether the clients overload the servers. Otherwise they may ask for the leader many times during an election.
+    is_crowd: bool,
 }
 
 impl Plan {
@@ -71,6 +73,7 @@ impl Plan {
             capacity: Capacity { service_time: slowest },
             fault: Fault::Crash,
             second_fault: None,
+            is_crowd: true,
         };
         // These seeds have the plainest long return, so that even a short range of seeds has one.
         if world.seed().is_multiple_of(20) {
@@ -103,6 +106,7 @@ impl Plan {
             capacity: Capacity { service_time: MS },
             fault: Fault::Pause,
             second_fault: None,
+            is_crowd: false,
         };
         if world.seed().is_multiple_of(20) {
             return plain;
@@ -194,7 +198,7 @@ impl<'a> Scenario<'a> {
         }
         let failovers = 1 + u32::from(plan.second_fault.is_some());
         assert!(
-            handshakes <= HANDSHAKES_PER_CLIENT * plan.clients * failovers,
+            !plan.is_crowd || handshakes <= HANDSHAKES_PER_CLIENT * plan.clients * failovers,
             "a storm of {handshakes} handshakes"
         );
         if plan.has_steady_queue() {
