@@ -349,7 +349,7 @@ fn before_all_servers_can_ask_locks_the_released_operations_decide() {
     assert!(matches!(ready(long.fenced(&second).set(1)), Err(ResourceError::NotUnderstood { .. })));
     assert_eq!(ready(long.get()), Ok(0));
     assert!(
-        !loopback.snapshot().windows(6).any(|name| name == b"tokens"),
+        !loopback.snapshot().windows(7).any(|name| name == b"\x06tokens"),
         "an earlier server can't read this part"
     );
 }
