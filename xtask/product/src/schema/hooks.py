@@ -61,7 +61,8 @@ def prepare(noun: str, aspect: str, method: str, path: str) -> dict[str, Any]:
         return dict(call("PUT", f"{noun}/{GRANTS[noun]}/{path}", **permits))
     if noun not in ("queues", "tasks"):
         return {}
-    added = call("POST", f"queues/push/{path}" if noun == "queues" else f"tasks/submit/{path}", 1)
+    kept = {"keep_outcome": "true"} if aspect == "outcome" else {}
+    added = call("POST", f"queues/push/{path}" if noun == "queues" else f"tasks/submit/{path}", 1, **kept)
     named = {"id": added["id"]} if noun == "tasks" else {}
     if aspect in ("done", "fail", "release", "extend", "revive", "discard"):
         open_session()

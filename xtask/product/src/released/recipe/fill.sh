@@ -130,6 +130,7 @@ http_worker() {
     task=$(take billed)
     http POST transactions --fail -d '{"then": [{"op": "long add", "path": "'$at'/billed", "value": 3},
         {"op": "tasks done", "path": "'$queue'", "token": "'$(field token_text <<<"$task")'"}]}'
+    http POST "tasks/submit$at/tracked?keep_outcome=true" --fail -d '"awaited"' | field id >"$OWN_DATA/$HALF.task"
     task=$(take failed)
     in_session $HALF POST "tasks/fail$queue?grant=$(field grant <<<"$task")" --fail -d '{"error": "no such account"}'
 }

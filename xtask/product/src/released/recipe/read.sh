@@ -63,6 +63,7 @@ receipts() {
     echo "another request with a used key:"
     http POST numbers/add$at/visits -H "Idempotency-Key: $at-add" -d 6 -o /dev/null -w '%{http_code}\n'
     show long get $at/visits
+    http GET "tasks/outcome$at/tracked?id_text=$(cat "$OWN_DATA/${at#/}.task")" -w '\n'
 }
 
 # The session of the caller over HTTP still has its grants, unless a restore has ended it.
