@@ -3,6 +3,8 @@
 //! Other faults could stop the cluster too. So these faults come after all others have ended, and last until
 //! the check is complete.
 
+use std::cell::Cell;
+
 use atomix_protocol::{EntryKind, Index};
 use atomix_raft::Raft;
 
@@ -132,13 +134,19 @@ impl World {
             self.stop_client(visitor);
             self.start_client(visitor)?;
         }
-        let before = self.history.ledger.last();
+        // Thousands of entries may be in progress, and the condition runs after each event. So it sees each entry once.
+        let seen = Cell::new(self.history.ledger.last());
         // The disks may have taken the entries in progress before the fault began.
         let under_way = self.leader().and_then(|leader| self.servers[leader].raft()).map(Raft::last);
         let has_committed = |world: &World| {
             let ledger = &world.history.ledger;
-            let mut new = (before.0 + 1..=ledger.last().0).filter_map(|index| ledger.at(Index(index)));
-            new.any(|new| new.entry.kind == EntryKind::Session && Some(new.entry.id) > under_way)
+            let mut new = (seen.get().0 + 1..=ledger.last().0).filter_map(|index| ledger.at(Index(index)));
+            let is_found =
+                new.any(|new| new.entry.kind == EntryKind::Session && Some(new.entry.id) > under_way);
+            if !is_found {
+                seen.set(ledger.last());
+            }
+            is_found
         };
         let problem = format!("nothing commits {when}");
         self.expect(Invariant::SlowDiskProgress, self.slow_deadline(sync), &problem, has_committed)
