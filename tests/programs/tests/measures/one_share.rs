@@ -294,7 +294,9 @@ impl<'a> Service<'a> {
             batch.iter().for_each(|instance| instance.stop.notify_one());
         }
         let vacancy = match plan.departure {
-            None => timeout + plan.grace,
+            // Timers are up to a tick late in each heartbeat of three ticks. The leader takes that for stalls, which
+            // don't count as the silence of a session.
+            None => timeout * 4 / 3 + plan.grace,
             Some(Departure::Restart) => plan.grace,
             Some(_) => Duration::ZERO,
         };
