@@ -3,7 +3,7 @@
 use atomix_resource::turns::{KeyHash, Turn, TurnRequest};
 use atomix_resource::{Sequence, SessionId};
 
-use crate::NO_REQUEST;
+use crate::Step;
 
 /// Duration of a turn.
 const HOLD_MS: u32 = 3;
@@ -32,25 +32,32 @@ impl TurnModel {
         if self.queue.len() == 1 { Turn::Now } else { Turn::Later }
     }
 
-    /// Removes the oldest request of a session, and returns its number.
-    pub fn end(&mut self, session: SessionId) -> Sequence {
-        let Some(position) = self.queue.iter().position(|(of, _)| *of == session) else { return NO_REQUEST };
-        if position == 0 {
+    /// Draws a number around the oldest request of a session, and removes the request with that number, if any.
+    pub fn end(&mut self, session: SessionId, step: &Step) -> Sequence {
+        let oldest = self.queue.iter().find(|(of, _)| *of == session);
+        let drawn = step.request(oldest.map(|(_, request)| *request));
+        self.remove(|request| request == (session, drawn));
+        drawn
+    }
+
+    fn remove(&mut self, ends: impl Fn((SessionId, Sequence)) -> bool) {
+        if self.queue.first().is_some_and(|first| ends(*first)) {
             self.held_ms = 0;
         }
-        self.queue.remove(position).1
+        self.queue.retain(|request| !ends(*request));
     }
 
     /// Removes all requests of a session.
     pub fn end_session(&mut self, session: SessionId) {
-        while self.end(session) != NO_REQUEST {}
+        self.remove(|(of, _)| of == session);
     }
 
     /// Lets one millisecond pass.
     pub fn pass(&mut self) {
         self.held_ms += u32::from(self.is_taken());
         if self.held_ms == HOLD_MS {
-            self.end(self.queue[0].0);
+            let first = self.queue[0];
+            self.remove(|request| request == first);
         }
     }
 }

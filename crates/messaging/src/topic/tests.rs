@@ -181,6 +181,22 @@ fn an_unused_topic_leaves_nothing() {
     assert!(loopback.snapshot().len() < before + 100, "{} bytes after {before}", loopback.snapshot().len());
 }
 
+/// Subscribes in a new session. Only the number of that subscription may end it.
+fn unsubscribe_by_number(
+    loopback: &atomix_testkit::loopback::Loopback,
+    step: &test_histories::Step,
+    others: usize,
+) {
+    let session = loopback.session();
+    let topic = open(&session);
+    let mut current = Sequence::ZERO;
+    ready(topic.handle.command_numbered(&Subscribe {}, |number| current = number)).unwrap();
+    let subscription = step.request(Some(current));
+    ready(topic.handle.command(&Unsubscribe { subscription })).unwrap();
+    assert_eq!(ready(topic.subscriptions()), Ok(others as u64 + u64::from(subscription != current)));
+    loopback.close(session.id());
+}
+
 // Rule: L9
 #[test]
 fn a_topic_does_what_its_model_does() {
@@ -208,6 +224,7 @@ fn a_topic_does_what_its_model_does() {
                 "Subscribe" => {
                     streams.push((client, ready(topic.on_message()).unwrap(), Vec::new()));
                 }
+                "Unsubscribe" if step.one_in(2) => unsubscribe_by_number(&loopback, step, streams.len()),
                 "Unsubscribe" => {
                     if let Some(place) = streams.iter().position(|(of, ..)| *of == client) {
                         drop(streams.remove(place));

@@ -113,7 +113,7 @@ impl Model {
                 let turn = client.run(TakeTurn { request: TurnModel::request(&[]) });
                 assert_eq!(turn, self.turns.take(client.session(), client.sequence()));
             }
-            "EndTurn" => client.run(EndTurn { turn: self.turns.end(client.session()) }),
+            "EndTurn" => client.run(EndTurn { turn: self.turns.end(client.session(), step) }),
             "Get" | "GetToUpdate" | "TimeLeft" => self.compare(value, client),
             _ => step.unknown(),
         }

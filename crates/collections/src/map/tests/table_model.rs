@@ -168,7 +168,7 @@ impl Model {
                 let turn = client.run(TakeTurn { request: TurnModel::request(KEYS[0].as_bytes()) });
                 assert_eq!(turn, self.turns.take(client.session(), client.sequence()));
             }
-            "EndTurn" => client.run(EndTurn { turn: self.turns.end(client.session()) }),
+            "EndTurn" => client.run(EndTurn { turn: self.turns.end(client.session(), step) }),
             "Get" => assert_eq!(client.ask(Get { key }), held),
             "Contains" => assert_eq!(client.ask(Contains { key }), held.is_some()),
             "Len" => assert_eq!(client.ask(Len {}), self.entries.len() as u64),

@@ -212,11 +212,11 @@ impl Model {
                 let Process { handle, join, .. } = &self.processes[process];
                 ready(handle.command(&SetTerms { process: *join, terms })).unwrap();
             }
-            "Release" => self.release(process, false),
+            "Release" => self.release(process, step, false),
             "Fail" => {
                 // The ends of processes with terms count as failures too.
                 let may_have_terms = self.terms_left.contains_key(self.processes[process].name);
-                self.release(process, self.failures < MAX_FAILURES && !may_have_terms);
+                self.release(process, step, self.failures < MAX_FAILURES && !may_have_terms);
             }
             _ => step.unknown(),
         }
@@ -229,12 +229,22 @@ impl Model {
         Some(Terms { stop_timeout_ms: None, release: None, rank: step.below(3) })
     }
 
-    /// Gives back a shard that was not recalled.
-    fn release(&mut self, process: usize, has_failed: bool) {
+    /// Gives back a shard that was not recalled, or names a claim that the process does not have.
+    fn release(&mut self, process: usize, step: &Step, has_failed: bool) {
         while self.obey(process) {}
         let handle = &self.processes[process].handle;
         let own = self.held.iter().find(|(_, holding)| holding.join.0 == handle.session().id());
         let Some((shard, claim)) = own.map(|(shard, holding)| (shard.clone(), holding.claim)) else { return };
+        let drawn = step.request(Some(claim));
+        if !self
+            .held
+            .values()
+            .any(|holding| (holding.join.0, holding.claim) == (handle.session().id(), drawn))
+        {
+            ready(handle.command(&Fail { claim: drawn, error: "no".into() })).unwrap();
+            ready(handle.command(&Release { claim: drawn })).unwrap();
+            return;
+        }
         if has_failed {
             self.failures += 1;
             ready(handle.command(&Fail { claim, error: "no".into() })).unwrap();

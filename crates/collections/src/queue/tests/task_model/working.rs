@@ -58,7 +58,14 @@ impl World {
         let task = &mut self.tasks[at];
         assert_eq!((&item.value, item.attempts), (&task.value, task.attempts));
         let because = step.pick(&[Returned::GivenBack, Returned::Failed, Returned::Cancelled]);
-        assert!(self.client.run(Leave { request: self.client.sequence(), because }));
+        let request = self.client.sequence();
+        let other = step.request(Some(request));
+        if other != request {
+            assert!(!self.client.run(Done { request: other }));
+            assert!(!self.client.run(Fail { request: other, error: "no".into(), retry: Retry::Never }));
+            assert!(!self.client.run(Leave { request: other, because }));
+        }
+        assert!(self.client.run(Leave { request, because }));
         if because == Returned::Cancelled {
             task.attempts -= 1;
         } else if task.is_spent(&self.settings) {
