@@ -25,9 +25,8 @@ impl Error {
     /// assert_eq!(Error::effect_of(&*anyhow::anyhow!("the printer is on fire")), None);
     /// ```
     ///
-    /// `None` means that no error of Atomix was found, so don't take it for *not done*. Two errors can't be
-    /// found: one behind thiserror's `#[error(transparent)]`, so write `#[source]` instead; and a
-    /// [refusal](crate::CallError::Refused) of your own resource, unless it was converted to [`Error`].
+    /// `None` means that no error of Atomix was found, so don't take it for *not done*. An error behind
+    /// thiserror's `#[error(transparent)]` can't be found, so write `#[source]` instead.
     #[must_use]
     pub fn effect_of(error: &(dyn StdError + 'static)) -> Option<Effect> {
         successors(Some(error), |error| cause_of(*error)).take(MAX_DEPTH).find_map(own_effect)
@@ -47,7 +46,8 @@ fn own_effect(error: &AnyError) -> Option<Effect> {
     if matches!(error.downcast_ref(), Some(NotDone::Full | NotDone::OverQuota)) {
         return None;
     }
-    TYPES.iter().copied().flatten().find_map(|effect_as| effect_as(error))
+    let by_type = TYPES.iter().copied().flatten().find_map(|effect_as| effect_as(error));
+    by_type.or_else(|| atomix_resource::effect_of_call_error(error))
 }
 
 fn effect_as<E: StdError + HasEffect + 'static>(error: &AnyError) -> Option<Effect> {
@@ -70,7 +70,6 @@ const TYPES: &[&[Downcast]] = &[
         effect_as::<crate::ResourceError>,
         effect_as::<crate::StreamEnd>,
         effect_as::<crate::TransactionError>,
-        effect_as::<crate::CallError<resource::permissions::PermissionRefusal>>,
         effect_as::<resource::grant::Denied>,
         effect_as::<atomix_client::ClientError>,
         effect_as::<atomix_protocol::change::ChangeRefused>,
@@ -98,7 +97,7 @@ const TYPES: &[&[Downcast]] = &[
     #[cfg(feature = "messaging")]
     &[effect_as::<crate::BusError>, effect_as::<crate::MessageError>],
     #[cfg(feature = "variables")]
-    &[effect_as::<crate::CallError<crate::Overflow>>, effect_as::<crate::ValueError>],
+    &[effect_as::<crate::ValueError>],
 ];
 
 #[cfg(test)]
@@ -123,6 +122,16 @@ mod tests {
         assert_eq!(Error::effect_of(&Wrapper::Source(error.clone().into())), Some(Effect::Unknown));
         assert_eq!(Error::effect_of(&io::Error::other(Arc::new(error.clone()))), Some(Effect::Unknown));
         assert_eq!(Error::effect_of(&Wrapper::Transparent(error)), None);
+    }
+
+    #[test]
+    fn the_error_of_an_own_resource_has_its_effect_and_prints_its_message_once() {
+        let refused = crate::CallError::Refused("sold out");
+        assert_eq!(Error::effect_of(&Arc::new(Box::new(refused))), Some(Effect::NotDone));
+        let unknown =
+            anyhow::Error::from(crate::CallError::<String>::from(ResourceError::Unknown("lost".into())));
+        assert_eq!(Error::effect_of(&*unknown), Some(Effect::Unknown));
+        assert_eq!(format!("{unknown:#}"), unknown.to_string());
     }
 
     #[test]

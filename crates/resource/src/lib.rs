@@ -163,6 +163,8 @@ pub use crate::encoding::opaque::Opaque;
 pub use crate::error::ResourceError;
 pub use crate::error::call::CallError;
 #[doc(hidden)]
+pub use crate::error::call::effect_of_call_error;
+#[doc(hidden)]
 pub use crate::error::shortage;
 #[doc(hidden)]
 pub use crate::error::shortage::is_shortage;

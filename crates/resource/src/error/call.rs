@@ -49,10 +49,31 @@ impl<E: fmt::Debug + Display> std::error::Error for CallError<E> {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             CallError::Refused(_) => None,
-            // Code that has only a `dyn Error` can't name `E`, so it finds the effect in the source.
-            CallError::Resource(error) => Some(error),
+            CallError::Resource(error) => error.source(),
         }
     }
+
+    /// Code that has only a `dyn Error` can't name `E` for a downcast, so it finds the effect here, also behind a
+    /// `Box` or an `Arc`. As a further `source`, the effect would appear in each report.
+    fn cause(&self) -> Option<&dyn std::error::Error> {
+        let effect = self.effect();
+        Some(CAUSES.iter().find(|cause| cause.0 == effect)?)
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+#[error("the effect of the call is {0:?}")]
+struct Cause(Effect);
+
+static CAUSES: [Cause; 3] = [Cause(Effect::NotDone), Cause(Effect::Unknown), Cause(Effect::Done)];
+
+/// Returns the effect of an error that is a [`CallError`] with any type of refusal.
+#[doc(hidden)]
+#[must_use]
+pub fn effect_of_call_error(error: &dyn std::error::Error) -> Option<Effect> {
+    #[expect(deprecated, reason = "reports print `source`, and no other stable method can carry the effect")]
+    let found = error.cause()?;
+    CAUSES.iter().find(|cause| std::ptr::addr_eq(*cause, found)).map(|cause| cause.0)
 }
 
 impl<E> From<ResourceError> for CallError<E> {
