@@ -4,6 +4,7 @@
 use std::fmt;
 use std::panic::{RefUnwindSafe, UnwindSafe};
 use std::sync::Arc;
+use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use atomix_protocol::status::Status;
@@ -26,6 +27,8 @@ pub struct OwnServer {
     pub read_status: Arc<dyn Fn() -> Status + Send + Sync>,
     /// The list with which it forms a cluster, if it neither joins nor has seeds.
     pub bootstrap: Arc<[Address]>,
+    /// Whether the program has been told to stop.
+    pub is_stopping: Arc<AtomicBool>,
 }
 
 // `ClientOptions` has these traits in released versions. Reading a status changes nothing.
@@ -78,7 +81,7 @@ impl ClientOptions {
         &mut self,
         transport: &Arc<dyn Transport>,
     ) -> Result<(), ClientError> {
-        let Some(OwnServer { read_status, bootstrap }) = &self.own_server else { return Ok(()) };
+        let Some(OwnServer { read_status, bootstrap, .. }) = &self.own_server else { return Ok(()) };
         let begun = Instant::now();
         loop {
             self.cluster = read_status().cluster;

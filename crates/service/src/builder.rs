@@ -101,7 +101,14 @@ impl ServiceBuilder {
             http.open(gateway.clone(), gateway.router());
         }
         health.watch([&replica]);
-        Ok(Service { replica, health, http, certificates: certificates.flatten(), _admin: admin })
+        Ok(Service {
+            replica,
+            health,
+            http,
+            certificates: certificates.flatten(),
+            _admin: admin,
+            signal_task: Default::default(),
+        })
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::future::pending;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use atomix::{Error, Replica};
@@ -10,6 +10,7 @@ use axum::Router;
 use axum::http::Method;
 use axum::routing::any;
 use tokio::signal::unix::{Signal, SignalKind, signal};
+use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use tracing::warn;
 
@@ -33,6 +34,8 @@ pub struct Service {
     pub(crate) http: Option<Http>,
     pub(crate) certificates: Option<Certificates>,
     pub(crate) _admin: Option<Admin>,
+    /// The task that tells the clients of a signal, from the first call of [`Service::stopping`] on.
+    pub(crate) signal_task: OnceLock<JoinSet<()>>,
 }
 
 impl Service {
@@ -68,13 +71,21 @@ impl Service {
     /// # Panics
     /// Outside of a tokio runtime with I/O.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
-        let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
+        // `main` may still wait for late peers, and would then never poll the future.
+        self.signal_task.get_or_init(|| {
+            let signal = stop_signal();
+            let notify = self.replica.stop_notifier();
+            JoinSet::from_iter([async move {
+                signal.await;
+                notify();
+            }])
+        });
+        let signal = stop_signal();
         let mut statuses = self.replica.statuses();
         let health = self.health.clone();
         async move {
             tokio::select! {
-                () = arrival(terminate) => {}
-                () = arrival(interrupt) => {}
+                () = signal => {}
                 () = health.stop_noted() => {}
                 _ = statuses.wait_for(|status| status.role == "stopped") => {}
             }
@@ -161,5 +172,16 @@ async fn arrival(signal: io::Result<Signal>) {
     match signal {
         Ok(mut signal) => _ = signal.recv().await,
         Err(_) => pending().await,
+    }
+}
+
+/// Returns a future that resolves at the first SIGTERM or SIGINT after this call.
+fn stop_signal() -> impl Future<Output = ()> + Send {
+    let [terminate, interrupt] = [SignalKind::terminate(), SignalKind::interrupt()].map(signal);
+    async move {
+        tokio::select! {
+            () = arrival(terminate) => {}
+            () = arrival(interrupt) => {}
+        }
     }
 }

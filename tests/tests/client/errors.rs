@@ -84,3 +84,14 @@ async fn closing_the_client_ends_its_wait_for_peers() {
     let opened = tokio::time::timeout(Duration::from_secs(1), opening).await.expect("the call ends");
     assert!(opened.expect_err("there is no cluster").is_not_done());
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_program_that_stops_waits_no_longer_for_its_peers() {
+    let replica = memory("here").start(["here", "there", "elsewhere"]).await.expect("it starts");
+    let atomix = replica.atomix();
+    let mut opening = Box::pin(atomix.lock("/job"));
+    tokio::time::timeout(Duration::from_secs(15), &mut opening).await.expect_err("the call waits");
+    replica.stop_notifier()();
+    let opened = tokio::time::timeout(Duration::from_secs(1), opening).await.expect("the call ends");
+    assert!(opened.expect_err("there is no cluster").is_not_done());
+}

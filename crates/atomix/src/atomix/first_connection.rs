@@ -1,6 +1,7 @@
 //! The first connection of a client. That of a replica waits for the replica's server, because a program that
 //! exits for lack of a cluster takes away a server that the cluster needs.
 
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use atomix_client::{Client, OwnServer};
@@ -89,8 +90,8 @@ impl Atomix {
     }
 }
 
-/// Waits until the server has been ready for `timeout`, or has ended, and returns its status. The wait is always
-/// longer than `timeout`, because the other members may serve the client of a server that has ended.
+/// Waits until the server has been ready for `timeout`, or has ended, or the program stops. Returns the server's
+/// status. The wait is always longer than `timeout`, because the other members may still serve the client.
 async fn end_of_wait(server: &OwnServer, timeout: Duration) -> Status {
     let begun = Instant::now();
     let mut last_unready = begun;
@@ -100,7 +101,8 @@ async fn end_of_wait(server: &OwnServer, timeout: Duration) -> Status {
         if !status.is_ready() {
             last_unready = Instant::now();
         }
-        let since = if has_ended(&status) { begun } else { last_unready };
+        let is_over = has_ended(&status) || server.is_stopping.load(Ordering::Relaxed);
+        let since = if is_over { begun } else { last_unready };
         // The margin lets an attempt report its own failure first, which may be a denial.
         if since.elapsed() >= timeout + POLL_INTERVAL {
             return status;

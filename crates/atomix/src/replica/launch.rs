@@ -62,7 +62,11 @@ impl ReplicaBuilder {
         let bootstrap = Arc::from(self.server.bootstrap.as_slice());
         let server = Server::start(self.server, listening, storage, Box::new(self.registry)).await;
         let server = server.map_err(|error| Error::starting(self.data_dir.as_deref(), error))?;
-        let own_server = OwnServer { read_status: Arc::new(server.status_reader()), bootstrap };
+        let own_server = OwnServer {
+            read_status: Arc::new(server.status_reader()),
+            bootstrap,
+            is_stopping: Arc::default(),
+        };
         let mut client_options = self.client;
         // The listed servers may include those of another cluster, so the clients learn all others from this one.
         client_options.servers = vec![server.address().clone()];

@@ -205,6 +205,16 @@ impl Replica {
         self.longest_hand_over
     }
 
+    /// Returns a function that tells the replica's clients that the program stops. Their first calls then wait
+    /// only for the connect timeout, and no longer for late peers.
+    #[doc(hidden)]
+    pub fn stop_notifier(&self) -> impl FnOnce() + Send + use<> {
+        let flag = self.client_options.own_server.as_ref().map(|server| server.is_stopping.clone());
+        move || {
+            flag.iter().for_each(|is_stopping| is_stopping.store(true, std::sync::atomic::Ordering::Relaxed))
+        }
+    }
+
     /// Returns the upper end of the [election timeout](ReplicaBuilder::election_timeout).
     #[doc(hidden)]
     #[must_use]
