@@ -21,7 +21,7 @@ use crate::benchmark::Benchmark;
 
 pub(crate) fn run(benchmark: Benchmark) -> Result<End> {
     match benchmark {
-        Benchmark::Log => Ok(log::run()?.into()),
+        Benchmark::Log => log::run().map(|()| End::Passed),
         Benchmark::Operations => Ok(crate::operations::run()?.into()),
         Benchmark::Groups => Ok(crate::operations::groups::run().into()),
         _ => server::run(with_servers(benchmark)),

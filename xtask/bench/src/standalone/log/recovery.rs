@@ -14,20 +14,16 @@ use rustix::fs::{Advice, fadvise};
 
 use super::{LogFile, ROUNDS, Segment, segments};
 use crate::measure::machine::counter;
-use crate::measure::rounds::{median, ratios, spread};
+use crate::measure::rounds::{ratios, spread};
 
 const BATCHES: usize = 16_000;
 const ENTRIES_PER_BATCH: usize = 64;
-/// Maximum ratio of the time for recovery to that of the plain read.
-const MAX_RATIO: f64 = 3.0;
 
-/// Measures. Returns whether recovery is fast enough.
-pub(super) fn run() -> Result<bool> {
+pub(super) fn run() -> Result<()> {
     let folder = tempfile::tempdir()?;
     let data = folder.path().join("log");
     LogFile::create(&data, FileOptions::default().segment_bytes)?.append(ENTRIES_PER_BATCH, BATCHES)?;
     let segments = segments(&data)?;
-    let mut is_enough = true;
     for (cache, is_cold) in [("warm", false), ("cold", true)] {
         let prepare = || if is_cold { evict(&segments) } else { Ok(()) };
         let mut recoveries = Vec::new();
@@ -46,10 +42,9 @@ pub(super) fn run() -> Result<bool> {
         );
         let ratios = ratios(&recoveries, &reads);
         println!("recovery, {cache}: {} ms, plain read {} ms", spread(&recoveries, 0), spread(&reads, 0));
-        println!("ratio: {}, at most {MAX_RATIO} is wanted", spread(&ratios, 2));
-        is_enough &= median(&ratios) <= MAX_RATIO;
+        println!("ratio: {}", spread(&ratios, 2));
     }
-    Ok(is_enough)
+    Ok(())
 }
 
 fn milliseconds(work: impl FnOnce() -> Result<()>) -> Result<f64> {
