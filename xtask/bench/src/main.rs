@@ -47,6 +47,9 @@ enum Command {
     /// One member of the floor
     #[command(hide = true)]
     Floor(peers::floor::Options),
+    /// Some clients of a crowd
+    #[command(hide = true)]
+    Holders(peers::crowd::holders::Options),
     /// The time of a sync
     #[command(hide = true)]
     Syncs { file: PathBuf },
@@ -78,6 +81,7 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
         Command::Quota(options) => return harness::server::run(standalone::quota::run(&options)),
         Command::Floor(options) => peers::floor::run(&options)?,
+        Command::Holders(options) => peers::drive(peers::crowd::holders::run(&options))?,
         Command::Syncs { file } => peers::slow::disk::probe(&file)?,
     }
     Ok(End::Passed)

@@ -6,12 +6,13 @@ use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicU16, Ordering};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use harness::task::Result;
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
+use crate::measure::workers::OPERATION_TIMEOUT;
 use crate::peers::slow::disk;
 use crate::peers::slow::network::Network;
 use crate::peers::system::{Kind, Ports, Seat, System, address};
@@ -81,7 +82,26 @@ impl<'a> Cluster<'a> {
     pub(crate) fn restart(&mut self) -> Result<()> {
         self.kill();
         self.started = Instant::now();
-        (0..self.ports.len()).try_for_each(|member| self.spawn(member, false))
+        for member in 0..self.ports.len() {
+            let child = self.spawn(member, false)?;
+            self.children.push(child);
+        }
+        Ok(())
+    }
+
+    /// Waits for the end of a member that has got a signal, and starts it again.
+    pub(crate) async fn restart_member(&mut self, member: usize) -> Result<()> {
+        let end = Instant::now() + OPERATION_TIMEOUT;
+        while self.children[member].try_wait()?.is_none() {
+            ensure!(Instant::now() < end, "member {member} does not end");
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+        self.children[member] = self.spawn(member, false)?;
+        Ok(())
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        self.system.kind
     }
 
     /// Starts a learner, and returns its address for clients. First, `announce` gets its address for members.
@@ -91,11 +111,12 @@ impl<'a> Cluster<'a> {
         announce(&address(ports.peer)).await?;
         let client = address(ports.client);
         self.ports.push(ports);
-        self.spawn(self.children.len(), true)?;
+        let child = self.spawn(self.children.len(), true)?;
+        self.children.push(child);
         Ok(client)
     }
 
-    fn spawn(&mut self, member: usize, joins: bool) -> Result<()> {
+    fn spawn(&self, member: usize, joins: bool) -> Result<Child> {
         let folder = self.folder_of(member);
         fs::create_dir_all(&folder)?;
         let output = File::create(folder.join("output"))?;
@@ -104,8 +125,7 @@ impl<'a> Cluster<'a> {
         if is_slow {
             command = disk::slowed(&command, &folder);
         }
-        self.children.push(command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?);
-        Ok(())
+        Ok(command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?)
     }
 
     pub(crate) fn is_slow(&self) -> bool {

@@ -3,7 +3,7 @@
 mod client;
 mod cluster;
 pub(crate) mod comparison;
-mod crowd;
+pub(crate) mod crowd;
 pub(crate) mod floor;
 pub(crate) mod http;
 mod large;

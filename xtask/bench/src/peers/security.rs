@@ -13,8 +13,46 @@ use harness::task::Result;
 const CLIENT: &str = "bench";
 pub(crate) const OPERATOR: &str = "operator";
 
-static AUTHORITY: LazyLock<Authority> =
-    LazyLock::new(|| Authority::new("bench", Validity::days(1)).expect("the name is valid"));
+/// The variable by which a child process gets the certificate and the key of the authority.
+const AUTHORITY_VARIABLE: &str = "BENCH_AUTHORITY";
+
+static AUTHORITY: LazyLock<Authority> = LazyLock::new(|| match std::env::var(AUTHORITY_VARIABLE) {
+    Ok(pem) => Authority::from_pem(&pem, &pem).expect("the parent has passed its authority"),
+    Err(_) => Authority::new("bench", Validity::days(1)).expect("the name is valid"),
+});
+
+/// Returns the variable that lets a child process use the same authority.
+pub(crate) fn shared_authority() -> (&'static str, String) {
+    (AUTHORITY_VARIABLE, [AUTHORITY.certificate_pem(), AUTHORITY.key_pem()].join("\n"))
+}
+
+/// The TLS settings of etcd's measured clients, which also show a certificate.
+#[cfg(feature = "others")]
+pub(crate) static ETCD_CONNECTOR: LazyLock<tokio_rustls::TlsConnector> =
+    LazyLock::new(|| etcd_connector().expect("the certificates are valid"));
+
+#[cfg(feature = "others")]
+fn etcd_connector() -> Result<tokio_rustls::TlsConnector> {
+    use tokio_rustls::rustls::client::Resumption;
+    use tokio_rustls::rustls::crypto::aws_lc_rs;
+    use tokio_rustls::rustls::pki_types::pem::PemObject as _;
+    use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
+    use tokio_rustls::rustls::{ClientConfig, RootCertStore};
+
+    let issued = AUTHORITY.client(CLIENT, Validity::days(1))?;
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_slice(AUTHORITY.certificate_pem().as_bytes())?)?;
+    let builder = ClientConfig::builder_with_provider(aws_lc_rs::default_provider().into());
+    let mut settings =
+        builder.with_safe_default_protocol_versions()?.with_root_certificates(roots).with_client_auth_cert(
+            vec![CertificateDer::from_pem_slice(issued.certificate_pem().as_bytes())?],
+            PrivateKeyDer::from_pem_slice(issued.key_pem().as_bytes())?,
+        )?;
+    settings.alpn_protocols = vec![b"h2".into()];
+    // Separate programs could not resume each other's sessions.
+    settings.resumption = Resumption::disabled();
+    Ok(Arc::new(settings).into())
+}
 
 /// The transport of the measured clients.
 pub(crate) static TRANSPORT: LazyLock<Arc<dyn Transport>> =
@@ -25,17 +63,25 @@ pub(crate) fn transport(client: &str) -> Result<Arc<dyn Transport>> {
     Ok(Arc::new(TlsTransport::new(Arc::new(TcpTransport::default()), files)?))
 }
 
+/// Flags of Atomix for the files of the CA, the certificate and the key.
+pub(crate) const FLAGS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
+/// Those of etcd, for its clients and for its peers.
+pub(crate) const ETCD_FLAGS: [[&str; 3]; 2] = [
+    ["trusted-ca-file", "cert-file", "key-file"],
+    ["peer-trusted-ca-file", "peer-cert-file", "peer-key-file"],
+];
+
 /// Writes the files of a member into its folder, and returns the flags that name them.
-pub(crate) fn server_flags(address: &str, folder: &Path) -> Result<Vec<String>> {
+pub(crate) fn server_flags(flags: [&str; 3], address: &str, folder: &Path) -> Result<Vec<String>> {
     let issued = AUTHORITY.server(&[address], Validity::days(1))?;
     let files =
-        [("ca", AUTHORITY.certificate_pem()), ("cert", issued.certificate_pem()), ("key", issued.key_pem())];
+        flags.into_iter().zip([AUTHORITY.certificate_pem(), issued.certificate_pem(), issued.key_pem()]);
     let flag = |(name, pem): (&str, &str)| {
         let file = folder.join(name);
         fs::write(&file, pem)?;
-        Ok(format!("--tls-{name}={}", file.display()))
+        Ok(format!("--{name}={}", file.display()))
     };
-    files.into_iter().map(flag).collect()
+    files.map(flag).collect()
 }
 
 /// Gives the measured clients only the rights that they need, and checks that the cluster refuses them the rest.

@@ -47,10 +47,13 @@ pub(crate) struct Options {
     /// Size of the state in the rows `steady`, `snapshot` and `catch-up`
     #[arg(long, default_value_t = 1_024, value_name = "MIB")]
     state_mib: usize,
-    /// Clients of the rows `crowd` and `hand-over`
+    /// Clients of the rows `crowd`, `hand-over` and `rolling`
     #[arg(long, default_value_t = 10_000, value_name = "CLIENTS")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
     crowd_clients: u16,
+    /// Processes over which those clients are spread. Each takes its share of the processor from the servers
+    #[arg(long, default_value_t = 1, value_name = "PROCESSES", value_parser = clap::value_parser!(u8).range(1..))]
+    crowd_processes: u8,
     /// Session timeout of those clients in all systems [default: 5 for Atomix, 60 for etcd]
     #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(2..=3_600))]
     crowd_timeout: Option<u64>,
@@ -78,18 +81,20 @@ impl Options {
     }
 
     fn systems(&self) -> Result<Vec<System>> {
-        let mut systems = match &self.atomix[..] {
-            [] | [_] => vec![System::atomix(self.atomix.first())?],
-            all => (1..)
-                .zip(all)
-                .map(|(n, path)| System::new(Kind::Atomix, &format!("Atomix {n}"), path))
-                .collect(),
-        };
         let server = System::atomix(self.atomix.last())?.program;
-        systems.push(System::new(Kind::Secure, "TLS, rules", &server));
+        let mut systems = Vec::new();
+        for (kind, name) in [(Kind::Atomix, "Atomix"), (Kind::Secure, "TLS, rules")] {
+            if self.atomix.len() > 1 {
+                let numbered = (1..).zip(&self.atomix);
+                systems.extend(numbered.map(|(n, path)| System::new(kind, &format!("{name} {n}"), path)));
+            } else {
+                systems.push(System::new(kind, name, &server));
+            }
+        }
         systems.push(System::new(Kind::Threads, "threads", &server));
         systems.push(System::new(Kind::Gateway, "gateway", &server));
         systems.push(System::new(Kind::Etcd, "etcd", &self.etcd));
+        systems.push(System::new(Kind::SecureEtcd, "etcd, TLS", &self.etcd));
         systems.push(System::new(Kind::ZooKeeper, "ZooKeeper", &self.zookeeper));
         systems.push(System::new(Kind::Hiqlite, "hiqlite", &self.hiqlite));
         systems.push(System::new(Kind::Floor, "floor", &std::env::current_exe()?));
@@ -125,11 +130,13 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
                 #[cfg(feature = "others")]
                 Kind::Etcd => round.run_with_operations::<client::etcd::Etcd>().await,
                 #[cfg(feature = "others")]
+                Kind::SecureEtcd => round.run_with_operations::<client::etcd::Etcd<true>>().await,
+                #[cfg(feature = "others")]
                 Kind::Gateway => round.run::<client::etcd::Etcd>().await,
                 #[cfg(feature = "others")]
                 Kind::ZooKeeper => round.run::<client::zookeeper::ZooKeeper>().await,
                 #[cfg(not(feature = "others"))]
-                Kind::Gateway | Kind::Etcd | Kind::ZooKeeper => {
+                Kind::Gateway | Kind::Etcd | Kind::SecureEtcd | Kind::ZooKeeper => {
                     unreachable!("a system without a client has no column")
                 }
             }

@@ -9,12 +9,13 @@ use super::row::Row;
 use crate::peers::client::Operator;
 use crate::peers::crowd::{Change, Crowd};
 use crate::peers::large::Large;
-use crate::peers::load::and_close;
 
 /// Length of a load at a fixed pace, in units of `--seconds`. The 99.9th percentile needs many writes.
 const PACED_LENGTHS: u32 = 3;
 /// Time between two keep-alives of etcd's clients. Runs with loads of less than 2 s idle for less.
 const IDLE: Duration = Duration::from_secs(20);
+/// Time without a new connection after which a crowd has settled.
+const QUIET: Duration = Duration::from_secs(8);
 
 impl<'a> Round<'a> {
     /// Measures all rows, for a system that has these too.
@@ -28,7 +29,7 @@ impl<'a> Round<'a> {
             }
         }
         drop(shared);
-        for row in [Row::Crowd, Row::HandOver] {
+        for row in [Row::Crowd, Row::HandOver, Row::Rolling] {
             if self.wants(row) {
                 let measured = self.crowd::<C>(row).await;
                 self.record_failure(row, measured);
@@ -60,24 +61,33 @@ impl<'a> Round<'a> {
     async fn crowd<C: Operator>(&mut self, row: Row) -> Result<()> {
         let options = self.options;
         let mut cluster = self.fresh::<C>(3).await?;
-        let session_timeout = options.crowd_timeout.map(Duration::from_secs);
-        and_close(async {
-            let mut crowd =
-                Crowd::<C>::gather(&mut cluster, options.crowd_clients.into(), session_timeout).await?;
-            let (change, [pause, lost, lapsed]) = if row == Row::Crowd {
+        // Short runs only show that the rows work.
+        let quiet = QUIET.min(4 * options.seconds);
+        let clients = options.crowd_clients.into();
+        let mut crowd = Crowd::<C>::gather(
+            &mut cluster,
+            clients,
+            options.crowd_processes.into(),
+            options.crowd_timeout,
+            quiet,
+        )
+        .await?;
+        let (failover, [pause, lost, lapsed]) = match row {
+            Row::Crowd => {
                 let (time, details) = crowd.idle(IDLE.min(10 * options.seconds)).await?;
                 self.record(Row::Crowd, Some(time), &details);
-                (Change::Kill, [Row::CrowdKill, Row::CrowdLost, Row::CrowdLapsed])
-            } else {
-                (Change::HandOver, [Row::HandOver, Row::HandOverLost, Row::HandOverLapsed])
-            };
-            let failover = crowd.failover(change).await?;
-            self.record(pause, Some(failover.milliseconds), &failover.details);
-            self.record(lost, Some(failover.lost as f64), "clients");
-            self.record(lapsed, Some(failover.lapsed as f64), "clients");
-            ensure!(failover.lost == 0, "{} live clients are lost", failover.lost);
-            Ok(())
-        })
-        .await
+                self.record(Row::CrowdMemory, Some(crowd.memory_mib()?), "MiB");
+                (crowd.failover(Change::Kill).await?, [Row::CrowdKill, Row::CrowdLost, Row::CrowdLapsed])
+            }
+            Row::HandOver => {
+                (crowd.failover(Change::HandOver).await?, [row, Row::HandOverLost, Row::HandOverLapsed])
+            }
+            _ => (crowd.rolling_restart().await?, [row, Row::RollingLost, Row::RollingLapsed]),
+        };
+        self.record(pause, Some(failover.milliseconds), &failover.details);
+        self.record(lost, Some(failover.lost as f64), "clients");
+        self.record(lapsed, Some(failover.lapsed as f64), "clients");
+        ensure!(failover.lost == 0, "{} live clients are lost", failover.lost);
+        Ok(())
     }
 }

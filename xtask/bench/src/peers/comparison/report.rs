@@ -52,7 +52,8 @@ pub(super) fn secure_share(columns: &[Column]) -> Option<f64> {
 }
 
 pub(super) fn table(columns: &[Column], options: &Options) -> String {
-    let atomix = columns.iter().rfind(|column| column.system.kind == Kind::Atomix);
+    let last_of = |kind| columns.iter().rfind(|column| column.system.kind == kind);
+    let atomix = last_of(Kind::Atomix).or(last_of(Kind::Secure));
     let mut head = vec!["row".to_owned()];
     head.extend(columns.iter().map(|column| column.system.name.clone()));
     let mut lines = Vec::new();

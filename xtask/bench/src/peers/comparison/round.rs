@@ -44,9 +44,8 @@ impl<'a> Round<'a> {
         for &row in Row::value_variants() {
             let measured = match row {
                 _ if !self.wants(row) => continue,
-                Row::Steady | Row::Snapshot | Row::CatchUp | Row::Crowd | Row::HandOver | Row::Members => {
-                    continue;
-                }
+                _ if row.has_crowd() => continue,
+                Row::Steady | Row::Snapshot | Row::CatchUp | Row::Members => continue,
                 Row::Kill | Row::Freeze | Row::Start | Row::Million => {
                     // These rows start clusters of their own.
                     drop(shared.take());
@@ -71,10 +70,9 @@ impl<'a> Round<'a> {
         let rounds = if row == Row::Million { self.options.million_rounds } else { self.options.rounds };
         let offered = match self.system.kind {
             Kind::Atomix => true,
-            Kind::Secure | Kind::Threads => {
-                row.is_plain_write() || matches!(row, Row::Read | Row::Crowd | Row::HandOver)
-            }
-            _ if matches!(row, Row::Set256 | Row::HandOver | Row::Members) => false,
+            Kind::Secure | Kind::Threads => row.is_plain_write() || row.has_crowd() || row == Row::Read,
+            _ if matches!(row, Row::Set256 | Row::HandOver | Row::Rolling | Row::Members) => false,
+            Kind::SecureEtcd => row.is_plain_write() || matches!(row, Row::Read | Row::Crowd),
             // The reads of its cache are not linearizable.
             Kind::Hiqlite => row.is_plain_write(),
             Kind::Floor => row.has_floor(),

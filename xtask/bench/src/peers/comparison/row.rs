@@ -30,6 +30,7 @@ pub(super) enum Row {
     CatchUp,
     Crowd,
     HandOver,
+    Rolling,
     Members,
     // The rest are further figures of the rows above.
     #[value(skip)]
@@ -45,6 +46,8 @@ pub(super) enum Row {
     #[value(skip)]
     ColdStart,
     #[value(skip)]
+    CrowdMemory,
+    #[value(skip)]
     CrowdKill,
     #[value(skip)]
     CrowdLost,
@@ -54,6 +57,10 @@ pub(super) enum Row {
     HandOverLost,
     #[value(skip)]
     HandOverLapsed,
+    #[value(skip)]
+    RollingLost,
+    #[value(skip)]
+    RollingLapsed,
     #[value(skip)]
     YoungP99,
     #[value(skip)]
@@ -95,10 +102,18 @@ impl Row {
             Row::Snapshot => &format!("{paced}, during snapshots, p99.9 ms"),
             Row::CatchUp => &format!("{paced}, while a new member catches up, p99.9 ms"),
             Row::Crowd => &format!("{crowd}, idle: processor time of all servers, ms/s"),
+            Row::CrowdMemory => &format!("{crowd}, idle: memory of all servers, MiB"),
+            Row::Rolling => &format!(
+                "{crowd}: rolling restart, from the leader's SIGTERM to the last client's next write, ms"
+            ),
             Row::CrowdKill => &format!("{crowd}: leader killed, to the last client's next write, ms"),
             Row::HandOver => &format!("{crowd}: planned hand-over, to the last client's next write, ms"),
-            Row::CrowdLost | Row::HandOverLost => "of those, clients without a session or an answer",
-            Row::CrowdLapsed | Row::HandOverLapsed => "of those, clients whose guard has lapsed",
+            Row::CrowdLost | Row::HandOverLost | Row::RollingLost => {
+                "of those, clients without a session or an answer"
+            }
+            Row::CrowdLapsed | Row::HandOverLapsed | Row::RollingLapsed => {
+                "of those, clients whose guard has lapsed"
+            }
             Row::YoungP99 => "writes, 256 outstanding, in a young log, p99 ms",
             Row::WarmP99 => "writes, 256 outstanding, p99 ms",
         };
@@ -131,6 +146,11 @@ impl Row {
         matches!(self, Row::Young | Row::Write1 | Row::Write64 | Row::Write256)
     }
 
+    /// Whether the row has many clients, each with a session.
+    pub(super) fn has_crowd(self) -> bool {
+        matches!(self, Row::Crowd | Row::HandOver | Row::Rolling)
+    }
+
     /// Whether the cluster has delay on its connections, and slow syncs.
     pub(super) fn is_slow(self) -> bool {
         matches!(self, Row::Slow1 | Row::Slow256)
@@ -142,8 +162,9 @@ impl Row {
             Row::Write256 => &[Row::WarmP99, Row::ServersTime, Row::MachineTime, Row::BusiestThread],
             Row::Members => &[Row::AtThreeMembers, Row::AtFiveMembers],
             Row::Million => &[Row::ColdStart],
-            Row::Crowd => &[Row::CrowdKill, Row::CrowdLost, Row::CrowdLapsed],
+            Row::Crowd => &[Row::CrowdMemory, Row::CrowdKill, Row::CrowdLost, Row::CrowdLapsed],
             Row::HandOver => &[Row::HandOverLost, Row::HandOverLapsed],
+            Row::Rolling => &[Row::RollingLost, Row::RollingLapsed],
             Row::Young => &[Row::YoungP99],
             _ => &[],
         }

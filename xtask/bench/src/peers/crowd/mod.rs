@@ -1,123 +1,195 @@
 //! Many clients, each with its own connection, session, lock and watch: their idle cost, and their failover.
 
+pub(crate) mod holders;
+
+use std::marker::PhantomData;
+use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use harness::figures::Figures;
+use clap::ValueEnum as _;
 use harness::task::{Context as _, Result};
 use rustix::process::{Resource, Signal, getrlimit};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use rustix::time::{ClockId, clock_gettime};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 use tokio::time::{sleep, timeout};
 
-use crate::measure::machine::cpu_micros;
+use self::holders::{Order, Report};
+use crate::measure::machine::{cpu_micros, resident_mib};
 use crate::measure::text::figure;
-use crate::measure::workers::{OPERATION_TIMEOUT, for_each};
+use crate::measure::workers::OPERATION_TIMEOUT;
 use crate::peers::client::{Holder, Operator};
 use crate::peers::cluster::Cluster;
 use crate::peers::machine::Usage;
 use crate::peers::outage::ready;
+use crate::peers::security;
 
-/// Open files that a process needs beside one for each client.
-const SPARE_FILES: u64 = 1_000;
-/// Pause between the last client's start and the idle time.
-const SETTLE: Duration = Duration::from_secs(2);
+/// Clients that start at the same time, in all processes together.
+const STARTING: usize = 64;
+/// Open files that a process needs beside its connections.
+const OTHER_FILES: usize = 1_000;
+/// Maximum time until the connections have settled.
+const SETTLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Time between two questions for a new leader.
 const POLL: Duration = Duration::from_millis(10);
 
 pub(crate) struct Crowd<'a, 'b, C: Operator> {
-    holders: Vec<C::Holder>,
+    processes: Vec<(Child, ChildStdin, Lines<BufReader<ChildStdout>>)>,
+    clients: usize,
+    /// Time without a new connection after which the crowd has settled.
+    quiet: Duration,
     cluster: &'a mut Cluster<'b>,
+    system: PhantomData<C>,
 }
 
 impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
-    /// Starts clients, spread over the members that serve them. Without a `session_timeout`, each has its
-    /// system's default.
+    /// Starts clients, spread over the members that serve them. Without a `session_timeout` in seconds, each has
+    /// its system's default.
     pub(crate) async fn gather(
         cluster: &'a mut Cluster<'b>,
         clients: usize,
-        session_timeout: Option<Duration>,
+        processes: usize,
+        session_timeout: Option<u64>,
+        quiet: Duration,
     ) -> Result<Self> {
-        let files = clients as u64 + SPARE_FILES;
-        let is_allowed = getrlimit(Resource::Nofile).current.is_none_or(|limit| limit >= files);
+        let files = OTHER_FILES + clients;
+        let is_allowed = getrlimit(Resource::Nofile).current.is_none_or(|limit| limit >= files as u64);
         ensure!(is_allowed, "{files} open files are needed; raise `ulimit -Hn`, or lower --crowd-clients");
         let mut members = cluster.addresses();
         if C::Holder::MOVES_TO_LEADER {
             members = vec![members.remove(ready::<C>(cluster).await?)];
         }
-        let join = move |number: usize| {
-            let mut members = members.clone();
-            let first = number % members.len();
-            members.rotate_left(first);
-            async move {
-                let holder = C::Holder::join(members, format!("holder-{number}"), session_timeout).await;
-                holder.context(format!("client {number} can't start"))
+        let system = cluster.kind().to_possible_value().ok_or("the system has no name")?;
+        let outstanding = STARTING.div_ceil(processes);
+        let per_process = clients.div_ceil(processes);
+        let mut processes = Vec::new();
+        for first in (0..clients).step_by(per_process) {
+            let numbers = [first, per_process.min(clients - first), outstanding];
+            let mut command = Command::new(std::env::current_exe()?);
+            command.args(["holders", system.get_name()]).args(numbers.map(|number| number.to_string()));
+            command.args(&members).args(session_timeout.map(|seconds| format!("--timeout={seconds}")));
+            command.envs([security::shared_authority()]).stdin(Stdio::piped()).stdout(Stdio::piped());
+            let mut child = command.kill_on_drop(true).spawn()?;
+            let (input, output) = child.stdin.take().zip(child.stdout.take()).ok_or("no pipes")?;
+            processes.push((child, input, BufReader::new(output).lines()));
+        }
+        let mut crowd = Crowd { processes, clients, quiet, cluster, system: PhantomData };
+        let started = crowd.ask(Order::Look).await;
+        crowd.cluster.check().and(started)?;
+        crowd.settle().await?;
+        Ok(crowd)
+    }
+
+    async fn order(&mut self, order: Order) -> Result<()> {
+        let line = serde_json::to_string(&order)? + "\n";
+        for (_, input, _) in &mut self.processes {
+            input.write_all(line.as_bytes()).await?;
+        }
+        Ok(())
+    }
+
+    /// Returns the sum of all processes' next reports.
+    async fn report(&mut self) -> Result<Report> {
+        let mut sum = Report::default();
+        for (.., output) in &mut self.processes {
+            let line = output.next_line().await?.ok_or("a process with clients has ended")?;
+            let Report { ends, problems, lapsed } = serde_json::from_str(&line)?;
+            sum.ends.extend(ends);
+            sum.problems.extend(problems);
+            sum.lapsed += lapsed;
+        }
+        Ok(sum)
+    }
+
+    async fn ask(&mut self, order: Order) -> Result<Report> {
+        self.order(order).await?;
+        self.report().await
+    }
+
+    /// Waits until the members get no more connections.
+    async fn settle(&mut self) -> Result<()> {
+        let begin = Instant::now();
+        let mut most = (0, begin);
+        while most.1.elapsed() < self.quiet {
+            ensure!(begin.elapsed() < SETTLE_TIMEOUT, "the members still get new connections");
+            sleep(self.quiet / 4).await;
+            self.cluster.check()?;
+            let count = |pid| Ok(std::fs::read_dir(format!("/proc/{pid}/fd"))?.count());
+            let files = self.cluster.pids().into_iter().map(count).sum::<Result<usize>>()?;
+            // The members' own files come and go.
+            if files > most.0 + self.clients / 200 {
+                most = (files, Instant::now());
             }
-        };
-        let holders = for_each(0..clients, 64, join).await;
-        let holders = cluster.check().and(holders)?;
-        sleep(SETTLE).await;
-        Ok(Crowd { holders, cluster })
+        }
+        Ok(())
+    }
+
+    fn clock(&self, servers: Vec<u32>) -> Result<Clock> {
+        Clock::start(servers, self.processes.iter().filter_map(|(child, ..)| child.id()).collect())
     }
 
     /// Returns the processor time of all servers, in milliseconds per second, and a description.
     pub(crate) async fn idle(&mut self, length: Duration) -> Result<(f64, String)> {
-        let clock = Clock::start(self.cluster.pids())?;
+        let clock = self.clock(self.cluster.pids())?;
         sleep(length).await;
         self.cluster.check()?;
         let (servers, shares) = clock.shares()?;
-        let lost = self.holders.iter_mut().map(Holder::has_lost).filter(|has_lost| *has_lost).count();
+        let lost = self.ask(Order::Look).await?.lapsed;
         ensure!(lost == 0, "{lost} idle clients have lost their locks; {shares}");
         Ok((servers, format!("ms/s; {shares}")))
     }
 
+    /// Returns the resident memory of all servers.
+    pub(crate) fn memory_mib(&self) -> Result<f64> {
+        self.cluster.pids().into_iter().map(resident_mib).sum()
+    }
+
+    /// Restarts the followers and then the leader, each after the connections have settled.
+    pub(crate) async fn rolling_restart(&mut self) -> Result<Failover> {
+        let leader = ready::<C>(self.cluster).await?;
+        for follower in (0..self.cluster.pids().len()).filter(|member| *member != leader) {
+            self.cluster.signal(follower, Signal::TERM)?;
+            self.cluster.restart_member(follower).await?;
+            self.settle().await?;
+        }
+        self.failover(Change::Restart).await
+    }
+
     /// Replaces the leader, and lets each client write once.
-    pub(crate) async fn failover(self, change: Change) -> Result<Failover> {
-        let Crowd { holders, cluster } = self;
-        let leader = ready::<C>(cluster).await?;
-        let mut followers = cluster.addresses();
+    pub(crate) async fn failover(&mut self, change: Change) -> Result<Failover> {
+        let leader = ready::<C>(self.cluster).await?;
+        let mut followers = self.cluster.addresses();
         let old_leader = followers.remove(leader);
         let term = C::progress(&old_leader).await?.term;
-        let mut survivors = cluster.pids();
-        if change == Change::Kill {
+        let mut survivors = self.cluster.pids();
+        if change != Change::HandOver {
             survivors.remove(leader);
         }
-        let clock = Clock::start(survivors)?;
+        let clock = self.clock(survivors)?;
         let dials = dialed_connections()?;
-        let elected = watch::Sender::new(false);
-        let clients = holders.len();
-        let begin = Instant::now();
+        let begin = now();
         match change {
-            Change::Kill => cluster.signal(leader, Signal::KILL)?,
+            Change::Kill => self.cluster.signal(leader, Signal::KILL)?,
             Change::HandOver => C::hand_over(&old_leader).await?,
+            Change::Restart => {
+                self.cluster.signal(leader, Signal::TERM)?;
+                self.cluster.restart_member(leader).await?;
+            }
         }
         // A signal takes a moment to stop all threads. The old leader must not answer a write.
         sleep(POLL).await;
-        let mut writes = JoinSet::new();
-        for mut holder in holders {
-            let elected = elected.subscribe();
-            writes.spawn(async move { (in_time(holder.write(elected)).await, Instant::now(), holder) });
-        }
-        let election = in_time(async {
-            let address = new_leader::<C>(&followers).await;
-            elected.send_replace(true);
-            Ok((address, begin.elapsed()))
-        });
-        let (election, writes) = tokio::join!(election, writes.join_all());
+        self.order(Order::Write).await?;
+        let election = in_time(async { Ok((new_leader::<C>(&followers).await, now() - begin)) }).await;
+        self.order(Order::Elected).await?;
+        let Report { mut ends, mut problems, .. } = self.report().await?;
         let (_, shares) = clock.shares()?;
-        let dials = (dialed_connections()? - dials) / clients as f64;
-        let mut figures = Figures::default();
-        let mut checks = JoinSet::new();
-        for (written, end, mut holder) in writes {
-            figures.add(begin, end);
-            checks.spawn(async move {
-                let checked = if written.is_ok() { in_time(holder.confirm()).await } else { written };
-                (checked, holder)
-            });
-        }
-        let (checks, mut holders): (Vec<_>, Vec<_>) = checks.join_all().await.into_iter().unzip();
-        let lapsed = holders.iter_mut().map(Holder::has_lost).filter(|has_lost| *has_lost).count();
-        let problems = Vec::from_iter(checks.into_iter().filter_map(Result::err));
-        let [first, p50] = [0.0, 0.5].map(|quantile| figure(figures.milliseconds(quantile)));
+        let dials = (dialed_connections()? - dials) / self.clients as f64;
+        let confirmed = self.ask(Order::Confirm).await?;
+        problems.extend(confirmed.problems);
+
+        ends.sort();
+        let milliseconds = |position: usize| (ends[position] - begin).as_secs_f64() * 1e3;
+        let [first, p50] = [0, ends.len() / 2].map(|position| figure(milliseconds(position)));
         let mut details = format!("ms; first {first}, p50 {p50}; {dials:.2} dials per client; {shares}");
         // An overloaded server may not answer, and the other figures matter most then.
         if let Ok((leader, seen)) = election
@@ -128,7 +200,8 @@ impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
         if let Some(problem) = problems.first() {
             details += &format!("; first failure: {problem}");
         }
-        Ok(Failover { milliseconds: figures.milliseconds(1.0), lost: problems.len(), lapsed, details })
+        let milliseconds = milliseconds(ends.len() - 1);
+        Ok(Failover { milliseconds, lost: problems.len(), lapsed: confirmed.lapsed, details })
     }
 }
 
@@ -137,6 +210,8 @@ impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
 pub(crate) enum Change {
     Kill,
     HandOver,
+    /// It gets SIGTERM, and starts again.
+    Restart,
 }
 
 pub(crate) struct Failover {
@@ -147,6 +222,11 @@ pub(crate) struct Failover {
     /// Clients that can no longer rely on their lock, even if their session goes on.
     pub(crate) lapsed: usize,
     pub(crate) details: String,
+}
+
+/// Reads a clock that all processes share.
+fn now() -> Duration {
+    Duration::try_from(clock_gettime(ClockId::Monotonic)).unwrap_or_default()
 }
 
 async fn in_time<T>(operation: impl Future<Output = Result<T>>) -> Result<T> {
@@ -174,27 +254,28 @@ async fn new_leader<C: Operator>(members: &[String]) -> &str {
     }
 }
 
-/// Processor time of the servers, and of this process with its clients.
+/// Processor time of the servers, and of the clients.
 struct Clock {
     servers: Vec<u32>,
+    clients: Vec<u32>,
     begin: Instant,
     usage: Usage,
-    own_micros: f64,
+    client_micros: f64,
 }
 
 impl Clock {
-    fn start(servers: Vec<u32>) -> Result<Self> {
-        let own_micros = cpu_micros(&[std::process::id()])?;
-        Ok(Clock { usage: Usage::now(&servers)?, servers, begin: Instant::now(), own_micros })
+    fn start(servers: Vec<u32>, clients: Vec<u32>) -> Result<Self> {
+        let client_micros = cpu_micros(&clients)?;
+        Ok(Clock { usage: Usage::now(&servers)?, servers, clients, begin: Instant::now(), client_micros })
     }
 
     /// Returns the servers' milliseconds per second since the start, and all shares in words.
     fn shares(self) -> Result<(f64, String)> {
-        let now = Clock::start(self.servers)?;
+        let now = Clock::start(self.servers, self.clients)?;
         let millis = (now.begin - self.begin).as_secs_f64() * 1e3;
         let usage = now.usage.per_operation(self.usage, millis);
         let servers = usage.servers_micros;
-        let clients = (now.own_micros - self.own_micros) / millis;
+        let clients = (now.client_micros - self.client_micros) / millis;
         let idle = usage.percent(usage.idle_micros);
         Ok((servers, format!("servers {servers:.0} ms/s, clients {clients:.0} ms/s, {idle:.0} % idle")))
     }

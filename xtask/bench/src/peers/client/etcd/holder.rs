@@ -17,19 +17,19 @@ const LEASE: Duration = Duration::from_secs(60);
 /// Pause before a failed write is repeated, as in the Go client.
 const RETRY: Duration = Duration::from_millis(25);
 
-pub(crate) struct EtcdHolder {
+pub(crate) struct EtcdHolder<const IS_SECURE: bool> {
     /// The first member has the connection.
     members: Vec<String>,
     name: String,
     lease: i64,
     period: Duration,
     lock_key: String,
-    etcd: Etcd,
+    etcd: Etcd<IS_SECURE>,
     watch: Call,
     renewals: JoinSet<Result<()>>,
 }
 
-impl EtcdHolder {
+impl<const IS_SECURE: bool> EtcdHolder<IS_SECURE> {
     /// Renews the lease over the present connection, for the first time after `pause`.
     fn keep_alive(&mut self, pause: Duration) {
         let etcd = self.etcd.clone();
@@ -50,7 +50,7 @@ impl EtcdHolder {
 
     async fn reconnect(&mut self) -> Result<()> {
         self.members.rotate_left(1);
-        let etcd = Etcd::connect(&self.members[0]).await?;
+        let etcd = Etcd::<IS_SECURE>::connect(&self.members[0]).await?;
         self.watch = etcd.watch(&self.name).await?;
         self.etcd = etcd;
         self.keep_alive(self.period);
@@ -67,10 +67,10 @@ impl EtcdHolder {
     }
 }
 
-impl Holder for EtcdHolder {
+impl<const IS_SECURE: bool> Holder for EtcdHolder<IS_SECURE> {
     async fn join(members: Vec<String>, name: String, session_timeout: Option<Duration>) -> Result<Self> {
         let timeout = session_timeout.unwrap_or(LEASE);
-        let etcd = Etcd::connect(&members[0]).await?;
+        let etcd = Etcd::<IS_SECURE>::connect(&members[0]).await?;
         let lease = etcd.grant(timeout.as_secs() as i64).await?;
         let LockResponse { key: lock_key } =
             etcd.call("v3lockpb.Lock/Lock", Lock { name: name.clone(), lease }).await?;
@@ -98,7 +98,7 @@ impl Holder for EtcdHolder {
     }
 
     async fn confirm(&mut self) -> Result<()> {
-        Etcd::changed(&mut self.watch).await?;
+        Etcd::<IS_SECURE>::changed(&mut self.watch).await?;
         self.etcd.get(&self.lock_key).await.map(drop)
     }
 }

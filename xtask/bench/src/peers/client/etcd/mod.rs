@@ -8,12 +8,14 @@ use h2::client::SendRequest;
 use h2::{RecvStream, SendStream};
 use harness::task::Result;
 use prost::Message;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::runtime::Builder;
 use tokio::sync::OnceCell;
 use tokio::task::spawn_blocking;
 
 use super::{Client, Operator, Progress};
+use crate::peers::security;
 use messages::{
     Changes, Compare, Grant, Key, Lease, Lock, LockResponse, NewMember, Operation, Put, Range, SnapshotPart,
     Status, Txn, TxnResponse, Watch,
@@ -25,13 +27,17 @@ const LEASE_SECONDS: i64 = 7_200;
 const COMPARES_VALUE: i32 = 3;
 
 #[derive(Clone)]
-pub(crate) struct Etcd {
+pub(crate) struct Etcd<const IS_SECURE: bool = false> {
     connection: SendRequest<Bytes>,
     address: String,
     lease: OnceCell<i64>,
 }
 
-impl Etcd {
+impl<const IS_SECURE: bool> Etcd<IS_SECURE> {
+    async fn status(address: &str) -> Result<Status> {
+        Self::connect(address).await?.call("etcdserverpb.Maintenance/Status", ()).await
+    }
+
     /// Starts a call. `last` ends the stream of requests.
     async fn start(&self, method: &str, request: impl Message, last: bool) -> Result<Call> {
         let head = http::Request::post(format!("http://{}/{method}", self.address));
@@ -84,22 +90,24 @@ impl Call {
     }
 }
 
-impl Client for Etcd {
+impl<const IS_SECURE: bool> Client for Etcd<IS_SECURE> {
     type Watch = Call;
 
     async fn connect(address: &str) -> Result<Self> {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
-        let mut builder = h2::client::Builder::new();
-        // The windows are the defaults of hyper, on which the usual Rust client of etcd runs.
-        builder.initial_window_size(2 << 20).initial_connection_window_size(5 << 20);
-        let (connection, driver) = builder.handshake(stream).await?;
-        tokio::spawn(driver);
+        let connection = if IS_SECURE {
+            // Without the boxes, the future of each load would have room for a TLS connection.
+            let connecting = security::ETCD_CONNECTOR.connect(stream.peer_addr()?.ip().into(), stream);
+            handshake(Box::new(Box::pin(connecting).await?)).await?
+        } else {
+            handshake(stream).await?
+        };
         Ok(Etcd { connection, address: address.into(), lease: OnceCell::new() })
     }
 
     async fn is_leader(address: &str) -> Result<bool> {
-        let status = status(address).await?;
+        let status = Self::status(address).await?;
         Ok(status.header.is_some_and(|header| header.member == status.leader))
     }
 
@@ -139,11 +147,11 @@ impl Client for Etcd {
     }
 }
 
-impl Operator for Etcd {
-    type Holder = holder::EtcdHolder;
+impl<const IS_SECURE: bool> Operator for Etcd<IS_SECURE> {
+    type Holder = holder::EtcdHolder<IS_SECURE>;
 
     async fn progress(address: &str) -> Result<Progress> {
-        let Status { term, commit, applied, .. } = status(address).await?;
+        let Status { term, commit, applied, .. } = Self::status(address).await?;
         Ok(Progress { term, commit, applied, snapshots: None })
     }
 
@@ -173,8 +181,16 @@ impl Operator for Etcd {
     }
 }
 
-async fn status(address: &str) -> Result<Status> {
-    Etcd::connect(address).await?.call("etcdserverpb.Maintenance/Status", ()).await
+/// Begins HTTP/2 on a connection.
+async fn handshake(
+    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+) -> Result<SendRequest<Bytes>> {
+    let mut builder = h2::client::Builder::new();
+    // The windows are the defaults of hyper, on which the usual Rust client of etcd runs.
+    builder.initial_window_size(2 << 20).initial_connection_window_size(5 << 20);
+    let (connection, driver) = builder.handshake(stream).await?;
+    tokio::spawn(driver);
+    Ok(connection)
 }
 
 /// Encodes a message, which follows a flag for compression and its length.
