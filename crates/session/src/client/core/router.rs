@@ -55,7 +55,7 @@ pub(super) struct Router {
     failures: u32,
     /// Maximum time for which one of them has waited for a server that had accepted the connection.
     slowest: Duration,
-    /// The leader whose closed link has started this search.
+    /// The leader whose closed link has started this search, or whose successor a server has named.
     lost_leader: Option<Address>,
     /// The leader that the client has left, until a server names another one.
     left_leader: Option<Address>,
@@ -237,8 +237,10 @@ impl Router {
     pub(super) fn heard_of(&mut self, leader: Option<&Address>, crowd_timeout: Duration) {
         self.reach.heard_of(leader);
         if let Some(leader) = leader
-            && self.left_leader.take_if(|left| left != leader).is_some()
+            && let Some(left) = self.left_leader.take_if(|left| left != leader)
         {
+            // A leader often hands over because it stops, and a pod's address vanishes with it.
+            self.lost_leader = Some(left);
             self.avoided.take_if(|(avoided, _)| avoided == leader);
             self.reach.retry_leader();
             self.waited(crowd_timeout / TIMEOUT_FACTOR);
@@ -413,6 +415,18 @@ mod tests {
         assert_eq!(
             ["a", "b"].map(|server| router.dial_timeout(&server.into())),
             [4 * ATTEMPT_TIMEOUT, ATTEMPT_TIMEOUT]
+        );
+    }
+
+    #[test]
+    fn only_the_successor_of_a_leader_that_has_handed_over_gets_a_long_dial() {
+        let mut router = router();
+        router.learn(Servers { configuration: Index(1), addresses: router.servers().to_vec() });
+        router.leave_leader(&"a".into());
+        router.heard_of(Some(&"b".into()), 4 * ATTEMPT_TIMEOUT);
+        assert_eq!(
+            ["a", "b"].map(|server| router.dial_timeout(&server.into())),
+            [ATTEMPT_TIMEOUT, 4 * ATTEMPT_TIMEOUT]
         );
     }
 
