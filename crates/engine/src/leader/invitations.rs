@@ -1,0 +1,66 @@
+//! A leader with a crowd of clients invites them to keep spare connections to the other voters (S18).
+
+use atomix_protocol::handshake::SPARES;
+use atomix_protocol::spares::Invitation;
+use atomix_protocol::{Address, MemberKind, ServerId, SessionId};
+use bytes::Bytes;
+
+use super::Leader;
+use crate::node::Node;
+use crate::output::Output;
+
+/// Number of sessions from which on clients keep spares. The handshakes of fewer clients take about as long as
+/// an election. The spares stay until half of the sessions are gone.
+const CROWD: usize = 64;
+
+/// The invitation that each client should have.
+#[derive(Debug, Default)]
+pub(super) struct Invitations {
+    current: Invitation,
+    frame: Bytes,
+    /// Number of changes in this term.
+    version: u64,
+}
+
+impl Leader {
+    /// Renews the invitation if the voters have changed, or if the crowd has grown or shrunk by a quarter.
+    pub(super) fn update_invitation(&mut self, node: &Node) {
+        let sessions = self.liveness.session_count();
+        let current = &self.invitations.current;
+        let is_crowd = sessions >= if current.voters.is_empty() { CROWD } else { CROWD / 2 };
+        let voters =
+            is_crowd.then(|| reachable_voters(node)).filter(|voters| voters.len() > 1).unwrap_or_default();
+        let sessions = u32::try_from(sessions).unwrap_or(u32::MAX);
+        let has_other_size = !voters.is_empty() && sessions.abs_diff(current.sessions) > current.sessions / 4;
+        if has_other_size || voters != current.voters {
+            let current = Invitation { sessions, voters };
+            self.invitations =
+                Invitations { frame: current.encode(), current, version: self.invitations.version + 1 };
+        }
+    }
+
+    /// Sends the invitation to the client of a session, unless its link has had it. A relayed client can't reach
+    /// the voters' addresses.
+    pub(super) fn invite(&mut self, node: &mut Node, session: SessionId) {
+        let Invitations { frame, version, .. } = &self.invitations;
+        if let Some(attachment) = self.attachments.get_mut(&session)
+            && attachment.invitation != *version
+            && let Some(id) = attachment.link
+            && node.links.link(id).is_some_and(|link| link.feature_level >= SPARES && link.relayed.is_none())
+        {
+            attachment.invitation = *version;
+            node.push(Output::Send(id, frame.clone()));
+        }
+    }
+}
+
+/// Returns this server, and the voters that are connected to it and know spares.
+fn reachable_voters(node: &Node) -> Vec<(ServerId, Address)> {
+    let takes_spares = |server: ServerId| {
+        let link = node.peers.outgoing.get(&server).and_then(|id| node.links.link(*id));
+        Some(server) == node.server() || link.is_some_and(|link| link.feature_level >= SPARES)
+    };
+    let members = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
+    let voters = members.filter(|member| member.kind == MemberKind::Voter && takes_spares(member.id));
+    voters.filter_map(|voter| Some((voter.id, node.referral_to(voter)?))).collect()
+}
