@@ -194,12 +194,6 @@ impl Links {
         .chain(expiry.map(|since| ("certificate_expiry_seconds", since.unwrap_or_default().as_secs())))
     }
 
-    /// Returns whether the listener's certificate or its trusted CAs were replaced since the last call.
-    #[doc(hidden)]
-    pub fn has_new_credentials(&mut self) -> bool {
-        self.certificate_expiry.as_mut().is_some_and(|end| end.borrow_and_update().has_changed())
-    }
-
     /// Accepts connections from `listener` from now on.
     pub fn serve(&mut self, listener: Box<dyn Listener>) {
         self.certificate_expiry = listener.certificate_expiry();

@@ -141,7 +141,6 @@ impl Leader {
         let attachment = self.attachments.entry(session).or_default();
         attachment.logged = attachment.logged.max(info.last_sequence);
         attachment.since_gap = None;
-        attachment.invitation = 0;
         if let Some(before) = attachment.link.replace(id)
             && before != id
         {

@@ -41,15 +41,10 @@ impl Leader {
         if !node.is_established() || term != self.term {
             return;
         }
-        let confirmed = self.liveness.confirmed(round);
-        if !confirmed.is_empty() {
-            self.update_invitation(node);
-        }
-        for (session, contact) in confirmed {
+        for (session, contact) in self.liveness.confirmed(round) {
             if let Some(id) = self.link_of(session) {
                 node.respond(id, ClientResponse::Confirmed { contact });
             }
-            self.invite(node, session);
         }
     }
 

@@ -10,7 +10,6 @@ mod events;
 mod expulsions;
 mod held;
 mod housekeeping;
-mod invitations;
 mod levels;
 pub(crate) mod logged_time;
 mod pace;
@@ -76,7 +75,6 @@ pub(crate) struct Leader {
     released_reads: VecDeque<u64>,
     divergence: DivergenceDetector,
     comparison: Comparison,
-    invitations: invitations::Invitations,
     housekeeping: Housekeeping,
 }
 
@@ -134,8 +132,6 @@ struct Attachment {
     owed: Option<Index>,
     /// Whether the session is in [`Leader::unsent`].
     has_unsent: bool,
-    /// Version of the invitation that the link has had.
-    invitation: u64,
 }
 
 impl Leader {
@@ -166,7 +162,6 @@ impl Leader {
             released_reads: VecDeque::new(),
             divergence: DivergenceDetector::default(),
             comparison: Comparison::new(node),
-            invitations: invitations::Invitations::default(),
             housekeeping: Housekeeping { last_entry: node.now, ..Housekeeping::default() },
         };
         for session in node.table.withheld() {

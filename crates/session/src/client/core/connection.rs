@@ -7,7 +7,6 @@ use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{OVERSIZE_REPLIES, RefusalReason, UPGRADES};
 use atomix_protocol::missing_right::MissingRight;
-use atomix_protocol::spares::Invitation;
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, ClusterId, GroupId, LinkId, LocalTime, Sequence, relay};
 use bytes::Bytes;
@@ -49,9 +48,7 @@ impl Core {
             self.dial_at = None;
             if let Some(server) = self.router.pick() {
                 let timeout = self.router.dial_timeout(&server).min(self.options.connect_timeout);
-                if !self.take_spare(now, &server, timeout) {
-                    self.link = Some(self.dial(server, now, timeout));
-                }
+                self.link = Some(self.dial(server, now, timeout));
             }
         }
         if self.wants_reader() && self.reader_at.is_some_and(|at| at <= now) {
@@ -61,7 +58,6 @@ impl Core {
             }
         }
         self.advance_side_link(now);
-        self.advance_spares(now);
     }
 
     pub(super) fn dial(&mut self, server: Address, now: LocalTime, timeout: Duration) -> Link {
@@ -73,7 +69,7 @@ impl Core {
 
     pub(super) fn on_dialed(&mut self, now: LocalTime, link: LinkId) {
         let Some(role) = self.role_of(link) else {
-            return self.on_other_link_input(now, &Input::Dialed(link));
+            return self.on_side_link_input(now, &Input::Dialed(link));
         };
         if self.link_mut(role).is_some_and(|link| link.stage == LinkStage::Dialing) {
             self.send_hello(now, role);
@@ -100,7 +96,6 @@ impl Core {
 
     pub(super) fn on_closed(&mut self, now: LocalTime, link: LinkId) {
         match self.role_of(link) {
-            Some(LinkRole::Main) if self.redial_for_spare(now) => {}
             Some(LinkRole::Main) => {
                 if let Some(leader) = self.link.as_ref().filter(|link| link.leads_directly()) {
                     self.router.lose_leader(&leader.to, self.crowd_timeout());
@@ -114,20 +109,19 @@ impl Core {
                 self.count_closing_of_queries(now, link, self.closings.limit());
                 self.read_link_gone(now);
             }
-            None => self.on_other_link_input(now, &Input::Closed(link)),
+            None => self.on_side_link_input(now, &Input::Closed(link)),
         }
     }
 
     pub(super) fn on_frame(&mut self, now: LocalTime, link: LinkId, bytes: &Bytes) {
         let Some(role) = self.role_of(link) else {
-            return self.on_other_link_input(now, &Input::Frame(link, bytes.clone()));
+            return self.on_side_link_input(now, &Input::Frame(link, bytes.clone()));
         };
         if let Some(missing) = MissingRight::decode(bytes) {
             return self.on_missing_right(role, missing);
         }
         if role == LinkRole::Main {
             self.note_wait(now);
-            self.spares.note_answer();
         }
         let stage = self.link_mut(role).map(|link| link.stage);
         match (stage, Frame::decode(bytes)) {
@@ -144,27 +138,9 @@ impl Core {
             {
                 self.on_expelled(expelled);
             }
-            // A former main link may bring the invitation of an earlier term before it is bound again.
-            (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
-                if role == LinkRole::Main
-                    && let Some(invitation) = Invitation::decode(bytes) =>
-            {
-                if stage == Some(LinkStage::Bound) {
-                    self.on_invitation(now, invitation);
-                }
-            }
             (Some(LinkStage::Relaying), _) => self.on_relay_answer(now, bytes),
             // The frame does not decode, or does not belong to this stage.
             _ => self.leave(now, role),
-        }
-    }
-
-    /// Handles an input of a link that is neither the main link nor the read link.
-    fn on_other_link_input(&mut self, now: LocalTime, input: &Input) {
-        let (Input::Dialed(id) | Input::Closed(id) | Input::Frame(id, _)) = *input else { return };
-        match self.spares.position(id) {
-            Some(position) => self.on_spare_input(now, position, input),
-            None => self.on_side_link_input(now, id, input),
         }
     }
 
@@ -227,7 +203,6 @@ impl Core {
         match (frame, outcome) {
             (Frame::Hello(hello), HandshakeOutcome::Accepted { cluster, .. }) => {
                 link.server = hello.server;
-                link.hello = Some(Box::new(hello.clone()));
                 link.offers_relay = relay::is_offered(hello);
                 if link.relays == 0 {
                     self.router.answered(&link.to, cluster, link.offers_relay);
@@ -251,7 +226,6 @@ impl Core {
         link.give_up = give_up;
         let id = link.id;
         if role == LinkRole::Main {
-            self.close_rival_spares();
             self.send_status_request(now);
         }
         let key = self.options.key;
@@ -284,7 +258,6 @@ impl Core {
         self.denied = None;
         self.cluster = self.cluster.or(link.cluster);
         self.outputs.extend(self.side_links.replaced.take().map(Output::Close));
-        self.close_rival_spares();
         self.keep_alive(now);
         self.send_commands(now, Sequence::ZERO, self.window.last_submitted());
     }
@@ -375,7 +348,6 @@ impl Core {
             self.note_end(now, &link);
         }
         self.confirmation_time = None;
-        self.spares.pause();
         if self.side_links.replaced.is_none() {
             self.contacts.pause();
         }

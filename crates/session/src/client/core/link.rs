@@ -2,7 +2,6 @@
 
 use std::time::Duration;
 
-use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, ClusterId, LinkId, LocalTime, ServerId};
 
 /// Number of turns in which the client must find a link silent, before the turn that gives it up.
@@ -41,10 +40,6 @@ pub(super) struct Link {
     pub(super) cluster: Option<ClusterId>,
     /// Id of that server.
     pub(super) server: Option<ServerId>,
-    /// The server's handshake, which holds for each use of a spare.
-    pub(super) hello: Option<Box<Hello>>,
-    /// Whether the link was open before this attempt.
-    pub(super) was_spare: bool,
     /// Whether that server understands a request for a relay.
     pub(super) offers_relay: bool,
     /// Whether that server can answer linearizable reads as a follower.
@@ -67,11 +62,11 @@ pub(super) struct Link {
     pub(super) silent_since: Option<LocalTime>,
     /// Whether a keep-alive was sent since then. A working server answers it even while it must hold back
     /// another reply.
-    pub(super) probed: bool,
+    probed: bool,
     /// Number of checks that have found this silence.
-    pub(super) checks: u32,
+    checks: u32,
     /// Earliest time of the next check.
-    pub(super) next_check: LocalTime,
+    next_check: LocalTime,
     /// Whether a keep-alive was confirmed on the link: its server is the leader, and a quorum follows it.
     /// A direct link that replaces a relayed one to the same server inherits this.
     pub(super) confirmed: bool,

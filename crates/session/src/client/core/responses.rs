@@ -79,7 +79,6 @@ impl Core {
                 self.count_closing_of_queries(now, id, GIVE_UP_SOON);
                 self.leave(now, role);
             }
-            (ClientResponse::Denied(_), _, false) if self.redial_for_spare(now) => {}
             (ClientResponse::Denied(denial), _, _) => {
                 self.denied = Some((now, denial));
                 self.finish(SessionEnd::Denied);
@@ -220,7 +219,6 @@ impl Core {
             self.note_busy_leader(now);
             self.router.found();
             self.note_way();
-            self.drop_uninvited_spares();
             if let Some(link) = &mut self.link {
                 link.confirmed = true;
             }

@@ -321,7 +321,7 @@ impl Router {
     }
 
     /// Returns a time that grows each time all servers have been tried.
-    pub(super) fn least_timeout(&self) -> Duration {
+    fn least_timeout(&self) -> Duration {
         let rounds = self.failures / u32::try_from(self.in_turn().max(1)).unwrap_or(u32::MAX);
         ATTEMPT_TIMEOUT.saturating_mul(1 << rounds.min(6))
     }
@@ -336,8 +336,7 @@ impl Router {
         pause - self.up_to(pause / 4)
     }
 
-    /// Draws a time.
-    pub(super) fn up_to(&mut self, longest: Duration) -> Duration {
+    fn up_to(&mut self, longest: Duration) -> Duration {
         let micros = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(self.random.next_u64() % micros.saturating_add(1))
     }

@@ -164,13 +164,6 @@ impl Liveness {
         *self = Liveness::new(self.heartbeat);
     }
 
-    /// Returns the number of open sessions.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn session_count(&self) -> usize {
-        self.sessions.len()
-    }
-
     /// Adds a session that an applied entry has opened. A known session stays as it is.
     pub fn opened(&mut self, now: LocalTime, session: SessionId, timeout: Duration) {
         let Some(last_contact) = self.read_clock(now) else {
