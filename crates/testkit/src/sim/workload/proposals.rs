@@ -10,6 +10,10 @@ use crate::sim::nodes::raft_only::RaftOnly;
 use crate::sim::run::random::{Component, Random};
 use crate::sim::run::settings::Settings;
 
+/// Backlog of a leader at which the workload waits. On slow disks, the backlog would otherwise multiply with each
+/// commit that a check waits for.
+const MAX_UNCOMMITTED: u64 = 1_000;
+
 /// Proposals and reads of a run.
 #[derive(Debug)]
 pub(crate) struct Proposals {
@@ -34,7 +38,9 @@ impl Proposals {
         self.last += 1;
         let bytes = self.random.below(settings.value_bytes) as usize;
         if !self.random.chance(0.3) {
-            host.propose(now, self.last, bytes);
+            if host.raft.last().index.since(host.raft.commit_index()) < MAX_UNCOMMITTED {
+                host.propose(now, self.last, bytes);
+            }
         } else if host.raft.read(now, self.last).is_ok() {
             self.reads.insert(self.last, self.completed);
         }
