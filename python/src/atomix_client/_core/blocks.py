@@ -31,7 +31,11 @@ def _exit_stack(frame: FrameType | None) -> object:
 
 
 def _is_at_with(frame: FrameType | None) -> bool:
-    return frame is not None and opname[frame.f_code.co_code[frame.f_lasti]] in ("SETUP_WITH", "BEFORE_WITH")
+    if frame is None:
+        return False
+    code, place = frame.f_code.co_code, frame.f_lasti
+    # From Python 3.14 on, one instruction loads `__enter__`, and an ordinary call follows.
+    return opname[code[place]] in ("SETUP_WITH", "BEFORE_WITH") or opname[code[place - 2]] == "LOAD_SPECIAL"
 
 
 class _Block(Generic[T]):
