@@ -50,18 +50,24 @@ def test_a_forked_child_works_and_leaves_the_lock_to_its_parent(
             assert not guard.is_valid and view.is_stale
             result = atomix.lock(PATH).try_acquire()
             assert (asyncio.run(result) if connect is AsyncClient else result) is None
-        async with atomix.lock(PATH) as guard, atomix.map(PATH + "/m").view() as view:
-            process = multiprocessing.get_context("fork").Process(target=child)
-            process.start()
-            process.join()
-            if os.fork() == 0:
-                sys.exit()
-            os.wait()
-            print(process.exitcode, guard.is_valid)
-            while not view:
-                time.sleep(0.05)
-            print(view["a"])
-            time.sleep(600)
+        # From Python 3.14 on, asyncio.run never returns in a forked child. So that ends after its blocks.
+        import contextlib
+        last, pid = contextlib.ExitStack(), os.getpid()
+        if connect is AsyncClient and sys.version_info >= (3, 14):
+            last.callback(lambda: os.getpid() == pid or os._exit(0))
+        with last:
+            async with atomix.lock(PATH) as guard, atomix.map(PATH + "/m").view() as view:
+                process = multiprocessing.get_context("fork").Process(target=child)
+                process.start()
+                process.join()
+                if os.fork() == 0:
+                    sys.exit()
+                os.wait()
+                print(process.exitcode, guard.is_valid)
+                while not view:
+                    time.sleep(0.05)
+                print(view["a"])
+                time.sleep(600)
     """)
     assert read_line(parent) == "0 True"
     assert atomix.lock(path).try_acquire() is None
