@@ -105,6 +105,8 @@ pub enum Input {
     Seeds(Vec<Address>),
     /// Replaces [`Options::limits`](crate::Options::limits).
     Limits(BTreeMap<Limit, u64>),
+    /// The transport has another certificate, or trusts other CAs.
+    NewCredentials,
     /// Answer to [`Output::Scrub`](crate::Output::Scrub): the bytes that were read. Zero ends the pass.
     Scrubbed(u64),
     /// Stored data is corrupt, missing or unreadable; the text says where. If a read has met the corruption, this

@@ -20,6 +20,10 @@ pub const FEATURE_LEVEL: u32 = LAST_ATTEMPTS;
 #[doc(hidden)]
 pub const LAST_ATTEMPTS: u32 = 8;
 
+/// The first feature level at which the clients of a crowd keep spare connections.
+#[doc(hidden)]
+pub const SPARES: u32 = 8;
+
 /// The first feature level at which a server can pass over the absent callers of a gateway.
 pub const ABSENT_CALLERS: u32 = 7;
 

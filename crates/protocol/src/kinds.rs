@@ -70,3 +70,6 @@ pub(crate) const AUTOPILOT: u8 = 76;
 pub(crate) const READ_INDEX_REQUEST: u8 = 77;
 pub(crate) const READ_INDEX_REPLY: u8 = 78;
 pub(crate) const BACKUP_REPORT: u8 = 79;
+pub(crate) const SPARE_INVITATION: u8 = 80;
+pub(crate) const SPARE: u8 = 81;
+pub(crate) const LEADER_ANNOUNCEMENT: u8 = 82;

@@ -91,6 +91,8 @@ pub mod setup;
 pub mod sizes;
 #[doc(hidden)]
 pub mod slow_call;
+#[doc(hidden)]
+pub mod spares;
 pub mod status;
 pub mod stop;
 #[doc(hidden)]

@@ -168,14 +168,14 @@ impl Store {
         files.provider = Some(in_use.provider.clone());
         let current = Arc::new(Credentials::check(&in_use)?);
         let origin = Mutex::new(Origin { files, in_use, warned: None });
-        let store = Store { origin, current: Mutex::new(current), chain_end: watch::Sender::new(UNIX_EPOCH) };
+        let chain_end = watch::Sender::new(current.chain_end.unwrap_or(UNIX_EPOCH));
+        let store = Store { origin, current: Mutex::new(current), chain_end };
         store.publish_expiry();
         Ok(store)
     }
 
     fn publish_expiry(&self) {
         if let Some(end) = self.current().chain_end {
-            self.chain_end.send_replace(end);
             metrics::describe_gauge!(
                 EXPIRY,
                 "Earliest end in the chain of the own TLS certificate, since 1970."
@@ -241,7 +241,9 @@ impl Store {
         {
             return Err(TlsError::Invalid(format!("new TLS files must name the cluster `{cluster}` too")));
         }
+        let end = new.chain_end.unwrap_or(UNIX_EPOCH);
         *self.current.lock() = Arc::new(new);
+        self.chain_end.send_replace(end);
         origin.in_use = contents;
         info!("new connections use the changed TLS certificates");
         Ok(())

@@ -25,6 +25,7 @@ mod inbox;
 mod link;
 mod links;
 mod memory;
+mod reader;
 mod transport;
 mod waiting;
 

@@ -15,6 +15,7 @@ use tokio::task::coop::unconstrained;
 use tokio::time::{Instant, timeout};
 
 use crate::inbox::{Inbox, Report};
+use crate::reader::Reader;
 use crate::{FrameReceiver, FrameSender, TransportError};
 
 /// Maximum number of frames in one event of a link that is not preferred.
@@ -41,6 +42,7 @@ pub(crate) struct Link {
     pub(crate) unflushed: bool,
     /// Connects, then receives. Ends with the link.
     pub(crate) task: Task,
+    pub(crate) reader: Reader,
 }
 
 pub(crate) enum Outgoing {
@@ -120,6 +122,7 @@ impl Link {
             waiting: 0,
             unflushed: false,
             task,
+            reader: Reader::default(),
         }
     }
 

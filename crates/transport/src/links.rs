@@ -4,7 +4,7 @@
 //! [`Links::flush`] writes to each connection directly, once per batch. Only a connection that can't take all
 //! bytes at once gets a task that finishes the write. Other threads may take over the writes of a large flush.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::future::{Future, poll_fn};
 use std::mem;
@@ -21,6 +21,7 @@ use crate::accepting::accept_all;
 use crate::allowance::Allowances;
 use crate::inbox::{Inbox, Notice, Queue, Report};
 use crate::link::{Link, Outgoing, Task, finish, read};
+use crate::reader::Reader;
 use crate::waiting::Waiting;
 use crate::{AcceptBacklog, Connection, DelegatedWrites, Listener, Transport, TransportError, busy};
 
@@ -102,6 +103,7 @@ pub struct Links {
     preferred: Queue,
     ordinary: Queue,
     links: BTreeMap<u64, Link>,
+    preferred_links: BTreeSet<u64>,
     /// Links with frames that [`Links::flush`] has not written yet.
     unflushed: Vec<u64>,
     /// The last dial that has failed at a busy server, until [`Links::busy_dials`] returns it.
@@ -135,6 +137,7 @@ impl Links {
             preferred: Queue::new(),
             ordinary: Queue::new(),
             links: BTreeMap::new(),
+            preferred_links: BTreeSet::new(),
             unflushed: Vec::new(),
             failed_busy_dial: None,
             delegate: None,
@@ -194,6 +197,12 @@ impl Links {
         .chain(expiry.map(|since| ("certificate_expiry_seconds", since.unwrap_or_default().as_secs())))
     }
 
+    /// Returns whether the listener's certificate or its trusted CAs were replaced since the last call.
+    #[doc(hidden)]
+    pub fn has_new_credentials(&mut self) -> bool {
+        self.certificate_expiry.as_mut().is_some_and(|end| end.borrow_and_update().has_changed())
+    }
+
     /// Accepts connections from `listener` from now on.
     pub fn serve(&mut self, listener: Box<dyn Listener>) {
         self.certificate_expiry = listener.certificate_expiry();
@@ -245,9 +254,11 @@ impl Links {
     pub fn adopt(&mut self, link: u64, mut connection: Connection) {
         let inbox = Inbox::new(link, &self.ordinary);
         self.allowances.give(&mut connection, &inbox);
-        let task = Task::spawn_on(self.serving.as_ref(), read(connection.receiver, inbox.clone()));
+        let (reader, reading) = Reader::new(read(connection.receiver, inbox.clone()));
+        let task = Task::spawn_on(self.serving.as_ref(), reading);
         self.remove(link);
-        self.links.insert(link, Link::new(connection.peer, inbox, Outgoing::Idle(connection.sender), task));
+        let entry = Link::new(connection.peer, inbox, Outgoing::Idle(connection.sender), task);
+        self.links.insert(link, Link { reader, ..entry });
     }
 
     /// Returns the authenticated name of the other end: [`Connection::peer`] of a link that is connected.
@@ -263,7 +274,16 @@ impl Links {
         let Some(entry) = self.links.get_mut(&link).filter(|entry| !entry.preferred) else { return };
         entry.preferred = true;
         entry.inbox.prefer(&self.preferred);
+        self.preferred_links.insert(link);
         self.waiting.set(link, entry, 0);
+    }
+
+    /// Reads the preferred links on this thread, because their tasks may be waiting behind those of other links.
+    #[doc(hidden)]
+    pub fn read_preferred(&self) {
+        for entry in self.preferred_links.iter().filter_map(|link| self.links.get(link)) {
+            entry.reader.run();
+        }
     }
 
     /// Exempts a link from [`Links::limit_incomplete`], because its other end applies that limit to each of
@@ -386,7 +406,9 @@ impl Links {
             Report::Connected(connection) => {
                 entry.peer = connection.peer;
                 entry.outgoing = Outgoing::Idle(connection.sender);
-                entry.task = Task::spawn(read(connection.receiver, entry.inbox.clone()));
+                let (reader, reading) = Reader::new(read(connection.receiver, entry.inbox.clone()));
+                entry.reader = reader;
+                entry.task = Task::spawn(reading);
                 entry.unflushed = true;
                 self.unflushed.push(link);
                 return Some(LinkEvent::Dialed(link));
@@ -488,6 +510,7 @@ impl Links {
 
     fn remove(&mut self, link: u64) -> Option<Link> {
         let mut entry = self.links.remove(&link)?;
+        self.preferred_links.remove(&link);
         self.waiting.set(link, &mut entry, 0);
         entry.inbox.close();
         Some(entry)

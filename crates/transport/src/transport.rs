@@ -99,8 +99,8 @@ pub trait Listener: Send {
         None
     }
 
-    /// Earliest end in the chain of this end's certificate. It follows replacements. `None`, the default, if
-    /// there is no certificate.
+    /// Earliest end in the chain of this end's certificate. It is sent again whenever the certificate or the
+    /// trusted CAs are replaced. `None`, the default, if there is no certificate.
     fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
         None
     }

@@ -283,6 +283,27 @@ async fn preferred_links_are_read_and_written_first() {
     assert!(matches!(links.try_next_preferred(), Some(LinkEvent::Closed(9, _))));
 }
 
+/// Found with 10,000 clients that wrote at once: the replies of followers waited behind all their tasks.
+// Threat: Clients starve consensus.
+#[tokio::test(start_paused = true)]
+async fn a_preferred_link_can_be_read_before_its_task_runs() {
+    let (accepting, mut dialers, _) = adopted(0).await;
+    for (mut links, mut far) in [(accepting, dialers.remove(LINK as usize)), dialed(limits()).await] {
+        links.prefer(LINK);
+        pass(1).await;
+        far.sender.send(&mut vec![Bytes::from("early")]).await.expect("the link stands");
+        assert!(links.try_next().is_none(), "the task has run already");
+        links.read_preferred();
+        assert!(matches!(links.try_next(), Some(LinkEvent::Frames(LINK, frames)) if frames == ["early"]));
+        // The task still wakes up for later frames.
+        let later = arrive(&mut far, 1).await;
+        assert!(matches!(links.try_next(), Some(LinkEvent::Frames(LINK, frames)) if frames == later));
+        drop(far);
+        links.read_preferred();
+        assert_eq!(closed(&mut links), [LINK]);
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn events_stay_in_order_when_a_link_becomes_preferred() {
     let (mut links, mut far) = dialed(limits()).await;

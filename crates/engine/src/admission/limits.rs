@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use crate::admission::access;
 use crate::admission::origin::{Origin, Proof};
+use crate::connections::spares;
 use crate::node::Node;
 use crate::node::accounts::{Amounts, Rate};
 
@@ -68,13 +69,31 @@ pub(crate) fn has_share(own: usize, total: usize, budget: usize) -> bool {
 
 /// Returns whether the server has its maximum number of links.
 pub(crate) fn is_full(node: &mut Node) -> bool {
-    node.accounts.check(Limit::AllConnections, node.links.len() >= max_links(node)).is_err()
+    has_more_links_than(node, max_links(node).saturating_sub(1))
 }
 
 /// Returns whether clients use links that servers may need.
 pub(crate) fn is_near_link_limit(node: &mut Node) -> bool {
-    let for_clients = max_links(node) - LINKS_OF_SERVERS.min(max_links(node) / 4);
-    node.accounts.check(Limit::AllConnections, node.links.len() > for_clients).is_err()
+    has_more_links_than(node, links_for_clients(node))
+}
+
+fn links_for_clients(node: &Node) -> u64 {
+    max_links(node) - LINKS_OF_SERVERS.min(max_links(node) / 4)
+}
+
+/// Returns whether there are too many links, even after spares have given way (S18).
+fn has_more_links_than(node: &mut Node, max: u64) -> bool {
+    while node.links.len() > max && spares::close_one(node, None) {}
+    node.accounts.check(Limit::AllConnections, node.links.len() > max).is_err()
+}
+
+/// Returns whether a link can stay as a spare. An eighth of each limit stays free, so that spares don't keep
+/// displacing each other, and so that the transport drops no burst of new connections.
+pub(crate) fn has_room_for_spare(node: &Node, id: LinkId) -> bool {
+    let leaves_room = |used: u64, max: u64| used <= max - max.div_ceil(8);
+    let own = node.accounts.used(&node.account_of(id)).connections;
+    leaves_room(node.links.len(), links_for_clients(node))
+        && limit_of(node, id, Limit::Connections).is_none_or(|max| leaves_room(own, max))
 }
 
 /// Notes the other end of a link. Until its handshake, it may be a server on the host of a client that has
@@ -92,16 +111,17 @@ pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
 }
 
 /// Counts a link for the name of its client, or else for its host. The client may exceed its limit by
-/// `spare`.
-pub(crate) fn count_connection(node: &mut Node, id: LinkId, spare: u64) -> Result<(), Limit> {
+/// `extra`. Its spares give way first.
+pub(crate) fn count_connection(node: &mut Node, id: LinkId, extra: u64) -> Result<(), Limit> {
     node.release_connection(id);
     let Some(link) = node.links.link_mut(id) else { return Ok(()) };
     let account = link.origin.name().map_or_else(|| link.origin.host.clone(), Arc::from);
     node.accounts.add(&account, Amounts::connection());
     node.accounts.sweep(node.now);
-    let connections = node.accounts.used(&account).connections;
-    link.account = Some(account);
-    within(node, id, Limit::Connections, connections.saturating_sub(spare))
+    link.account = Some(account.clone());
+    let max = limit_of(node, id, Limit::Connections).unwrap_or(u64::MAX);
+    while node.accounts.used(&account).connections > max && spares::close_one(node, Some(&account)) {}
+    within(node, id, Limit::Connections, node.accounts.used(&account).connections.saturating_sub(extra))
 }
 
 /// Refuses bytes that would exceed those in flight. One request alone always passes.

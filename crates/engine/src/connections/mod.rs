@@ -8,6 +8,7 @@ pub(crate) mod naming;
 pub(crate) mod probing;
 pub(crate) mod relay;
 mod relayed;
+pub(crate) mod spares;
 pub(crate) mod survey;
 mod token_check;
 

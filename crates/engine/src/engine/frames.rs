@@ -22,7 +22,7 @@ use super::postponing::waits_for_state;
 use super::runs::NO_SESSION;
 use crate::admission::{access, sessions};
 use crate::autopilot;
-use crate::connections::{former_address, handshake, identity, probing, relay, survey};
+use crate::connections::{former_address, handshake, identity, probing, relay, spares, survey};
 use crate::copies::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
 use crate::input::Input;
@@ -151,6 +151,8 @@ impl Engine {
                 }
                 (Ok(()), _) => node.respond(id, node.not_leader()),
             }
+        } else if is_client && atomix_protocol::spares::is_mark(bytes) {
+            spares::on_mark(node, self.leader.as_mut(), id);
         } else if is_client && backup_report::is_frame(bytes) {
             last_backup::on_report(node, id);
         } else if is_client && let Some(introduction) = Introduction::decode(bytes) {

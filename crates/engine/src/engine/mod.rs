@@ -198,6 +198,7 @@ impl Engine {
             Input::Leave => self.depart(Intent::Leave),
             Input::Seeds(seeds) => self.forming.on_seeds(node, seeds),
             Input::Limits(limits) => node.options.limits = limits,
+            Input::NewCredentials => crate::connections::spares::on_new_credentials(node),
             Input::Scrubbed(bytes) => scrub::on_scrubbed(node, bytes),
             Input::Corrupt(reading, damage) => self.on_corruption(reading, damage),
             Input::RepairFinished(is_complete) => repair::on_finished(node, is_complete),

@@ -74,6 +74,7 @@ pub(super) fn needs_state(input: &Input) -> bool {
         | Input::Leave
         | Input::Seeds(_)
         | Input::Limits(_)
+        | Input::NewCredentials
         | Input::DiskFailed(_)
         | Input::Room(_)
         | Input::Space(_) => false,
@@ -105,6 +106,7 @@ pub(super) fn waits_for_state(node: &Node, id: LinkId, bytes: &Bytes) -> bool {
         // The levels of a joining server come before its request, and need no state.
         Ok(Frame::Bootstrap(message)) => matches!(message, BootstrapMessage::Join(_)),
         Ok(_) => false,
+        Err(_) if atomix_protocol::spares::is_mark(bytes) => false,
         Err(_) if is_client => {
             node.lacks_rules()
                 || UpgradeAction::decode(bytes).is_some()

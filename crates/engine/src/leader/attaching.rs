@@ -120,6 +120,7 @@ impl Leader {
         if readers::dismiss(node, id, session) {
             return;
         }
+        self.liveness.reconnected(node.now, session);
         self.bind(node, id, session, &info);
         let timeout = self.grant_timeout(node, id, session, &info);
         node.respond(id, sessions::attached(session, &SessionInfo { timeout, ..info }));
@@ -135,12 +136,14 @@ impl Leader {
                 self.detach(id, before);
             }
         }
+        self.invitations.sessions.insert(session);
         sessions::tell_history(node, id);
         self.drop_queue(session);
         self.housekeeping.undescribed.entry(session).or_default();
         let attachment = self.attachments.entry(session).or_default();
         attachment.logged = attachment.logged.max(info.last_sequence);
         attachment.since_gap = None;
+        attachment.invitation = 0;
         if let Some(before) = attachment.link.replace(id)
             && before != id
         {

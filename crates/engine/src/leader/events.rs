@@ -239,6 +239,7 @@ impl Leader {
     /// Forgets a session that an applied entry has ended. No reply waits for its acknowledgements.
     pub(super) fn forget_session(&mut self, node: &mut Node, session: SessionId) {
         self.liveness.ended(session);
+        self.invitations.sessions.remove(&session);
         self.deliveries.ended(session);
         self.housekeeping.overflowing.remove(&session);
         self.housekeeping.giving_up.remove(&session);

@@ -41,10 +41,15 @@ impl Leader {
         if !node.is_established() || term != self.term {
             return;
         }
-        for (session, contact) in self.liveness.confirmed(round) {
+        let confirmed = self.liveness.confirmed(round);
+        if !confirmed.is_empty() {
+            self.update_invitation(node);
+        }
+        for (session, contact) in confirmed {
             if let Some(id) = self.link_of(session) {
                 node.respond(id, ClientResponse::Confirmed { contact });
             }
+            self.invite(node, session);
         }
     }
 
@@ -57,6 +62,7 @@ impl Leader {
             }
             return;
         }
+        self.announce(node);
         self.log_queued(node);
         self.push_unsent(node);
         // No contact counts before the no-op is applied, which takes long on slow disks. For sessions, that
@@ -134,6 +140,7 @@ impl Leader {
         let expiry = self.liveness.next_deadline().filter(|_| node.is_established());
         let earliest = expiry.into_iter().chain(self.next_time_entry(node)).min();
         // After a refusal, nothing is proposed before the next attempt.
-        earliest.max(self.housekeeping.retry_at).into_iter().chain(self.comparison.due).min()
+        let proposal = earliest.max(self.housekeeping.retry_at);
+        [proposal, self.comparison.due, self.announcements.next_deadline(node)].into_iter().flatten().min()
     }
 }

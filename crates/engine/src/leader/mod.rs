@@ -1,6 +1,7 @@
 //! Serving clients while leading. A [`Leader`] exists only while this server leads, and goes when the term
 //! ends.
 
+mod announcements;
 mod attaching;
 mod clients;
 mod commands;
@@ -10,6 +11,7 @@ mod events;
 mod expulsions;
 mod held;
 mod housekeeping;
+mod invitations;
 mod levels;
 pub(crate) mod logged_time;
 mod pace;
@@ -75,6 +77,8 @@ pub(crate) struct Leader {
     released_reads: VecDeque<u64>,
     divergence: DivergenceDetector,
     comparison: Comparison,
+    announcements: announcements::Announcements,
+    invitations: invitations::Invitations,
     housekeeping: Housekeeping,
 }
 
@@ -132,6 +136,8 @@ struct Attachment {
     owed: Option<Index>,
     /// Whether the session is in [`Leader::unsent`].
     has_unsent: bool,
+    /// Version of the invitation that the link has had.
+    invitation: u64,
 }
 
 impl Leader {
@@ -162,6 +168,8 @@ impl Leader {
             released_reads: VecDeque::new(),
             divergence: DivergenceDetector::default(),
             comparison: Comparison::new(node),
+            announcements: announcements::Announcements::new(node),
+            invitations: invitations::Invitations::new(node),
             housekeeping: Housekeeping { last_entry: node.now, ..Housekeeping::default() },
         };
         for session in node.table.withheld() {
@@ -191,6 +199,10 @@ impl Leader {
             }
             redirect_reads(node, id);
             node.respond(id, response.clone());
+            // An invited client keeps this link as a spare, and saves the frame that would mark it.
+            if attachment.invitation != 0 {
+                crate::connections::spares::keep_or_close(node, id);
+            }
         }
         for id in self.opening.into_values().map(|(id, _)| id).chain(self.housekeeping.upgrade.into_links()) {
             node.respond(id, response.clone());

@@ -15,6 +15,7 @@ use super::traffic::Traffic;
 use crate::admission::origin::Origin;
 use crate::calls::turns::Share;
 use crate::connections::naming::Naming;
+use crate::connections::spares::Spares;
 
 /// Time between two probes of a dialled link.
 pub(crate) const PROBE_EVERY: Duration = Duration::from_secs(1);
@@ -200,6 +201,7 @@ pub(crate) struct Links {
     deadlines: BTreeSet<(LocalTime, LinkId)>,
     /// Clients' links with a parked request.
     pub(crate) parked: BTreeSet<LinkId>,
+    pub(crate) spares: Spares,
     /// Closed links that the parts of the engine have not forgotten yet.
     pub(crate) closed: VecDeque<(LinkId, LinkStage)>,
 }

@@ -157,6 +157,7 @@ impl Node {
         let bytes = self.links.client(id).map_or(0, |client| client.charged_bytes as u64);
         if let Some(account) = self.links.link_mut(id).and_then(|link| link.account.take()) {
             self.accounts.release(&account, Amounts { bytes, ..Amounts::connection() });
+            self.links.spares.forget(account, id);
         }
     }
 }

@@ -50,6 +50,7 @@ mod sizes;
 mod slow_calls;
 mod slow_disk;
 mod snapshots;
+mod spares;
 mod stale_addresses;
 mod support;
 mod transfer;

@@ -7,6 +7,7 @@ use atomix_protocol::client::{Attach, ClientRequest, ClientResponse, KeepAlive, 
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{OVERSIZE_REPLIES, RefusalReason, UPGRADES};
 use atomix_protocol::missing_right::MissingRight;
+use atomix_protocol::spares::{Announcement, Invitation};
 use atomix_protocol::text::brief;
 use atomix_protocol::{Address, ClusterId, GroupId, LinkId, LocalTime, Sequence, relay};
 use bytes::Bytes;
@@ -44,12 +45,11 @@ impl Core {
     }
 
     pub(super) fn dial_links(&mut self, now: LocalTime) {
-        if self.link.is_none() && self.dial_at.is_some_and(|at| at <= now) {
-            self.dial_at = None;
-            if let Some(server) = self.router.pick() {
-                let timeout = self.router.dial_timeout(&server).min(self.options.connect_timeout);
-                self.link = Some(self.dial(server, now, timeout));
-            }
+        if self.link.is_none()
+            && let Some(server) = self.server_to_dial(now)
+        {
+            let timeout = self.router.dial_timeout(&server).min(self.options.connect_timeout);
+            self.link = Some(self.dial(server, now, timeout));
         }
         if self.wants_reader() && self.reader_at.is_some_and(|at| at <= now) {
             self.reader_at = None;
@@ -58,6 +58,7 @@ impl Core {
             }
         }
         self.advance_side_link(now);
+        self.advance_spares(now);
     }
 
     pub(super) fn dial(&mut self, server: Address, now: LocalTime, timeout: Duration) -> Link {
@@ -69,7 +70,7 @@ impl Core {
 
     pub(super) fn on_dialed(&mut self, now: LocalTime, link: LinkId) {
         let Some(role) = self.role_of(link) else {
-            return self.on_side_link_input(now, &Input::Dialed(link));
+            return self.on_other_link_input(now, &Input::Dialed(link));
         };
         if self.link_mut(role).is_some_and(|link| link.stage == LinkStage::Dialing) {
             self.send_hello(now, role);
@@ -109,13 +110,13 @@ impl Core {
                 self.count_closing_of_queries(now, link, self.closings.limit());
                 self.read_link_gone(now);
             }
-            None => self.on_side_link_input(now, &Input::Closed(link)),
+            None => self.on_other_link_input(now, &Input::Closed(link)),
         }
     }
 
     pub(super) fn on_frame(&mut self, now: LocalTime, link: LinkId, bytes: &Bytes) {
         let Some(role) = self.role_of(link) else {
-            return self.on_side_link_input(now, &Input::Frame(link, bytes.clone()));
+            return self.on_other_link_input(now, &Input::Frame(link, bytes.clone()));
         };
         if let Some(missing) = MissingRight::decode(bytes) {
             return self.on_missing_right(role, missing);
@@ -138,9 +139,30 @@ impl Core {
             {
                 self.on_expelled(expelled);
             }
+            // A former main link may bring the invitation of an earlier term before it is bound again.
+            (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
+                if role == LinkRole::Main
+                    && let Some(invitation) = Invitation::decode(bytes) =>
+            {
+                if stage == Some(LinkStage::Bound) {
+                    self.on_invitation(now, invitation);
+                }
+            }
+            // A server that has won twice in a short time may announce itself twice.
+            (Some(LinkStage::Binding | LinkStage::Bound), Err(_))
+                if Announcement::decode(bytes).is_some() => {}
             (Some(LinkStage::Relaying), _) => self.on_relay_answer(now, bytes),
             // The frame does not decode, or does not belong to this stage.
             _ => self.leave(now, role),
+        }
+    }
+
+    /// Handles an input of a link that is neither the main link nor the read link.
+    fn on_other_link_input(&mut self, now: LocalTime, input: &Input) {
+        let (Input::Dialed(id) | Input::Closed(id) | Input::Frame(id, _)) = *input else { return };
+        match self.spares.position(id) {
+            Some(position) => self.on_spare_input(now, position, input),
+            None => self.on_side_link_input(now, id, input),
         }
     }
 
@@ -203,6 +225,7 @@ impl Core {
         match (frame, outcome) {
             (Frame::Hello(hello), HandshakeOutcome::Accepted { cluster, .. }) => {
                 link.server = hello.server;
+                link.hello = Some(Box::new(hello.clone()));
                 link.offers_relay = relay::is_offered(hello);
                 if link.relays == 0 {
                     self.router.answered(&link.to, cluster, link.offers_relay);
@@ -226,6 +249,7 @@ impl Core {
         link.give_up = give_up;
         let id = link.id;
         if role == LinkRole::Main {
+            self.close_needless_spare();
             self.send_status_request(now);
         }
         let key = self.options.key;
@@ -258,6 +282,7 @@ impl Core {
         self.denied = None;
         self.cluster = self.cluster.or(link.cluster);
         self.outputs.extend(self.side_links.replaced.take().map(Output::Close));
+        self.close_needless_spare();
         self.keep_alive(now);
         self.send_commands(now, Sequence::ZERO, self.window.last_submitted());
     }
@@ -265,7 +290,13 @@ impl Core {
     /// Sends a keep-alive. `now` must have been read before, because the session's validity is counted from
     /// it.
     pub(super) fn keep_alive(&mut self, now: LocalTime) {
-        let Some(link) = self.bound_link().or(self.side_links.replaced) else { return };
+        if let Some(link) = self.bound_link().or(self.side_links.replaced) {
+            self.send_keep_alive(now, link);
+        }
+    }
+
+    /// As [`Core::keep_alive`]. A server ignores the frame if the session is not attached to this link.
+    pub(super) fn send_keep_alive(&mut self, now: LocalTime, link: LinkId) {
         let contact = self.contacts.begin(now, self.timeout);
         let lowest_unanswered = self.window.lowest_unanswered();
         let acknowledged_event = self.events.acknowledged();
@@ -346,6 +377,7 @@ impl Core {
             }
             self.queries.link_lost(now, link.id);
             self.note_end(now, &link);
+            self.await_announcement(now, &link);
         }
         self.confirmation_time = None;
         if self.side_links.replaced.is_none() {

@@ -92,6 +92,7 @@ impl Core {
             self.outputs.push(Output::Close(link.id));
         }
         self.outputs.extend(self.side_links.replaced.take().map(Output::Close));
+        self.close_spares();
         self.end = Some(end);
         self.state = end.state();
         self.outputs.push(Output::State(self.state));

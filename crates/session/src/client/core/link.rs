@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use atomix_protocol::handshake::Hello;
 use atomix_protocol::{Address, ClusterId, LinkId, LocalTime, ServerId};
 
 /// Number of turns in which the client must find a link silent, before the turn that gives it up.
@@ -40,6 +41,12 @@ pub(super) struct Link {
     pub(super) cluster: Option<ClusterId>,
     /// Id of that server.
     pub(super) server: Option<ServerId>,
+    /// The server's handshake, which holds for each use of a spare.
+    pub(super) hello: Option<Box<Hello>>,
+    /// Whether the link was a spare, on which a leader has announced itself.
+    pub(super) was_spare: bool,
+    /// Whether the client gives the link up for its silence.
+    pub(super) has_timed_out: bool,
     /// Whether that server understands a request for a relay.
     pub(super) offers_relay: bool,
     /// Whether that server can answer linearizable reads as a follower.
@@ -62,11 +69,11 @@ pub(super) struct Link {
     pub(super) silent_since: Option<LocalTime>,
     /// Whether a keep-alive was sent since then. A working server answers it even while it must hold back
     /// another reply.
-    probed: bool,
+    pub(super) probed: bool,
     /// Number of checks that have found this silence.
-    checks: u32,
+    pub(super) checks: u32,
     /// Earliest time of the next check.
-    next_check: LocalTime,
+    pub(super) next_check: LocalTime,
     /// Whether a keep-alive was confirmed on the link: its server is the leader, and a quorum follows it.
     /// A direct link that replaces a relayed one to the same server inherits this.
     pub(super) confirmed: bool,

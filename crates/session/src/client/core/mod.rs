@@ -24,6 +24,7 @@ mod responses;
 mod results;
 mod router;
 mod sending;
+mod spares;
 #[cfg(test)]
 mod tests;
 mod timeouts;
@@ -48,6 +49,7 @@ use self::queries::{Queries, Question};
 use self::relay::SideLinks;
 use self::router::Router;
 use self::sending::ReaderUse;
+use self::spares::Spares;
 use self::window::Window;
 use crate::client::outcome::NotDone;
 use crate::client::session::{SessionEnd, SessionState};
@@ -72,6 +74,7 @@ pub struct Core {
     reader_failures: u32,
     reader_use: ReaderUse,
     side_links: SideLinks,
+    spares: Spares,
     /// See [`Core::set_outlived`].
     is_outlived: bool,
     /// The last link id used.
@@ -155,6 +158,7 @@ impl Core {
             reader_failures: 0,
             reader_use: ReaderUse::default(),
             side_links: SideLinks::default(),
+            spares: Spares::default(),
             is_outlived: false,
             last_link: 0,
             unresponsive_links: 0,
@@ -325,8 +329,9 @@ impl Core {
         let deadlines = [
             deadline(&self.link, connection::LinkRole::Main),
             deadline(&self.reader, connection::LinkRole::Reader),
-            self.dial_at,
+            self.next_dial(),
             self.side_link_deadline(),
+            self.spares.deadline(),
             self.reader_at.filter(|_| self.wants_reader()),
             self.window.first_deadline().map(|(at, _)| at),
             self.resend.due.map(|(at, _)| at),

@@ -39,12 +39,12 @@ pub(super) struct SideLinks {
 }
 
 impl Core {
-    /// Returns whether a link only looks for a direct way to the servers. Its failure is no reason why the
-    /// client has no session.
+    /// Returns whether a link only looks for a direct way to the servers, or was a spare. Its failure is no
+    /// reason why the client has no session.
     #[must_use]
     #[doc(alias = "is_side_link")]
     pub fn is_scout(&self, link: LinkId) -> bool {
-        self.side_links.last == Some(link)
+        self.side_links.last == Some(link) || self.spares.failed == Some(link)
     }
 
     /// The server at the main link does not lead. The client asks it for a relay, or dials another one.
@@ -60,8 +60,9 @@ impl Core {
         let needs_relay = is_misled || self.router.needs_relay(leader.as_ref());
         // Only a relay that knew no leader is extended. Otherwise an earlier leader would stay in the way.
         let may_extend = link.relays < MOST_RELAYS && link.leader.is_none() && leader.is_some();
-        let may_ask =
-            link.offers_relay && link.stage == LinkStage::Binding && (link.relays == 0 || may_extend);
+        // A spare may have carried the session before, and a server relays no such link.
+        let is_unused = link.stage == LinkStage::Binding && !link.was_spare;
+        let may_ask = link.offers_relay && is_unused && (link.relays == 0 || may_extend);
         if needs_relay && may_ask {
             link.stage = LinkStage::Relaying;
             link.relays += 1;
@@ -73,7 +74,7 @@ impl Core {
         let gateway = self.router.reach.gateway().filter(|_| needs_relay && link.offers_relay);
         let hint = leader.map(|leader| gateway.cloned().unwrap_or(leader));
         let next = self.router.redirected(now, hint);
-        self.leave_until(now, LinkRole::Main, next);
+        self.leave_follower(now, next);
     }
 
     /// Handles a frame of the server that the client has asked for a relay.
@@ -156,9 +157,8 @@ impl Core {
         self.side_links.link = Some(side_link);
     }
 
-    /// Handles an input of a link that is neither the main link nor the read link.
-    pub(super) fn on_side_link_input(&mut self, now: LocalTime, input: &Input) {
-        let (Input::Dialed(id) | Input::Closed(id) | Input::Frame(id, _)) = *input else { return };
+    /// Handles an input of a side link, of a replaced link, or of one that the client has closed.
+    pub(super) fn on_side_link_input(&mut self, now: LocalTime, id: LinkId, input: &Input) {
         if self.side_links.replaced == Some(id) {
             return self.on_replaced_link_input(id, input);
         }

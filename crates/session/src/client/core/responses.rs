@@ -79,6 +79,12 @@ impl Core {
                 self.count_closing_of_queries(now, id, GIVE_UP_SOON);
                 self.leave(now, role);
             }
+            // A spare shows the credentials of the time at which it was opened.
+            (ClientResponse::Denied(_), _, false)
+                if self.link.as_ref().is_some_and(|link| link.was_spare) =>
+            {
+                self.leave(now, role);
+            }
             (ClientResponse::Denied(denial), _, _) => {
                 self.denied = Some((now, denial));
                 self.finish(SessionEnd::Denied);
@@ -219,6 +225,7 @@ impl Core {
             self.note_busy_leader(now);
             self.router.found();
             self.note_way();
+            self.drop_uninvited_spares();
             if let Some(link) = &mut self.link {
                 link.confirmed = true;
             }

@@ -247,6 +247,17 @@ impl Router {
         }
     }
 
+    /// Notes that a leader has announced itself on a spare, which ends the search.
+    pub(super) fn announced(&mut self, leader: &Address, crowd_timeout: Duration) {
+        self.heard_of(Some(leader), crowd_timeout);
+        self.hint = None;
+    }
+
+    /// Returns the leader that a server has named, until the client has tried it.
+    pub(super) fn hint(&self) -> Option<&Address> {
+        self.hint.as_ref()
+    }
+
     /// Resets the search after a leader has confirmed a keep-alive, and so has shown that a quorum follows
     /// it.
     pub(super) fn found(&mut self) {
@@ -336,7 +347,8 @@ impl Router {
         pause - self.up_to(pause / 4)
     }
 
-    fn up_to(&mut self, longest: Duration) -> Duration {
+    /// Draws a time.
+    pub(super) fn up_to(&mut self, longest: Duration) -> Duration {
         let micros = u64::try_from(longest.as_micros()).unwrap_or(u64::MAX);
         Duration::from_micros(self.random.next_u64() % micros.saturating_add(1))
     }

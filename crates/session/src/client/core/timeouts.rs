@@ -16,7 +16,7 @@ const MAX_RESPONSE_TIMEOUT: Duration = Duration::from_millis(500);
 /// replaced a frozen leader.
 const NEAR_TIMEOUT: Duration = Duration::from_millis(360);
 /// A client that notices a timeout so much later is busy itself. It may not have read the answer yet.
-const OWN_DELAY: Duration = Duration::from_millis(50);
+pub(super) const OWN_DELAY: Duration = Duration::from_millis(50);
 
 impl Core {
     /// Returns how long a server may leave a request without any response. This is a quarter of the session
@@ -34,7 +34,7 @@ impl Core {
             (links, _) => usual * (1 << links.min(3)),
         };
         let slow = self.confirmation_time.map_or(self.router.adaptive_timeout(), |time| time * 2);
-        limit.max(slow.max(self.busy_leader.1).min(self.timeout / 2))
+        limit.max(slow.max(self.busy_leader.1).max(self.patience_with_leader()).min(self.timeout / 2))
     }
 
     /// Keeps the timeout of a slow search for a session timeout. The clients that find the leader later make
@@ -111,6 +111,7 @@ impl Core {
         if link.leads_directly() {
             self.router.leave_leader(&link.to);
         }
+        link.has_timed_out = true;
         self.router.avoid(link.to.clone());
         self.leave(now, LinkRole::Main);
     }

@@ -1,9 +1,13 @@
 //! The leader's record of when it last heard from each session. It lasts for one term and is not replicated (S8).
 
+mod storm;
+
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use atomix_protocol::{Index, LocalTime, Round, SessionId};
+
+use self::storm::Storm;
 
 /// Maximum number of contacts of one session that wait for different rounds. Further ones are merged into the latest,
 /// which delays their confirmation.
@@ -43,6 +47,7 @@ pub struct Liveness {
     extended_at: LocalTime,
     /// Time for which the leader has had a backlog since the last return.
     backlog: Duration,
+    storm: Storm,
 }
 
 /// The leader's clock without the time in which its process stalled.
@@ -93,11 +98,11 @@ impl SessionContacts {
     /// Returns when the session has been silent for its timeout. If the client is in contact but its contacts
     /// don't count, it gets a full timeout from the moment at which they stopped counting. A client that may
     /// still wait for its connection gets one from `extended_at`, unless its session is lost anyway.
-    fn deadline(&self, extended_at: LocalTime) -> LocalTime {
+    fn deadline(&self, extended_at: LocalTime, storm: &Storm) -> LocalTime {
         let silent_since = match self.withheld {
             Some(withheld) if withheld.seen => withheld.since.max(self.last_contact),
             Some(Withholding { events: None, .. }) => self.last_contact,
-            _ => self.last_contact.max(extended_at),
+            _ => storm.postpone(self.last_contact.max(extended_at)),
         };
         silent_since + self.timeout
     }
@@ -146,6 +151,7 @@ impl Liveness {
             has_returns: false,
             extended_at: LocalTime::ZERO,
             backlog: Duration::ZERO,
+            storm: Storm::default(),
         }
     }
 
@@ -241,6 +247,18 @@ impl Liveness {
     /// the present. Each session returns only once, so even a lasting overload can't keep a dead session alive.
     pub fn backlogged(&mut self, time: Duration) {
         self.backlog = self.backlog.saturating_add(time);
+        self.storm.backlogged(time);
+    }
+
+    /// Notes that a session is about to get a new connection. In a reconnect storm, that postpones all timeouts.
+    #[doc(hidden)]
+    pub fn reconnected(&mut self, now: LocalTime, session: SessionId) {
+        // The first return after an election counts as a contact.
+        if self.sessions.get(&session).is_some_and(|record| !record.is_awaited)
+            && let Some(now) = self.read_clock(now)
+        {
+            self.storm.reconnected(now);
+        }
     }
 
     /// Notes which urgent events a session has not acknowledged: those from `first` on, if any. `applied` is
@@ -335,7 +353,7 @@ impl Liveness {
             let Some(record) = self.sessions.get_mut(&session) else {
                 continue;
             };
-            let deadline = record.deadline(self.extended_at);
+            let deadline = record.deadline(self.extended_at, &self.storm);
             if deadline > now {
                 // The deadline has moved since this check was set.
                 record.check = Some(deadline);

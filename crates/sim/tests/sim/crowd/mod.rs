@@ -13,6 +13,7 @@
 
 mod clients;
 mod handshakes;
+mod spares;
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -59,6 +60,8 @@ struct Plan {
     second_fault: Option<Fault>,
     /// Whether the clients overload the servers. Otherwise they may ask for the leader many times during an election.
     is_crowd: bool,
+    /// Whether the clients keep spare connections. They give up a dial if a leader announces itself first.
+    has_spares: bool,
 }
 
 impl Plan {
@@ -74,6 +77,7 @@ impl Plan {
             fault: Fault::Crash,
             second_fault: None,
             is_crowd: true,
+            has_spares: clients >= spares::MIN_CLIENTS,
         };
         // These seeds have the plainest long return, so that even a short range of seeds has one.
         if world.seed().is_multiple_of(20) {
@@ -107,6 +111,7 @@ impl Plan {
             fault: Fault::Pause,
             second_fault: None,
             is_crowd: false,
+            has_spares: false,
         };
         if world.seed().is_multiple_of(20) {
             return plain;
@@ -126,7 +131,7 @@ impl Plan {
 
     /// Returns whether all dials wait in one queue that keeps moving. No client has a reason to leave it.
     fn has_steady_queue(&self) -> bool {
-        self.transports == 1 && self.fault == Fault::Crash && self.second_fault.is_none()
+        self.transports == 1 && self.fault == Fault::Crash && self.second_fault.is_none() && !self.has_spares
     }
 }
 

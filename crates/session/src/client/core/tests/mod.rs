@@ -4,6 +4,7 @@ mod admission;
 mod failures;
 mod order;
 mod relays;
+mod spares;
 mod time_limits;
 
 use atomix_protocol::client::{

@@ -1,0 +1,81 @@
+//! The spare connections of clients. They use only room that no working connection needs (S18).
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use atomix_protocol::LinkId;
+
+use crate::admission::limits;
+use crate::leader::Leader;
+use crate::node::Node;
+
+/// The links that clients have marked as spares.
+#[derive(Debug, Default)]
+pub(crate) struct Spares {
+    /// Each link, after its account. A session may have moved to a link since.
+    marked: BTreeSet<(Arc<str>, LinkId)>,
+    /// The first link that was accepted under the present certificates and CAs.
+    first_trusted: u64,
+}
+
+impl Spares {
+    pub(crate) fn ids(&self) -> impl Iterator<Item = LinkId> {
+        self.marked.iter().map(|(_, id)| *id)
+    }
+
+    pub(crate) fn forget(&mut self, account: Arc<str>, id: LinkId) {
+        self.marked.remove(&(account, id));
+    }
+}
+
+/// Handles the frame by which a client marks its link as a spare.
+pub(crate) fn on_mark(node: &mut Node, leader: Option<&mut Leader>, id: LinkId) {
+    keep_or_close(node, id);
+    if let Some(leader) = leader {
+        leader.on_spare(id);
+    }
+}
+
+/// Keeps a link as a spare, if there is room for it.
+pub(crate) fn keep_or_close(node: &mut Node, id: LinkId) {
+    if id.0 >= node.links.spares.first_trusted && limits::has_room_for_spare(node, id) {
+        let account = node.account_of(id);
+        node.links.spares.marked.insert((account, id));
+    } else if is_idle(node, id) {
+        node.close(id);
+    }
+}
+
+/// Closes a spare of this account, or of any. Returns whether there was one.
+pub(crate) fn close_one(node: &mut Node, account: Option<&Arc<str>>) -> bool {
+    loop {
+        let marked = &mut node.links.spares.marked;
+        let next = match account {
+            Some(account) => {
+                marked.range((account.clone(), LinkId(0))..).next().filter(|(of, _)| of == account)
+            }
+            None => marked.first(),
+        };
+        let Some(spare) = next.cloned() else { return false };
+        marked.remove(&spare);
+        if is_idle(node, spare.1) {
+            node.close(spare.1);
+            return true;
+        }
+    }
+}
+
+/// Closes all spares after this server's TLS files have changed, because it may no longer trust the certificates of
+/// their clients. No older link can become a spare.
+pub(crate) fn on_new_credentials(node: &mut Node) {
+    node.links.spares.first_trusted = node.links.next_id().0;
+    while close_one(node, None) {}
+}
+
+/// Returns whether a link is open, and carries no session.
+pub(crate) fn is_idle(node: &Node, id: LinkId) -> bool {
+    let client = node.links.client(id);
+    client.is_some_and(|client| {
+        client.session.is_none() && client.reads_as.is_none() && client.parked.is_none()
+    })
+}

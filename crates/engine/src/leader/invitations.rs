@@ -1,0 +1,86 @@
+//! A leader with a crowd of clients invites them to keep spare connections to the other voters (S18).
+
+use std::collections::BTreeSet;
+
+use atomix_protocol::handshake::SPARES;
+use atomix_protocol::spares::Invitation;
+use atomix_protocol::{Address, MemberKind, ServerId, SessionId};
+use bytes::Bytes;
+
+use super::Leader;
+use crate::node::Node;
+use crate::node::links::LinkStage;
+use crate::output::Output;
+
+/// Number of sessions from which on clients keep spares. The handshakes of fewer clients take about as long as
+/// an election. The spares stay until half of the sessions are gone.
+const CROWD: usize = 64;
+
+/// The invitation that each client should have.
+#[derive(Debug, Default)]
+pub(super) struct Invitations {
+    /// Sessions with a connection of their own. Those of a gateway's callers have none.
+    pub(super) sessions: BTreeSet<SessionId>,
+    current: Invitation,
+    frame: Bytes,
+    /// Number of changes in this term.
+    version: u64,
+}
+
+impl Invitations {
+    pub(super) fn new(node: &Node) -> Self {
+        let all = node.table.sessions().map(|(session, _)| session);
+        let sessions =
+            all.filter(|session| node.machine.last_delegated_request(*session).is_none()).collect();
+        Invitations { sessions, ..Invitations::default() }
+    }
+}
+
+impl Leader {
+    /// Renews the invitation if the voters have changed, or if the crowd has grown or shrunk by a quarter.
+    pub(super) fn update_invitation(&mut self, node: &Node) {
+        let sessions = self.invitations.sessions.len();
+        let current = &self.invitations.current;
+        let is_crowd = sessions >= if current.voters.is_empty() { CROWD } else { CROWD / 2 };
+        let voters =
+            is_crowd.then(|| reachable_voters(node)).filter(|voters| voters.len() > 1).unwrap_or_default();
+        let sessions = u32::try_from(sessions).unwrap_or(u32::MAX);
+        let has_other_size = !voters.is_empty() && sessions.abs_diff(current.sessions) > current.sessions / 4;
+        if has_other_size || voters != current.voters {
+            let invitations = &mut self.invitations;
+            invitations.current = Invitation { term: self.term, sessions, voters };
+            invitations.frame = invitations.current.encode();
+            invitations.version += 1;
+        }
+    }
+
+    /// Sends the invitation to the client of a session, unless its link has had it. A relayed client can't reach
+    /// the voters' addresses.
+    pub(super) fn invite(&mut self, node: &mut Node, session: SessionId) {
+        let Invitations { frame, version, .. } = &self.invitations;
+        if let Some(attachment) = self.attachments.get_mut(&session)
+            && attachment.invitation != *version
+            && let Some(id) = attachment.link
+            && node.links.link(id).is_some_and(|link| link.feature_level >= SPARES && link.relayed.is_none())
+        {
+            attachment.invitation = *version;
+            node.push(Output::Send(id, frame.clone()));
+        }
+    }
+}
+
+/// Returns this server, and the voters that are connected to it. Returns none if one of them does not know spares,
+/// because clients would wait in vain for its announcement.
+fn reachable_voters(node: &Node) -> Vec<(ServerId, Address)> {
+    let mut voters = Vec::new();
+    let members = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
+    for voter in members.filter(|member| member.kind == MemberKind::Voter) {
+        let link = node.peers.outgoing.get(&voter.id).and_then(|id| node.links.link(*id));
+        match link.filter(|link| matches!(link.stage, LinkStage::Peer(_))) {
+            Some(link) if link.feature_level < SPARES => return Vec::new(),
+            None if Some(voter.id) != node.server() => {}
+            _ => voters.extend(node.referral_to(voter).map(|address| (voter.id, address))),
+        }
+    }
+    voters
+}

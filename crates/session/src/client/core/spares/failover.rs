@@ -1,0 +1,189 @@
+//! A change of leader with spares: the new leader announces itself on them, so the client need not search (S18).
+//!
+//! Until then the client sends nothing on its spares, because the questions of a crowd would starve the election.
+//! A spare may be dead unnoticed, so the wait is short, and the usual search follows it.
+
+use std::mem;
+use std::time::Duration;
+
+use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::SPARES;
+use atomix_protocol::spares::{self, Announcement};
+use atomix_protocol::{Address, LocalTime, ServerId};
+
+use super::{SHORT_OF_FILES, Spare, Voter};
+use crate::client::core::connection::LinkRole;
+use crate::client::core::link::Link;
+use crate::client::core::timeouts::OWN_DELAY;
+use crate::client::core::{Core, Output};
+
+/// Time that a change of leader may take for each session. A new connection with TLS costs several times as much.
+const TIME_PER_SESSION: Duration = Duration::from_micros(250);
+/// Minimum wait for an announcement. An election after a crash takes about as long.
+const MIN_WAIT: Duration = Duration::from_millis(50);
+
+/// The wait for an announcement.
+#[derive(Debug)]
+pub(super) struct Wait {
+    until: LocalTime,
+    is_extended: bool,
+    former_leader: Option<ServerId>,
+    /// Address of that server, if it must be dialled once. Only this client's link may have failed, and then no
+    /// announcement comes.
+    retry: Option<Address>,
+}
+
+impl Voter {
+    fn is_ready(&self) -> bool {
+        matches!(self.spare, Spare::Ready(_))
+    }
+}
+
+impl Core {
+    /// Returns the time in which the whole crowd should have moved to a new leader.
+    fn time_for_crowd(&self) -> Duration {
+        TIME_PER_SESSION * self.spares.sessions
+    }
+
+    /// Returns how long a busy leader may take to answer. If only this client is cut off from it, the rest of the
+    /// session timeout must suffice to find a relay.
+    fn time_for_rush(&self) -> Duration {
+        self.time_for_crowd().min(self.timeout * 2 / 5)
+    }
+
+    /// Returns whether the client has a spare to each voter that could succeed this leader.
+    fn has_all_spares(&self, leader: Option<ServerId>) -> bool {
+        self.keeps_spares()
+            && self.spares.voters.iter().all(|voter| Some(voter.id) == leader || voter.is_ready())
+    }
+
+    /// Returns how long the leader may be silent because all its clients have sent at once. If it has failed
+    /// instead, its successor ends the wait.
+    pub(in crate::client::core) fn patience_with_leader(&self) -> Duration {
+        let is_covered = self.link.as_ref().is_some_and(|link| self.has_all_spares(link.server));
+        if is_covered { self.time_for_rush() } else { Duration::ZERO }
+    }
+
+    fn end_of_wait(&self, now: LocalTime) -> LocalTime {
+        now + self.time_for_crowd().max(MIN_WAIT).min(self.crowd_timeout())
+    }
+
+    /// Begins to wait for an announcement, if the main link that has ended had reached a leader.
+    pub(in crate::client::core) fn await_announcement(&mut self, now: LocalTime, link: &Link) {
+        self.spares.pause();
+        // After a timeout, the client has waited already.
+        if self.keeps_spares() && (link.leads_directly() || link.was_spare) && !link.has_timed_out {
+            let has_stepped_down = self.spares.position(link.id).is_some() || self.router.hint().is_some();
+            self.spares.wait = Some(Wait {
+                until: self.end_of_wait(now),
+                is_extended: false,
+                former_leader: link.server,
+                retry: (!has_stepped_down).then(|| link.to.clone()),
+            });
+        }
+    }
+
+    /// Returns the wait, if the client has a spare to the leader that a server has named, or else to each voter that
+    /// could win.
+    fn useful_wait(&self) -> Option<&Wait> {
+        let wait = self.spares.wait.as_ref()?;
+        let expects_announcement = match self.router.hint() {
+            Some(leader) => {
+                self.spares.voters.iter().any(|voter| voter.address == *leader && voter.is_ready())
+            }
+            None => self.has_all_spares(wait.former_leader),
+        };
+        expects_announcement.then_some(wait)
+    }
+
+    /// Returns when to dial the next main link.
+    pub(in crate::client::core) fn next_dial(&self) -> Option<LocalTime> {
+        let at = self.dial_at?;
+        Some(self.useful_wait().filter(|wait| wait.retry.is_none()).map_or(at, |wait| at.max(wait.until)))
+    }
+
+    /// Returns the server to dial as the main link, if that is due.
+    pub(in crate::client::core) fn server_to_dial(&mut self, now: LocalTime) -> Option<Address> {
+        let due = self.next_dial().filter(|at| *at <= now)?;
+        let is_useful = self.useful_wait().is_some();
+        let mut wait = self.spares.wait.take().filter(|_| is_useful);
+        let retry = wait.as_mut().and_then(|wait| wait.retry.take());
+        if retry.is_some() {
+            self.spares.wait = wait;
+        } else if let Some(wait) = wait.filter(|wait| !wait.is_extended && due == wait.until)
+            && now.since(due) > OWN_DELAY
+        {
+            // This client is busy itself, and may not have read the announcement yet.
+            self.spares.wait = Some(Wait { until: self.end_of_wait(now), is_extended: true, ..wait });
+            return None;
+        }
+        self.dial_at = None;
+        retry.or_else(|| self.router.pick())
+    }
+
+    /// Makes the spare to a new leader the main link.
+    pub(super) fn on_announcement(&mut self, now: LocalTime, position: usize, announcement: Announcement) {
+        if announcement.term <= self.spares.term {
+            return;
+        }
+        self.spares.term = announcement.term;
+        let spare = mem::take(&mut self.spares.voters[position].spare);
+        let Spare::Ready(Link { id, to, hello: Some(hello), round_trip, .. }) = spare else { return };
+        if let Some(link) = &mut self.link {
+            // A dial that the client gives up does not show that it needs a relay.
+            link.has_answered = true;
+            if link.leads_directly() {
+                self.router.leave_leader(&link.to);
+            }
+            self.leave_follower(now, now);
+        }
+        self.router.announced(&to, self.crowd_timeout());
+        self.dial_at = None;
+        self.spares.wait = None;
+        self.link = Some(Link { round_trip, was_spare: true, ..Link::new(id, to, now, Duration::ZERO) });
+        self.on_handshake(now, LinkRole::Main, &Frame::Hello(*hello));
+        // The guards of a crowd depend on this confirmation, so it must not wait for a second round trip.
+        self.send_keep_alive(now, id);
+        self.contacts.pause();
+        let end_of_rush = now + self.time_for_rush();
+        if let Some(link) = &mut self.link {
+            link.give_up = link.give_up.max(end_of_rush);
+        }
+    }
+
+    /// Ends the wait, and closes a second link to the server of the main link.
+    pub(in crate::client::core) fn close_needless_spare(&mut self) {
+        let Some(main) = &self.link else { return };
+        if main.is_bound() {
+            self.spares.wait = None;
+        }
+        for voter in self.spares.voters.iter_mut().filter(|voter| main.server == Some(voter.id)) {
+            self.outputs.extend(mem::take(&mut voter.spare).link().map(|link| Output::Close(link.id)));
+        }
+    }
+
+    /// Leaves the server of the main link, which does not lead. The link stays as a spare if that voter lacks one.
+    /// `next` is when to dial the next main link.
+    pub(in crate::client::core) fn leave_follower(&mut self, now: LocalTime, next: LocalTime) {
+        let Some(link) = &self.link else { return };
+        let knows_spares = link.hello.as_ref().is_some_and(|hello| hello.feature_level >= SPARES);
+        let may_stay = knows_spares && link.relays == 0 && self.spares.open_files <= SHORT_OF_FILES;
+        let voter = self.spares.voters.iter_mut().find(|voter| {
+            link.server == Some(voter.id) && link.to == voter.address && voter.spare.link().is_none()
+        });
+        let Some(voter) = voter.filter(|_| may_stay) else {
+            return self.leave_until(now, LinkRole::Main, next);
+        };
+        // A leader marks the links of invited clients itself when it steps down.
+        if !self.spares.is_invited {
+            self.outputs.push(Output::Send(link.id, spares::mark()));
+        }
+        voter.spare = Spare::Ready(Link {
+            hello: link.hello.clone(),
+            round_trip: link.round_trip,
+            greeted: now,
+            ..Link::new(link.id, link.to.clone(), now, Duration::ZERO)
+        });
+        self.main_link_gone(now, next);
+    }
+}

@@ -1,0 +1,235 @@
+//! A spare is only a shortcut: whatever is wrong with it, the client soon goes on as it would without.
+
+use atomix_protocol::Term;
+use atomix_protocol::access::Denial;
+use atomix_protocol::spares::{Announcement, Invitation};
+
+use super::*;
+
+const MS: Duration = Duration::from_millis(1);
+/// Term of the first leader.
+const TERM: u64 = 5;
+
+impl Rig {
+    /// Creates a session in a crowd, whose leader has named one more voter.
+    fn invited(sessions: u32) -> Self {
+        let mut rig = Rig::connected();
+        let voters = vec![(ServerId(1), "leader".into()), (ServerId(2), "successor".into())];
+        let addresses = voters.iter().map(|(_, address)| Address::clone(address)).collect();
+        rig.respond(MAIN, ClientResponse::Servers(Servers { configuration: Index(1), addresses }));
+        rig.core
+            .step(rig.now, Input::Frame(MAIN, Invitation { term: Term(TERM), sessions, voters }.encode()));
+        rig
+    }
+
+    /// Confirms each keep-alive, until the client dials or this time has passed.
+    fn next_dial(&mut self, time: Duration) -> Option<LinkId> {
+        let end = self.now + time;
+        while self.now < end {
+            self.pass();
+            for output in self.drain() {
+                if let Output::Dial(link, _) = output {
+                    return Some(link);
+                }
+                if let Some(ClientRequest::KeepAlive(alive)) = request(output) {
+                    self.respond(MAIN, ClientResponse::Confirmed { contact: alive.contact });
+                }
+            }
+        }
+        None
+    }
+
+    fn greet_as_successor(&mut self, link: LinkId) {
+        let client = Hello::of_client(Some(ClusterId(1)), BootNonce(2));
+        let hello = Hello { role: Role::Server, server: Some(ServerId(2)), ..client };
+        self.core.step(self.now, Input::Dialed(link));
+        self.core.step(self.now, Input::Frame(link, Frame::Hello(hello).encode(GroupId::DEFAULT)));
+    }
+
+    /// Creates a session with a spare, which it returns.
+    fn with_spare(sessions: u32) -> (Self, LinkId) {
+        let mut rig = Rig::invited(sessions);
+        let spare = rig.next_dial(6_000 * MS + 5 * MS * sessions).expect("it dials a spare");
+        rig.greet_as_successor(spare);
+        rig.drain();
+        (rig, spare)
+    }
+
+    /// Closes the main link, and refuses the dial of the former leader.
+    fn kill_leader(&mut self) {
+        self.core.step(self.now, Input::Closed(MAIN));
+        let (link, to, delay) = self.search();
+        assert!(to == "leader" && delay <= 5 * MS, "a client whose own link has broken must not wait");
+        self.core.step(self.now, Input::Closed(link));
+    }
+
+    /// Lets time pass until the client dials. It must send nothing meanwhile.
+    fn search(&mut self) -> (LinkId, String, Duration) {
+        let begin = self.now;
+        loop {
+            for output in self.drain() {
+                assert!(!matches!(output, Output::Send(..)), "{output:?}");
+                if let Output::Dial(link, to) = output {
+                    return (link, to.to_string(), self.now.since(begin));
+                }
+            }
+            self.pass();
+        }
+    }
+
+    /// Returns whether the client asks to be attached after an announcement.
+    fn follows(&mut self, spare: LinkId, term: u64) -> bool {
+        self.core.step(self.now, Input::Frame(spare, Announcement { term: Term(term) }.encode()));
+        self.drain().into_iter().filter_map(request).any(|sent| matches!(sent, ClientRequest::Attach(_)))
+    }
+}
+
+#[test]
+fn s18_a_client_follows_only_a_later_leader() {
+    let (mut rig, spare) = Rig::with_spare(1_000);
+    assert!(!rig.follows(spare, TERM));
+    assert_eq!(rig.core.bound_link(), Some(MAIN));
+    // The former leader is frozen, and the client has not noticed.
+    assert!(rig.follows(spare, TERM + 1));
+    rig.respond(spare, attached());
+    assert_eq!(rig.core.bound_link(), Some(spare));
+    assert!(!rig.follows(spare, TERM + 1) && rig.core.bound_link() == Some(spare));
+    assert!(rig.follows(MAIN, TERM + 2), "the link to the former leader is no spare");
+}
+
+#[test]
+fn s18_one_round_trip_renews_the_validity() {
+    let (mut rig, spare) = Rig::with_spare(1_000);
+    rig.now = rig.now + 500 * MS;
+    let before = rig.core.contacts.valid_until();
+    rig.core.step(rig.now, Input::Frame(spare, Announcement { term: Term(TERM + 1) }.encode()));
+    let sent = Vec::from_iter(rig.drain().into_iter().filter_map(request));
+    let [.., ClientRequest::Attach(_), ClientRequest::KeepAlive(alive)] = &sent[..] else {
+        panic!("{sent:?}")
+    };
+    rig.respond(spare, attached());
+    assert_eq!(rig.core.contacts.valid_until(), before);
+    rig.respond(spare, ClientResponse::Confirmed { contact: alive.contact });
+    assert!(rig.core.contacts.valid_until() > before);
+}
+
+#[test]
+fn s18_a_dead_spare_delays_the_search_by_little_and_a_late_one_still_wins() {
+    for (sessions, wait) in [(64, 50 * MS), (1_000, 250 * MS), (10_000, 750 * MS), (100_000, 750 * MS)] {
+        let (mut rig, spare) = Rig::with_spare(sessions);
+        let begin = rig.now;
+        rig.kill_leader();
+        let (dialed, to, _) = rig.search();
+        assert_eq!((to.as_str(), rig.now.since(begin)), ("successor", wait));
+        rig.core.step(rig.now, Input::Frame(spare, Announcement { term: Term(TERM + 1) }.encode()));
+        assert!(rig.drain().contains(&Output::Close(dialed)));
+        rig.respond(spare, attached());
+        assert_eq!(rig.core.bound_link(), Some(spare));
+    }
+}
+
+#[test]
+fn s18_a_client_waits_only_while_it_has_the_spare() {
+    let (mut rig, spare) = Rig::with_spare(1_000);
+    rig.kill_leader();
+    rig.now = rig.now + 50 * MS;
+    rig.core.step(rig.now, Input::Closed(spare));
+    let (_, to, delay) = rig.search();
+    assert_eq!((to.as_str(), delay), ("successor", Duration::ZERO));
+
+    let mut rig = Rig::invited(1_000);
+    rig.core.step(rig.now, Input::Closed(MAIN));
+    let (_, to, delay) = rig.search();
+    assert!(to == "successor" && delay <= 5 * MS, "it dials {to} after {delay:?}");
+}
+
+#[test]
+fn s18_a_hand_over_costs_a_wait_only_if_the_named_leader_has_the_spare() {
+    for (named, wait) in [("successor", 250 * MS), ("newcomer", Duration::ZERO)] {
+        let (mut rig, _) = Rig::with_spare(1_000);
+        rig.respond(MAIN, ClientResponse::NotLeader { leader: Some(named.into()), term: Term(TERM + 1) });
+        let mut outputs = rig.drain();
+        assert!(!outputs.contains(&Output::Close(MAIN)));
+        let begin = rig.now;
+        while !outputs.iter().any(|output| matches!(output, Output::Dial(_, to) if to.as_str() == named)) {
+            rig.pass();
+            outputs = rig.drain();
+        }
+        assert_eq!(rig.now.since(begin), wait);
+    }
+}
+
+#[test]
+fn s18_a_client_that_is_cut_off_from_the_leader_searches_while_its_session_is_valid() {
+    for sessions in [64, 1_000, 3_000, 10_000, 100_000] {
+        let (mut rig, _) = Rig::with_spare(sessions);
+        let end = rig.core.contacts.valid_until();
+        while !rig
+            .drain()
+            .iter()
+            .any(|output| matches!(output, Output::Dial(_, to) if to.as_str() == "successor"))
+        {
+            rig.pass();
+        }
+        assert!(end.since(rig.now) >= Duration::from_millis(TIMEOUT_MS / 7), "with {sessions} sessions");
+    }
+}
+
+#[test]
+fn s18_only_a_client_with_spares_waits_longer_for_a_busy_leader() {
+    let timeout = |rig: Rig| rig.core.response_timeout(connection::LinkRole::Main);
+    let usual = timeout(Rig::connected());
+    assert_eq!([Rig::invited(4_000), Rig::with_spare(1_000).0].map(timeout), [usual; 2]);
+    assert_eq!(timeout(Rig::with_spare(4_000).0), 1_000 * MS);
+}
+
+#[test]
+fn s18_a_busy_client_reads_its_spare_before_it_dials() {
+    let (mut rig, _) = Rig::with_spare(1_000);
+    rig.kill_leader();
+    rig.now = rig.now + 400 * MS;
+    assert_eq!(rig.search().2, 250 * MS);
+}
+
+#[test]
+fn s18_a_spare_that_closes_or_is_denied_after_its_announcement_ends_no_session() {
+    let denied = Frame::Response(ClientResponse::Denied(Denial::UnknownToken)).encode(GroupId::DEFAULT);
+    for is_denied in [false, true] {
+        let (mut rig, spare) = Rig::with_spare(1_000);
+        assert!(rig.follows(spare, TERM + 1));
+        let input = if is_denied { Input::Frame(spare, denied.clone()) } else { Input::Closed(spare) };
+        rig.core.step(rig.now, input);
+        let (_, to, delay) = rig.search();
+        assert!(to == "successor" && delay <= 5 * MS, "it dials {to} after {delay:?}");
+        assert_eq!(rig.core.end(), None);
+    }
+}
+
+#[test]
+fn s18_spares_give_way_to_the_other_files_of_the_process() {
+    let mut rig = Rig::invited(1_000);
+    rig.core.note_open_files(rig.now, 0.6);
+    assert_eq!(rig.next_dial(30_000 * MS), None);
+    rig.core.note_open_files(rig.now, 0.4);
+    let spare = rig.next_dial(11_000 * MS).expect("it dials a spare");
+    rig.greet_as_successor(spare);
+    for (share, is_closed) in [(0.6, false), (0.8, true)] {
+        rig.core.note_open_files(rig.now, share);
+        assert_eq!(rig.drain().contains(&Output::Close(spare)), is_closed);
+    }
+}
+
+#[test]
+fn s18_a_voter_that_refuses_spares_is_dialled_ever_less() {
+    let mut rig = Rig::invited(1_000);
+    let end = rig.now + Duration::from_secs(600);
+    let mut dials = 0;
+    while let Some(spare) = rig.next_dial(end.since(rig.now)) {
+        dials += 1;
+        rig.greet_as_successor(spare);
+        rig.core.step(rig.now, Input::Closed(spare));
+        assert!(rig.core.is_scout(spare), "its end would be reported as the cause of an outage");
+    }
+    assert!((5..=7).contains(&dials), "{dials} dials");
+    assert_eq!(rig.core.state(), SessionState::Connected);
+}
