@@ -194,7 +194,7 @@ fn free_ports() -> Result<Ports> {
 }
 
 /// Returns a new port each time, so that clients of an earlier cluster do not reach a later one.
-fn free_port() -> Result<u16> {
+pub(super) fn free_port() -> Result<u16> {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let first = (std::process::id() as u16).wrapping_mul(997);
     let next = |_| {

@@ -47,11 +47,11 @@ pub(crate) struct Options {
     /// Size of the state in the rows `steady`, `snapshot` and `catch-up`
     #[arg(long, default_value_t = 1_024, value_name = "MIB")]
     state_mib: usize,
-    /// Clients of the rows `crowd`, `hand-over` and `rolling`
+    /// Clients of the rows `crowd`, `hand-over`, `rolling` and `burst`
     #[arg(long, default_value_t = 10_000, value_name = "CLIENTS")]
     #[arg(value_parser = clap::value_parser!(u16).range(1..=10_000))]
     crowd_clients: u16,
-    /// Processes over which those clients are spread. Each takes its share of the processor from the servers
+    /// Processes over which those clients are spread. With spares, a process needs six open files for each client
     #[arg(long, default_value_t = 1, value_name = "PROCESSES", value_parser = clap::value_parser!(u8).range(1..))]
     crowd_processes: u8,
     /// Session timeout of those clients in all systems [default: 5 for Atomix, 60 for etcd]

@@ -29,7 +29,7 @@ impl<'a> Round<'a> {
             }
         }
         drop(shared);
-        for row in [Row::Crowd, Row::HandOver, Row::Rolling] {
+        for row in [Row::Crowd, Row::HandOver, Row::Rolling, Row::Burst] {
             if self.wants(row) {
                 let measured = self.crowd::<C>(row).await;
                 self.record_failure(row, measured);
@@ -82,6 +82,7 @@ impl<'a> Round<'a> {
             Row::HandOver => {
                 (crowd.failover(Change::HandOver).await?, [row, Row::HandOverLost, Row::HandOverLapsed])
             }
+            Row::Burst => (crowd.failover(Change::None).await?, [row, Row::BurstLost, Row::BurstLapsed]),
             _ => (crowd.rolling_restart().await?, [row, Row::RollingLost, Row::RollingLapsed]),
         };
         self.record(pause, Some(failover.milliseconds), &failover.details);

@@ -71,7 +71,9 @@ impl<'a> Round<'a> {
         let offered = match self.system.kind {
             Kind::Atomix => true,
             Kind::Secure | Kind::Threads => row.is_plain_write() || row.has_crowd() || row == Row::Read,
-            _ if matches!(row, Row::Set256 | Row::HandOver | Row::Rolling | Row::Members) => false,
+            _ if matches!(row, Row::Set256 | Row::HandOver | Row::Rolling | Row::Burst | Row::Members) => {
+                false
+            }
             Kind::SecureEtcd => row.is_plain_write() || matches!(row, Row::Read | Row::Crowd),
             // The reads of its cache are not linearizable.
             Kind::Hiqlite => row.is_plain_write(),

@@ -31,6 +31,7 @@ pub(super) enum Row {
     Crowd,
     HandOver,
     Rolling,
+    Burst,
     Members,
     // The rest are further figures of the rows above.
     #[value(skip)]
@@ -61,6 +62,10 @@ pub(super) enum Row {
     RollingLost,
     #[value(skip)]
     RollingLapsed,
+    #[value(skip)]
+    BurstLost,
+    #[value(skip)]
+    BurstLapsed,
     #[value(skip)]
     YoungP99,
     #[value(skip)]
@@ -106,12 +111,13 @@ impl Row {
             Row::Rolling => &format!(
                 "{crowd}: rolling restart, from the leader's SIGTERM to the last client's next write, ms"
             ),
+            Row::Burst => &format!("{crowd}: all write at once, to the last write, ms"),
             Row::CrowdKill => &format!("{crowd}: leader killed, to the last client's next write, ms"),
             Row::HandOver => &format!("{crowd}: planned hand-over, to the last client's next write, ms"),
-            Row::CrowdLost | Row::HandOverLost | Row::RollingLost => {
+            Row::CrowdLost | Row::HandOverLost | Row::RollingLost | Row::BurstLost => {
                 "of those, clients without a session or an answer"
             }
-            Row::CrowdLapsed | Row::HandOverLapsed | Row::RollingLapsed => {
+            Row::CrowdLapsed | Row::HandOverLapsed | Row::RollingLapsed | Row::BurstLapsed => {
                 "of those, clients whose guard has lapsed"
             }
             Row::YoungP99 => "writes, 256 outstanding, in a young log, p99 ms",
@@ -148,7 +154,7 @@ impl Row {
 
     /// Whether the row has many clients, each with a session.
     pub(super) fn has_crowd(self) -> bool {
-        matches!(self, Row::Crowd | Row::HandOver | Row::Rolling)
+        matches!(self, Row::Crowd | Row::HandOver | Row::Rolling | Row::Burst)
     }
 
     /// Whether the cluster has delay on its connections, and slow syncs.
@@ -165,6 +171,7 @@ impl Row {
             Row::Crowd => &[Row::CrowdMemory, Row::CrowdKill, Row::CrowdLost, Row::CrowdLapsed],
             Row::HandOver => &[Row::HandOverLost, Row::HandOverLapsed],
             Row::Rolling => &[Row::RollingLost, Row::RollingLapsed],
+            Row::Burst => &[Row::BurstLost, Row::BurstLapsed],
             Row::Young => &[Row::YoungP99],
             _ => &[],
         }

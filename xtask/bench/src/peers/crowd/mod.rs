@@ -25,7 +25,7 @@ use crate::peers::outage::ready;
 use crate::peers::security;
 
 /// Clients that start at the same time, in all processes together.
-const STARTING: usize = 64;
+const STARTING: usize = 16;
 /// Open files that a process needs beside its connections.
 const OTHER_FILES: usize = 1_000;
 /// Maximum time until the connections have settled.
@@ -61,11 +61,14 @@ impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
         }
         let system = cluster.kind().to_possible_value().ok_or("the system has no name")?;
         let outstanding = STARTING.div_ceil(processes);
+        // Together, the processes get the share of the cores that one would get. Each step weighs a fifth less.
+        let niceness = (processes as f64).log(1.25).round().to_string();
         let per_process = clients.div_ceil(processes);
         let mut processes = Vec::new();
         for first in (0..clients).step_by(per_process) {
             let numbers = [first, per_process.min(clients - first), outstanding];
-            let mut command = Command::new(std::env::current_exe()?);
+            let mut command = Command::new("nice");
+            command.args(["-n", &niceness]).arg(std::env::current_exe()?);
             command.args(["holders", system.get_name()]).args(numbers.map(|number| number.to_string()));
             command.args(&members).args(session_timeout.map(|seconds| format!("--timeout={seconds}")));
             command.envs([security::shared_authority()]).stdin(Stdio::piped()).stdout(Stdio::piped());
@@ -162,13 +165,14 @@ impl<'a, 'b, C: Operator> Crowd<'a, 'b, C> {
         let old_leader = followers.remove(leader);
         let term = C::progress(&old_leader).await?.term;
         let mut survivors = self.cluster.pids();
-        if change != Change::HandOver {
+        if matches!(change, Change::Kill | Change::Restart) {
             survivors.remove(leader);
         }
         let clock = self.clock(survivors)?;
         let dials = dialed_connections()?;
         let begin = now();
         match change {
+            Change::None => followers.push(old_leader),
             Change::Kill => self.cluster.signal(leader, Signal::KILL)?,
             Change::HandOver => C::hand_over(&old_leader).await?,
             Change::Restart => {
@@ -212,6 +216,8 @@ pub(crate) enum Change {
     HandOver,
     /// It gets SIGTERM, and starts again.
     Restart,
+    /// It stays, and only gets the writes of all clients at once.
+    None,
 }
 
 pub(crate) struct Failover {
