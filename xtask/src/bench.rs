@@ -15,10 +15,12 @@ use crate::task::{End, Result, usage};
 pub(crate) use benchmark::Benchmark;
 
 pub(crate) fn run(profile: &str, benchmark: Benchmark, arguments: &[OsString]) -> Result<End> {
-    let has_options =
-        matches!(benchmark, Benchmark::Peers | Benchmark::Http | Benchmark::HttpReaders | Benchmark::Quota);
+    let has_options = matches!(
+        benchmark,
+        Benchmark::Peers | Benchmark::Http | Benchmark::HttpReaders | Benchmark::Tasks | Benchmark::Quota
+    );
     if !has_options && !arguments.is_empty() {
-        return Err(usage("only peers, http, http-readers and quota take arguments"));
+        return Err(usage("only peers, http, http-readers, tasks and quota take arguments"));
     }
     // The benchmarks find the server's binary beside their own.
     let mut build = cargo(&words("build --locked --package bench --package atomix-cli"));

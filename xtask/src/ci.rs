@@ -60,7 +60,7 @@ const FOREGROUND: &[(&str, &str)] = &[
 const BACKGROUND: &[(&str, &str)] = &[
     // `cargo xtask sim` would optimise, which takes longer than these seeds.
     ("sim", "run --quiet --package product-tasks -- sim --seeds 100..130"),
-    ("dashboard", "xtask dashboard"),
+    ("javascript", "xtask javascript"),
     ("python", "xtask python"),
     ("clippy", CLIPPY),
     ("docs", DOCS),

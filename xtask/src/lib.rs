@@ -13,13 +13,13 @@ mod chart;
 mod check;
 mod ci;
 pub mod copy;
-mod dashboard;
 mod dist;
 #[cfg(test)]
 mod features;
 mod fuzz;
 mod ignored;
 mod instructions;
+mod javascript;
 mod layers;
 mod licences;
 pub mod metadata;
@@ -63,8 +63,8 @@ enum Task {
         #[arg(long)]
         check: bool,
     },
-    /// Check the types, the lints and the format of the dashboard's files
-    Dashboard,
+    /// Check the types, the lints and the format of all JavaScript
+    Javascript,
     /// Lint the Helm chart, and generate the Kubernetes manifests from it (needs Helm)
     Chart,
     /// Check the licences of everything that is linked
@@ -135,7 +135,7 @@ fn run(task: Task) -> Result<End> {
         Task::Fix => fix(),
         Task::Layers { plant } => layers::run(plant),
         Task::Api { check } => api::run(check),
-        Task::Dashboard => dashboard::run(),
+        Task::Javascript => javascript::run(),
         Task::Chart => chart::run(),
         Task::Licences => licences::run(),
         Task::Packages { verify } => packages::run(verify),

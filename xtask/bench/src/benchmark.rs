@@ -8,6 +8,8 @@ pub(crate) enum Benchmark {
     Http,
     /// Memory of a server whose readers of events stand still
     HttpReaders,
+    /// The task queue beside BullMQ on Redis
+    Tasks,
     /// Pause of writes when the leader dies or freezes
     Failover,
     /// One lock, handed from one client to the next

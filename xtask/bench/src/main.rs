@@ -42,6 +42,8 @@ enum Command {
     Http(peers::http::rates::Options),
     /// Memory of a server whose readers of events stand still
     HttpReaders(peers::http::readers::Options),
+    /// The task queue beside BullMQ on Redis
+    Tasks(peers::tasks::Options),
     /// Memory of servers at their quota, with the most wasteful data of each kind
     Quota(standalone::quota::Options),
     /// One member of the floor
@@ -79,6 +81,7 @@ fn run(arguments: Arguments) -> Result<End> {
         Command::Peers(options) => peers::drive(peers::comparison::run(&options))?,
         Command::Http(options) => peers::drive(peers::http::rates::run(&options))?,
         Command::HttpReaders(options) => peers::drive(peers::http::readers::run(&options))?,
+        Command::Tasks(options) => peers::drive(peers::tasks::run(&options))?,
         Command::Quota(options) => return harness::server::run(standalone::quota::run(&options)),
         Command::Floor(options) => peers::floor::run(&options)?,
         Command::Holders(options) => peers::drive(peers::crowd::holders::run(&options))?,

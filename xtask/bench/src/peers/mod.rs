@@ -1,4 +1,4 @@
-//! Measures Atomix beside etcd, ZooKeeper and the floor.
+//! Measures Atomix beside other systems and the floor.
 
 mod client;
 mod cluster;
@@ -13,6 +13,7 @@ mod outage;
 mod security;
 pub(crate) mod slow;
 mod system;
+pub(crate) mod tasks;
 
 use harness::task::Result;
 use tokio::signal::unix::{SignalKind, signal};
