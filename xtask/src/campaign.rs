@@ -19,8 +19,6 @@ const PROGRAMS_SHARE: u64 = 50;
 const PROPERTY_CASES: u32 = 2_000;
 
 const TEST: &str = "test --locked --profile campaign --no-fail-fast";
-const HIQLITE: &str =
-    "clippy --locked --manifest-path xtask/hiqlite/Cargo.toml --target-dir target/hiqlite -- -D warnings";
 
 #[derive(Clone, Copy, PartialEq, ValueEnum)]
 enum Part {
@@ -36,7 +34,7 @@ enum Part {
     Upgrades,
     /// Flipped bits in data directories, and the demo with redb as storage
     Storage,
-    /// The instruction counts, and the lints of the benchmark of hiqlite
+    /// The instruction counts
     Benchmarks,
     /// All planted bugs
     Mutants,
@@ -114,9 +112,7 @@ fn steps_of(part: Part, arguments: &Arguments, first_seed: u64) -> Result<Vec<St
             Step::new("flips", "xtask flips --offsets 400"),
             Step::new("redb", "run --locked --package example-own-storage --bin atomix-redb -- demo"),
         ],
-        Part::Benchmarks => {
-            vec![Step::new("counts", "xtask instructions --check"), Step::new("hiqlite", HIQLITE)]
-        }
+        Part::Benchmarks => vec![Step::new("counts", "xtask instructions --check")],
         Part::Mutants => vec![Step::new("mutants", "xtask mutants --all")],
         Part::EtcdClients if arguments.etcd_clients.is_empty() => Vec::new(),
         Part::EtcdClients => {

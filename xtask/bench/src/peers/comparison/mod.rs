@@ -30,7 +30,7 @@ pub(crate) struct Options {
     #[arg(long, default_value = "3", value_parser = text::seconds)]
     seconds: Duration,
     /// Systems to measure
-    #[arg(long, value_delimiter = ',', default_value = "atomix,secure,etcd,zookeeper,hiqlite,floor")]
+    #[arg(long, value_delimiter = ',', default_value = "atomix,secure,etcd,zookeeper,floor")]
     systems: Vec<Kind>,
     /// Rows to measure, separated by commas [default: all]
     #[arg(long, value_delimiter = ',')]
@@ -66,9 +66,6 @@ pub(crate) struct Options {
     /// Class path of ZooKeeper; the default is Debian's
     #[arg(long, value_name = "PATH", default_value = "/usr/share/java/zookeeper.jar")]
     zookeeper: PathBuf,
-    /// The program of `xtask/hiqlite`
-    #[arg(long, value_name = "PATH", default_value = "hiqlite-member")]
-    hiqlite: PathBuf,
     /// Folder on a disk for the members' temporary files
     #[arg(long, value_name = "FOLDER", default_value_os_t = std::env::temp_dir())]
     data: PathBuf,
@@ -96,7 +93,6 @@ impl Options {
         systems.push(System::new(Kind::Etcd, "etcd", &self.etcd));
         systems.push(System::new(Kind::SecureEtcd, "etcd, TLS", &self.etcd));
         systems.push(System::new(Kind::ZooKeeper, "ZooKeeper", &self.zookeeper));
-        systems.push(System::new(Kind::Hiqlite, "hiqlite", &self.hiqlite));
         systems.push(System::new(Kind::Floor, "floor", &std::env::current_exe()?));
         systems.retain(|system| self.systems.contains(&system.kind));
         Ok(systems)
@@ -126,7 +122,7 @@ pub(crate) async fn run(options: &Options) -> Result<()> {
                     round.run_at_members().await;
                 }
                 Kind::Secure => round.run_with_operations::<client::atomix::Atomix<true>>().await,
-                Kind::Hiqlite | Kind::Floor => round.run::<client::floor::Floor>().await,
+                Kind::Floor => round.run::<client::floor::Floor>().await,
                 #[cfg(feature = "others")]
                 Kind::Etcd => round.run_with_operations::<client::etcd::Etcd>().await,
                 #[cfg(feature = "others")]

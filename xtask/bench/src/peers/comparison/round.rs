@@ -75,8 +75,6 @@ impl<'a> Round<'a> {
                 false
             }
             Kind::SecureEtcd => row.is_plain_write() || matches!(row, Row::Read | Row::Crowd),
-            // The reads of its cache are not linearizable.
-            Kind::Hiqlite => row.is_plain_write(),
             Kind::Floor => row.has_floor(),
             // Its `multi` can't compare values.
             Kind::ZooKeeper => row != Row::Txn,
@@ -102,7 +100,7 @@ impl<'a> Round<'a> {
 
     /// Returns how many of three members accept clients.
     fn serving(&self) -> usize {
-        if matches!(self.system.kind, Kind::Floor | Kind::Hiqlite) { 1 } else { 3 }
+        if self.system.kind == Kind::Floor { 1 } else { 3 }
     }
 
     pub(super) async fn filled<C: Client>(&self, is_slow: bool) -> Result<Cluster<'a>> {
