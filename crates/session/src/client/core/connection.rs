@@ -172,6 +172,9 @@ impl Core {
         let outcome = handshake::evaluate(frame, self.expected_cluster(&server));
         if role == LinkRole::Main {
             self.note_answer(frame, outcome);
+            if !matches!(frame, Frame::Hello(_)) {
+                self.close_silent_link();
+            }
         }
         match frame {
             _ if role == LinkRole::Reader => {}

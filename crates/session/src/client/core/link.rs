@@ -84,6 +84,16 @@ impl Link {
         Link { id, to, dialed, give_up: dialed + timeout, ..Link::default() }
     }
 
+    /// Returns what a spare keeps of a former main link.
+    pub(super) fn as_spare(&self, now: LocalTime) -> Link {
+        Link {
+            hello: self.hello.clone(),
+            round_trip: self.round_trip,
+            greeted: now,
+            ..Link::new(self.id, self.to.clone(), now, Duration::ZERO)
+        }
+    }
+
     pub(super) fn is_bound(&self) -> bool {
         self.stage == LinkStage::Bound
     }

@@ -253,6 +253,13 @@ impl Router {
         self.hint = None;
     }
 
+    /// Notes that the leader which the client had left has answered after this `silence`. That ends the search.
+    pub(super) fn resumed(&mut self, leader: &Address, silence: Duration) {
+        self.avoided.take_if(|(avoided, _)| avoided == leader);
+        self.hint = None;
+        self.waited(silence);
+    }
+
     /// Returns the leader that a server has named, until the client has tried it.
     pub(super) fn hint(&self) -> Option<&Address> {
         self.hint.as_ref()

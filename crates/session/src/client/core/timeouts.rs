@@ -113,6 +113,6 @@ impl Core {
         }
         link.has_timed_out = true;
         self.router.avoid(link.to.clone());
-        self.leave(now, LinkRole::Main);
+        self.leave_silent_link(now);
     }
 }

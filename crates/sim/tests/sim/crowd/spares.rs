@@ -140,3 +140,26 @@ fn s7_a_reconnect_storm_without_an_election_ends_no_session() {
     });
     println!("{summary}");
 }
+
+#[test]
+fn s18_a_crowd_stays_with_a_leader_that_answers_late() {
+    let clients = crowd_size().max(MIN_CLIENTS);
+    let summary = Simulation::seeds(0..test_sizes::pick(1, 10)).check(|world| {
+        let plan = Plan { second_fault: None, ..Plan::draw(world, clients) };
+        tracing::info!("{plan:?}");
+        let mut scenario = Scenario::start(world, plan);
+        // The clients get their invitations, and may open some spares.
+        scenario.world.run_for(SESSION_TIMEOUT / 2);
+        scenario.pass_up_to(SETTLE);
+        IS_SLOW.store(true, Relaxed);
+        let position =
+            if scenario.world.seed().is_multiple_of(20) { 1_000 } else { scenario.world.random(0..1_001) };
+        let silence = spread((500 * MS, 2_000 * MS), position);
+        scenario.world.partition(&[CROWD], &[&scenario.leader], silence);
+        scenario.world.run_for(silence + SLACK);
+        let absent = scenario.connections.iter().filter(|since| since.get().is_none()).count();
+        assert!(absent == 0, "{absent} clients still search for a leader that was silent for {silence:?}");
+        scenario.world.run_for(SESSION_TIMEOUT);
+    });
+    println!("{summary}");
+}

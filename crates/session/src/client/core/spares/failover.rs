@@ -35,7 +35,7 @@ pub(super) struct Wait {
 
 impl Voter {
     fn is_ready(&self) -> bool {
-        matches!(self.spare, Spare::Ready(_))
+        matches!(self.spare, Spare::Ready(_)) && !self.spare.is_silent()
     }
 }
 
@@ -127,8 +127,18 @@ impl Core {
             return;
         }
         self.spares.term = announcement.term;
+        let Some(leader) = self.spares.voters[position].spare.link().map(|link| link.to.clone()) else {
+            return;
+        };
+        self.take_spare(now, position);
+        self.router.announced(&leader, self.crowd_timeout());
+        self.attach_over_spare(now);
+    }
+
+    /// Ends the search, and puts a spare into the place of the main link.
+    pub(super) fn take_spare(&mut self, now: LocalTime, position: usize) {
         let spare = mem::take(&mut self.spares.voters[position].spare);
-        let Spare::Ready(Link { id, to, hello: Some(hello), round_trip, .. }) = spare else { return };
+        let Spare::Ready(Link { id, to, hello, round_trip, .. }) = spare else { return };
         if let Some(link) = &mut self.link {
             // A dial that the client gives up does not show that it needs a relay.
             link.has_answered = true;
@@ -137,10 +147,16 @@ impl Core {
             }
             self.leave_follower(now, now);
         }
-        self.router.announced(&to, self.crowd_timeout());
         self.dial_at = None;
         self.spares.wait = None;
-        self.link = Some(Link { round_trip, was_spare: true, ..Link::new(id, to, now, Duration::ZERO) });
+        self.link =
+            Some(Link { hello, round_trip, was_spare: true, ..Link::new(id, to, now, Duration::ZERO) });
+    }
+
+    /// Attaches the session to the main link, whose handshake took place earlier.
+    pub(super) fn attach_over_spare(&mut self, now: LocalTime) {
+        let Some(Link { id, hello: Some(ref hello), .. }) = self.link else { return };
+        let hello = hello.clone();
         self.on_handshake(now, LinkRole::Main, &Frame::Hello(*hello));
         // The guards of a crowd depend on this confirmation, so it must not wait for a second round trip.
         self.send_keep_alive(now, id);
@@ -153,10 +169,11 @@ impl Core {
 
     /// Ends the wait, and closes a second link to the server of the main link.
     pub(in crate::client::core) fn close_needless_spare(&mut self) {
-        let Some(main) = &self.link else { return };
-        if main.is_bound() {
+        if self.bound_link().is_some() {
             self.spares.wait = None;
+            self.close_silent_link();
         }
+        let Some(main) = &self.link else { return };
         for voter in self.spares.voters.iter_mut().filter(|voter| main.server == Some(voter.id)) {
             self.outputs.extend(mem::take(&mut voter.spare).link().map(|link| Output::Close(link.id)));
         }
@@ -178,12 +195,7 @@ impl Core {
         if !self.spares.is_invited {
             self.outputs.push(Output::Send(link.id, spares::mark()));
         }
-        voter.spare = Spare::Ready(Link {
-            hello: link.hello.clone(),
-            round_trip: link.round_trip,
-            greeted: now,
-            ..Link::new(link.id, link.to.clone(), now, Duration::ZERO)
-        });
+        voter.spare = Spare::Ready(link.as_spare(now));
         self.main_link_gone(now, next);
     }
 }

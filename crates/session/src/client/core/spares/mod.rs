@@ -1,8 +1,9 @@
 //! Spare links to the other voters, so that a crowd of clients needs no handshakes after a failover (S18).
 //!
-//! This module opens and closes them. [`failover`] uses them.
+//! This module opens and closes them. [`failover`] uses them, and [`silent`] keeps the link to a busy leader.
 
 mod failover;
+mod silent;
 
 use std::mem;
 use std::time::Duration;
@@ -237,6 +238,9 @@ impl Core {
             (Spare::Ready(_), Input::Frame(id, bytes)) => match Frame::decode(bytes) {
                 Ok(Frame::Ping(token)) => self.send(*id, &Frame::Pong(token)),
                 Ok(Frame::Response(ClientResponse::Servers(servers))) => self.router.learn(servers),
+                Ok(Frame::Response(ClientResponse::Confirmed { contact })) if spare.is_silent() => {
+                    self.on_late_confirmation(now, position, contact);
+                }
                 Err(_) if let Some(announcement) = Announcement::decode(bytes) => {
                     self.on_announcement(now, position, announcement);
                 }

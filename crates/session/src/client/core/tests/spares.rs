@@ -233,3 +233,88 @@ fn s18_a_voter_that_refuses_spares_is_dialled_ever_less() {
     assert!((5..=7).contains(&dials), "{dials} dials");
     assert_eq!(rig.core.state(), SessionState::Connected);
 }
+
+impl Rig {
+    /// Submits a command, and lets time pass until the client dials because the leader is silent. Returns the dial,
+    /// the time until then, and whether the link to the leader is still open.
+    fn meet_silence(&mut self) -> (LinkId, Duration, bool) {
+        self.submit(1);
+        let begin = self.now;
+        let mut is_open = true;
+        loop {
+            for output in self.drain() {
+                match output {
+                    Output::Close(MAIN) => is_open = false,
+                    Output::Dial(link, _) => return (link, self.now.since(begin), is_open),
+                    _ => {}
+                }
+            }
+            self.pass();
+        }
+    }
+}
+
+#[test]
+fn s18_a_late_confirmation_of_the_leader_ends_the_search_which_began_no_later() {
+    let (_, usual, is_open) = Rig::connected().meet_silence();
+    assert!(!is_open, "a client outside of a crowd keeps no second link");
+    for sessions in [64, 1_000, 100_000] {
+        let mut rig = Rig::invited(sessions);
+        let (dialed, delay, is_open) = rig.meet_silence();
+        assert!(is_open && delay <= usual + 5 * MS, "it dials after {delay:?}");
+
+        // The reply and the event precede the attachment, so the leader sends them again.
+        rig.reply(1, 10, 0);
+        rig.event(11, 0, &[1]);
+        assert!(rig.drain().is_empty(), "the server may be deposed, or may not hear the client");
+        let before = rig.core.contacts.valid_until();
+        rig.respond(MAIN, ClientResponse::Confirmed { contact: 2 });
+        assert!(rig.core.contacts.valid_until() > before);
+        let outputs = rig.drain();
+        assert!(outputs.contains(&Output::Close(dialed)));
+        let sent = Vec::from_iter(outputs.into_iter().filter_map(request));
+        let [.., ClientRequest::Attach(attach), ClientRequest::KeepAlive(_)] = &sent[..] else {
+            panic!("{sent:?}")
+        };
+        assert_eq!(attach.last_event, Index::ZERO);
+        rig.respond(MAIN, attached());
+        assert_eq!(rig.core.bound_link(), Some(MAIN));
+        let mut sent = rig.drain().into_iter().filter_map(request);
+        assert!(sent.any(|sent| matches!(sent, ClientRequest::Command(_))), "the command is not sent again");
+    }
+}
+
+#[test]
+fn s18_the_silent_link_never_stands_in_the_way_of_another() {
+    let at_limit = ClientResponse::Denied(Denial::Limit(atomix_protocol::access::Limit::Connections));
+    let ends: [&dyn Fn(&mut Rig, LinkId); 4] = [
+        &|rig, dialed| {
+            rig.greet_as_successor(dialed);
+            rig.respond(dialed, attached());
+        },
+        // Only the link was broken, and the same server still leads.
+        &|rig, dialed| rig.send_hello(dialed),
+        &|rig, dialed| {
+            rig.core.step(rig.now, Input::Dialed(dialed));
+            rig.respond(dialed, at_limit.clone());
+        },
+        &|rig, _| rig.core.note_open_files(rig.now, 0.8),
+    ];
+    for (number, end) in ends.into_iter().enumerate() {
+        let mut rig = Rig::invited(1_000);
+        let (dialed, ..) = rig.meet_silence();
+        end(&mut rig, dialed);
+        assert!(rig.drain().contains(&Output::Close(MAIN)), "case {number}");
+    }
+}
+
+#[test]
+fn s18_a_former_leader_that_wakes_up_does_not_win_its_clients_back() {
+    let (mut rig, spare) = Rig::with_spare(1_000);
+    rig.meet_silence();
+    assert!(rig.follows(spare, TERM + 1));
+    rig.respond(MAIN, ClientResponse::Confirmed { contact: 2 });
+    rig.respond(spare, attached());
+    assert_eq!(rig.core.bound_link(), Some(spare));
+    assert!(rig.drain().contains(&Output::Close(MAIN)));
+}
