@@ -67,6 +67,10 @@ impl OutageLog {
             if timeout(self.patience, states.changed()).await.is_ok() || self.belongs_to_member() {
                 continue;
             }
+            // After a restore, new sessions are suspended for a while, although the leader serves them (S13).
+            if self.shared.core().with(|core| core.is_settling()) {
+                continue;
+            }
             let outage = self.join_outage(since, state);
             let is_over =
                 |state: &ClientState| matches!(state, ClientState::Connected { .. } | ClientState::Ended);

@@ -30,6 +30,8 @@ pub(super) struct Contacts {
     /// Until this time, a validity that has passed is not renewed, because the servers may have been restored
     /// from a backup.
     settled_at: LocalTime,
+    /// Whether the last confirmation came too early for that.
+    is_unsettled: bool,
     /// Whether confirmations extend the validity.
     counts: bool,
 }
@@ -87,6 +89,10 @@ impl Contacts {
         self.settled_at
     }
 
+    pub(super) fn is_unsettled(&self) -> bool {
+        self.is_unsettled
+    }
+
     pub(super) fn next_at(&self) -> Option<LocalTime> {
         self.next_at
     }
@@ -113,6 +119,7 @@ impl Contacts {
             let valid = timeout.mul_f64(drift_factor.clamp(0.0, 1.0));
             let continues_validity = sent < self.valid_until;
             let is_settled = self.settled_at <= sent;
+            self.is_unsettled = !continues_validity && !is_settled;
             if self.counts && (continues_validity || is_settled) {
                 // The leader may have counted the contact right after it was sent, however late it confirms.
                 self.valid_until = sent + valid;
@@ -200,7 +207,9 @@ mod tests {
         silent.unsettled_until(at(5_000));
         assert_eq!(confirmed(&mut steady, 3_000), at(5_100));
         assert_eq!(confirmed(&mut silent, 3_000), at(2_100));
+        assert_eq!((steady.is_unsettled(), silent.is_unsettled()), (false, true));
         assert_eq!(confirmed(&mut silent, 5_000), at(7_100));
+        assert!(!silent.is_unsettled());
     }
 
     #[test]

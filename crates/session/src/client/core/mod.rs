@@ -395,6 +395,13 @@ impl Core {
         self.contacts.settled_at()
     }
 
+    /// Returns whether a leader serves the client, and its session is only suspended until [`Core::settled_at`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_settling(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.confirmed) && self.contacts.is_unsettled()
+    }
+
     /// Reports that the clock may have missed this much time. The session's validity then ends earlier by as
     /// much.
     pub fn add_missed_time(&mut self, missed: Duration) {

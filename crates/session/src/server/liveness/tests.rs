@@ -91,6 +91,21 @@ fn s7_returns_postpone_an_expiry_by_twice_the_backlog_at_every_speed() {
 }
 
 #[test]
+fn s7_a_lasting_overload_keeps_no_dead_session_alive() {
+    for step in [2, 200, 20_000].map(Duration::from_millis) {
+        let mut liveness = Liveness::new(step);
+        liveness.elected(at(0), &mut [ONE, TWO].into_iter().map(|session| (session, 100 * step)));
+        let due_at = (1..1_000).find(|&steps| {
+            let now = at(0) + steps * step;
+            liveness.backlogged(step);
+            liveness.contact(now, TWO, None, Round(1));
+            liveness.due(now) == [ONE]
+        });
+        assert_eq!(due_at, Some(101), "only the first contact of a session is a return");
+    }
+}
+
+#[test]
 fn s7_a_crowd_has_the_sessions_of_earlier_leaders_and_no_new_ones() {
     for (is_established, expected) in [(false, 1_500), (true, 1_000)] {
         let mut liveness = elected(&[ONE, TWO]);

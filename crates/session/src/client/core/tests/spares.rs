@@ -287,7 +287,8 @@ fn s18_a_late_confirmation_of_the_leader_ends_the_search_which_began_no_later() 
 #[test]
 fn s18_the_silent_link_never_stands_in_the_way_of_another() {
     let at_limit = ClientResponse::Denied(Denial::Limit(atomix_protocol::access::Limit::Connections));
-    let ends: [&dyn Fn(&mut Rig, LinkId); 4] = [
+    type End<'a> = &'a dyn Fn(&mut Rig, LinkId);
+    let ends: [End<'_>; 4] = [
         &|rig, dialed| {
             rig.greet_as_successor(dialed);
             rig.respond(dialed, attached());
