@@ -43,7 +43,7 @@ pub(super) struct Link {
     pub(super) server: Option<ServerId>,
     /// The server's handshake, which holds for each use of a spare.
     pub(super) hello: Option<Box<Hello>>,
-    /// Whether the link was a spare, on which a leader has announced itself.
+    /// Whether the link was a spare, on which a leader has announced itself or has confirmed a keep-alive late.
     pub(super) was_spare: bool,
     /// Whether the client gives the link up for its silence.
     pub(super) has_timed_out: bool,

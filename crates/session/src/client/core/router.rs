@@ -254,10 +254,11 @@ impl Router {
     }
 
     /// Notes that the leader which the client had left has answered after this `silence`. That ends the search.
-    pub(super) fn resumed(&mut self, leader: &Address, silence: Duration) {
+    /// The leader may freeze next, so its silence extends the timeout only up to `max_timeout`.
+    pub(super) fn resumed(&mut self, leader: &Address, silence: Duration, max_timeout: Duration) {
         self.avoided.take_if(|(avoided, _)| avoided == leader);
         self.hint = None;
-        self.waited(silence);
+        self.waited(silence.min(max_timeout / TIMEOUT_FACTOR));
     }
 
     /// Returns the leader that a server has named, until the client has tried it.

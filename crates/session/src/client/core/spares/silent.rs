@@ -11,7 +11,7 @@ use atomix_protocol::{Address, LocalTime};
 
 use super::{SHORT_OF_FILES, Spare};
 use crate::client::core::connection::LinkRole;
-use crate::client::core::link::Link;
+use crate::client::core::link::{Link, LinkStage};
 use crate::client::core::{Core, Output};
 
 impl Spare {
@@ -46,8 +46,12 @@ impl Core {
         let Some(link) = self.spares.voters[position].spare.link() else { return };
         let leader = Address::clone(&link.to);
         let silence = now.since(link.silent_since.unwrap_or(now));
+        if self.link.as_ref().is_some_and(|link| link.stage == LinkStage::Binding) {
+            // This link can't become a spare: a successor may attach the session, and would announce nothing there.
+            self.leave_until(now, LinkRole::Main, now);
+        }
         self.take_spare(now, position);
-        self.router.resumed(&leader, silence);
+        self.router.resumed(&leader, silence, self.timeout / 2);
         self.attach_over_spare(now);
     }
 

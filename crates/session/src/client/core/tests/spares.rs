@@ -319,3 +319,31 @@ fn s18_a_former_leader_that_wakes_up_does_not_win_its_clients_back() {
     assert_eq!(rig.core.bound_link(), Some(spare));
     assert!(rig.drain().contains(&Output::Close(MAIN)));
 }
+
+#[test]
+fn s18_a_return_to_a_deposed_leader_awaits_no_announcement_on_a_link_with_the_session() {
+    let mut rig = Rig::invited(10_000);
+    let (dialed, ..) = rig.meet_silence();
+    // The successor attaches the session to this link, and so never announces itself there.
+    rig.greet_as_successor(dialed);
+    rig.respond(MAIN, ClientResponse::Confirmed { contact: 2 });
+    rig.respond(MAIN, ClientResponse::NotLeader { leader: Some("successor".into()), term: Term(TERM + 1) });
+    let is_dial = |output: &Output| matches!(output, Output::Dial(_, to) if to.as_str() == "successor");
+    assert!(rig.drain().iter().any(is_dial), "it waits for an announcement");
+}
+
+#[test]
+fn s18_a_leader_that_confirms_late_and_then_freezes_is_left_within_half_the_timeout() {
+    for lateness in [0, 100, 1_000, 2_500] {
+        let mut rig = Rig::invited(1_000);
+        rig.meet_silence();
+        rig.now = rig.now + lateness * MS;
+        rig.respond(MAIN, ClientResponse::Confirmed { contact: 2 });
+        rig.drain();
+        let (.., delay) = rig.search();
+        assert!(
+            delay <= TIMEOUT_MS as u32 / 2 * MS + 50 * MS,
+            "{lateness} ms late: it dials after {delay:?}"
+        );
+    }
+}
