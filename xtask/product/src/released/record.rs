@@ -23,6 +23,8 @@ use crate::task::{Context as _, End, Result, root};
 use crate::{copy, server};
 
 const RECIPE: &str = "xtask/product/src/released/recipe";
+/// The files of the Helm chart that define its values. `cargo xtask chart` and its tests read the copies.
+const CHART_VALUES: [&str; 2] = ["chart/values.yaml", "chart/values.schema.json"];
 const FILL: &str = "fill.sh";
 /// Characters of the commit in the name of its folder.
 const NAME_LENGTH: usize = 7;
@@ -79,6 +81,7 @@ fn create(folder: &Path, commit: &str, earlier: &[Release]) -> Result<Release> {
     let mut files = copy::read(folder)?;
     files.retain(|path, _| Path::new(path).starts_with(release::PROGRAMS));
     files.extend(copy::read(&root().join(RECIPE))?);
+    files.extend(copy::read_some(&root().join("docs/operations/deploy"), &CHART_VALUES)?);
     let taken = Vec::from_iter(earlier.iter().flat_map(|release| &release.addresses));
     let free = PORTS.map(|port| format!("127.0.0.1:{port}")).filter(|address| !taken.contains(&address));
     let addresses = Vec::from_iter(free.take(SERVERS));
@@ -116,8 +119,8 @@ async fn record_data(
         script.run().await.context(half)
     };
     servers.start_all().await?;
-    // The clients that the script leaves hold their grants until the end of this function.
-    let _early = fill(servers, "early").await?;
+    // The clients that the script leaves hold their grants until the servers stop for the archive.
+    let early = fill(servers, "early").await?;
     servers.find_token(release);
     servers.take_snapshots(&shell.binary).await?;
     servers.stop_all().await?;
@@ -125,11 +128,13 @@ async fn record_data(
     let before = snapshots(servers)?;
     servers.snapshot_log_bytes = "64MiB";
     servers.start_all().await?;
-    let _late = fill(servers, "late").await?;
+    let late = fill(servers, "late").await?;
     for server in 0..servers.cluster.size() {
         servers.cluster.caught_up(server, release::WAIT).await?;
     }
     servers.stop_all().await?;
+    // After a slow restart, these clients would take new grants, and the backup would differ from the archive.
+    drop((early, late));
     ensure!(snapshots(servers)? == before, "the late half is not only in the log: a server took a snapshot");
     release.write(data::ARCHIVE, pack(servers, own_data.path())?)?;
 

@@ -130,10 +130,92 @@ http_worker() {
     task=$(take billed)
     http POST transactions --fail -d '{"then": [{"op": "long add", "path": "'$at'/billed", "value": 3},
         {"op": "tasks done", "path": "'$queue'", "token": "'$(field token_text <<<"$task")'"}]}'
-    http POST "tasks/submit$at/tracked?keep_outcome=true" --fail -d '"awaited"' | field id >"$OWN_DATA/$HALF.task"
     task=$(take failed)
     in_session $HALF POST "tasks/fail$queue?grant=$(field grant <<<"$task")" --fail -d '{"error": "no such account"}'
 }
+
+# open_session NAME: opens a session for `in_session NAME`.
+open_session() { http POST sessions --fail -d '{"ttl_ms": 3600000}' | field session >"$OWN_DATA/$1.session"; }
+
+# take_task SESSION QUEUE: prints the task that the session gets, or nothing if it gets none.
+take_task() { in_session $1 POST "tasks/take$2?wait_ms=500" --fail -H "Idempotency-Key: $HALF-$SRANDOM"; }
+
+# fail_task SESSION QUEUE: takes a task, if the session gets one, and fails it.
+fail_task() {
+    local task
+    task=$(take_task $1 $2)
+    [ -z "$task" ] || in_session $1 POST "tasks/fail$2?grant=$(field grant <<<"$task")" --fail -d '{"error": "failed at '$1'"}'
+}
+
+# complete_task QUEUE TASK: completes a task in a transaction that also adds it to the set QUEUE-done. If a replay hands out another
+# task or another token, it rejects the transaction, and the set shows that.
+complete_task() {
+    http POST transactions --fail -d '{"then": [{"op": "set add", "path": "'$1'-done", "value": "'$(field data <<<"$2")'"},
+        {"op": "tasks done", "path": "'$1'", "token": "'$(field token_text <<<"$2")'"}]}'
+}
+
+# The queue keeps the outcome of each of these tasks, or will do so when the task ends.
+outcomes() {
+    local queue=/outcomes$at name
+    atomix tasks configure $queue --attempts 1
+    for name in done dead removed pending; do
+        echo $name $(http POST "tasks/submit$queue?keep_outcome=true&key=$name" --fail -d '"'$name'"' | field id) >>"$OWN_DATA/$HALF.tasks"
+    done
+    atomix tasks run $queue -- true
+    atomix tasks run $queue -- false 2>/dev/null || [ $? = 1 ]
+    atomix tasks cancel $queue --key removed
+}
+
+# Histories in which the rules for last attempts decide which worker gets a task. The workers are called `busy` and `failing`.
+last_attempts() {
+    local under=/last-attempts$at queue long task
+    if [ $HALF = early ]; then open_session busy; open_session failing; fi
+    submit() { atomix tasks submit $queue $1 --attempts 2 --backoff 1ms..1ms; }
+    begin_long_task() { atomix tasks submit $queue long-$HALF --priority 2; long=$(take_task busy $queue); }
+    finish_next() { task=$(take_task $1 $queue); [ -z "$task" ] || complete_task $queue "$task"; }
+
+    # After a single failure, the worker asks again while its peer is busy. In 0.1.5, the last attempt waits for the peer.
+    queue=$under/waited
+    submit retried; begin_long_task
+    fail_task failing $queue; fail_task failing $queue
+    complete_task $queue "$long"; finish_next busy
+
+    # The same, but there is a newer task. In 0.1.5, the worker gets that one, and the last attempt stays in the queue.
+    queue=$under/passed-over
+    submit retried; begin_long_task
+    fail_task failing $queue; submit newer; finish_next failing
+    complete_task $queue "$long"
+
+    # A worker that has failed three different tasks also leaves a last attempt alone that its peer has failed.
+    queue=$under/keeps-failing
+    submit failed-at-peer; fail_task busy $queue
+    for task in 1 2 3; do atomix tasks submit $queue failed-$task --priority 1; fail_task failing $queue; done
+    atomix tasks submit $queue short --priority 2; finish_next busy
+    begin_long_task; submit newer; fail_task failing $queue
+    complete_task $queue "$long"
+
+    # These entries of the log depend on the failures and the workers that the snapshot has recorded.
+    if [ $HALF = late ]; then
+        for queue in /last-attempts/early/{passed-over,keeps-failing}; do
+            begin_long_task; submit after-snapshot; finish_next failing
+            complete_task $queue "$long"
+        done
+    fi
+}
+
+# Task tokens exceed 2^53 only after a restore, so a second cluster holds them. Its backup takes the snapshot between the halves.
+odd_tokens() (
+    local queue=/odd-tokens$at task
+    if [ $HALF = early ]; then command atomix restore early.backup --data-dir "$OWN_DATA/restored" >/dev/null 2>&1; fi
+    start_restored_cluster
+    await open_session restored
+    for task in first second third; do atomix tasks submit $queue $task; done
+    await in_session restored PUT sessions/current --fail
+    for task in first second; do complete_task $queue "$(take_task restored $queue)"; done
+    in_session restored DELETE sessions/current --fail; rm "$OWN_DATA/restored.session"
+    if [ $HALF = early ]; then atomix backup restored.backup 2>/dev/null; fi
+    stop_restored_cluster
+)
 
 # That caller takes its lock again, and passes a waiter that has stopped asking. An absence lasts 2 s, so only the log has one.
 absent_caller() {
@@ -159,6 +241,88 @@ sick_member() {
     await shows sound
     "${run[@]}" --member sick -- false 2>/dev/null &
     await shows '"suspension":"'
+}
+
+# The following functions drive members of the four shards at $shards.
+
+# join_shards NAME [OPTION...]: starts a member. For each shard that it gets, it makes a fenced write to the map $shards-grants. If a
+# replay doesn't grant that shard, it rejects the write, and the map shows that.
+join_shards() {
+    local handler='atomix txn --timeout 60s "$(printf "$0" $ATOMIX_SHARD_TOKEN $ATOMIX_SHARD_TOKEN $ATOMIX_SHARD)"; exec sleep 600'
+    local write='{"if": [{"op": "shards held", "path": "'$shards'", "token": %s}],
+        "then": [{"op": "map put", "path": "'$shards'-grants", "key": %s, "value": "shard %s at '$1'"}]}'
+    command atomix shards run $shards --shards 4 --member "$@" -- sh -c "$handler" "$write" >/dev/null 2>&1 &
+    echo $! >$1.pid
+    await member_matches $1 '"state":"active"'
+    settle_shards
+}
+
+member_matches() { atomix shards status $shards --json | grep -E '"name":"'$1'"[^}]*'"$2"; }
+
+# Waits until no shard is on its way to a running member, and then gives the handlers time to write.
+settle_shards() {
+    is_settled() {
+        local status
+        status=$(atomix shards status $shards --json) &&
+            ! grep -qP '"stopping":[1-9]|"state":"active"[^}]*"assigned":(\d+),"owned":(?!\1,)' <<<"$status"
+    }
+    await is_settled; sleep 1
+}
+
+leave_shards() {
+    local name
+    for name; do kill $(<$name.pid); wait $(<$name.pid); rm $name.pid; settle_shards; done
+}
+
+# crash_twice [OPTION...]: two names in a row exit early, which starts a crash loop.
+crash_twice() {
+    local name
+    for name in crashed-1 crashed-2; do join_shards $name --session-timeout 5s "$@"; leave_shards $name; done
+}
+
+# A new name waits for two session timeouts during a crash loop. These options make that wait short or long.
+short_wait=(--session-timeout 8s --restart-grace 7d) long_wait=(--session-timeout 30s --restart-grace 7d)
+
+# The whole fleet returns under new names. In 0.1.5, the first member whose wait ends takes the shards that the second one serves.
+recovered_fleet() {
+    crash_twice --restart-grace 0s
+    join_shards first "${short_wait[@]}"; join_shards second "${long_wait[@]}"
+    await member_matches first '"suspension":null'; settle_shards
+    leave_shards second first
+}
+
+# A fix is deployed after a canary crashed. In 0.1.5, the fix waits, so an old member gets all shards and the fix has no grace period.
+deployed_fix() {
+    join_shards old-1 --release v1 "${long_wait[@]}"; join_shards old-2 --release v1 --hand-over --session-timeout 30s
+    crash_twice --release v2 --restart-grace 0s
+    join_shards fixed --release v3 "${long_wait[@]}"
+    leave_shards old-2 fixed old-1
+}
+
+# A member that outlasts its wait replaces the absent names of the crash loop.
+replaced_names() {
+    join_shards steady "${long_wait[@]}"
+    crash_twice --restart-grace 7d
+    join_shards successor "${short_wait[@]}"
+    await member_matches successor '"suspension":null'; settle_shards
+    leave_shards successor steady
+}
+
+# A member is still waiting when the half ends. Both members run on after this script.
+waiting_member() {
+    join_shards steady "${long_wait[@]}"
+    crash_twice --restart-grace 0s
+    join_shards waiting "${long_wait[@]}"
+}
+
+# Runs these histories side by side, because they mostly wait.
+crash_loops() {
+    local history running=()
+    for history; do
+        (shards=/crash-loops$at/$history; mkdir $history; cd $history; $history) &
+        running+=($!)
+    done
+    for history in "${running[@]}"; do wait $history; done
 }
 
 transactions() {
@@ -222,6 +386,7 @@ passing_state() {
 await_gateways
 rules; members; collections; coordination; tasks; imported_tasks; transactions; etcd_store; ended_session
 http_session; http_worker; absent_caller; records
+outcomes; last_attempts; odd_tokens; crash_loops recovered_fleet deployed_fix replaced_names
 compat-fleet write-stored "$OWN_DATA/fleet" $at
 compat-orders write-stored "$OWN_DATA/halls" $at
 if [ $HALF = late ]; then
@@ -229,4 +394,4 @@ if [ $HALF = late ]; then
     etcd kv/put '{"key": "'$(b64 early/one)'", "value": "'$(b64 changed)'"}' --fail
     next_token /more/lock >"$RELEASE/token"
 fi
-sick_member; passing_state
+sick_member; crash_loops waiting_member; passing_state

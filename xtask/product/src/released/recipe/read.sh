@@ -63,7 +63,30 @@ receipts() {
     echo "another request with a used key:"
     http POST numbers/add$at/visits -H "Idempotency-Key: $at-add" -d 6 -o /dev/null -w '%{http_code}\n'
     show long get $at/visits
-    http GET "tasks/outcome$at/tracked?id_text=$(cat "$OWN_DATA/${at#/}.task")" -w '\n'
+}
+
+outcomes() {
+    local name id
+    while read -r name id; do
+        echo "outcome of the task $name:"; http GET "tasks/outcome/outcomes$at?id_text=$id" -w '\n' | stable
+    done <"$OWN_DATA$at.tasks"
+}
+
+# Prints the tasks that are left in a queue, and those that were completed.
+show_history() { show tasks list $1 --json | stable; show set list $1-done; }
+
+last_attempts() { for queue in waited passed-over keeps-failing; do show_history /last-attempts$at/$queue; done; }
+
+odd_tokens() (
+    start_restored_cluster
+    for at in /early /late; do show_history /odd-tokens$at; done
+    stop_restored_cluster
+)
+
+# The members of the first three histories are absent, so their shards stay put. Those of the last one are still to time out.
+crash_loops() {
+    for shards in /crash-loops$at/{recovered_fleet,deployed_fix,replaced_names}; do show shards status $shards --json | stable; done
+    for shards in /crash-loops$at/{recovered_fleet,deployed_fix,replaced_names,waiting_member}; do show map list $shards-grants --json; done
 }
 
 # The session of the caller over HTTP still has its grants, unless a restore has ended it.
@@ -129,6 +152,7 @@ for at in /early /late; do
     await is_unlisted $at/outbox
     show list $at | grep -v "^$at/held/"
     collections; coordination; receipts; queues; http_session; sick_member
+    outcomes; last_attempts; crash_loops
     check_id $at/ids
 done
 etcd_store early 10
@@ -140,6 +164,7 @@ if ! is_restored; then
     echo "members:"; atomix member list --json | grep -E '"(server|kind|address|priority|configuration)"'
     compat-orders read-stored "$OWN_DATA/halls"
     compat-fleet read-stored "$OWN_DATA/fleet"
+    odd_tokens
     atomix status --json | grep backup_age_seconds >/dev/null || fail "the time of the last backup is lost"
 fi
 # After a start from a copy, the first grant waits for the longest session timeout. The other cases wait for that side by side.

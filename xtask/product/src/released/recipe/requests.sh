@@ -22,6 +22,19 @@ await_gateways() {
     await etcd kv/range '{"key": "AA=="}' --fail
 }
 
+# Starts the restored cluster of one server in OWN_DATA, and points this shell's commands and requests at it. It uses the ports of
+# the release on another loopback address, so that it has the same address at every start.
+start_restored_cluster() {
+    local listen gateway
+    IFS=, read -r listen gateway _ < <(sed s/127.0.0.1/127.0.0.2/g "$RELEASE/cluster")
+    command atomix serve --listen $listen --bootstrap $listen --http $gateway --data-dir "$OWN_DATA/restored" \
+        --cluster-name released --longest-session-timeout 10s --log off &
+    restored_server=$! ATOMIX_CLUSTER=$listen HTTP=http://$gateway
+    await curl -q -fs "$HTTP/ready"
+}
+
+stop_restored_cluster() { kill $restored_server; wait $restored_server; }
+
 # keyed_writes PATH COMMAND...: calls the command with each write that leaves a receipt. The last one is refused.
 keyed_writes() {
     local at=$1; shift
