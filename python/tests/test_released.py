@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.servers import ROOT, Dev
+from tests.support.servers import BINARY, ROOT, Dev
 
 PROGRAMS = sorted(ROOT.glob("tests/released/*/programs/*.py"))
 SOURCE = "python/src"
@@ -33,5 +33,5 @@ def test_the_programs_are_found() -> None:
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda file: f"{file.parents[1].name}-{file.stem}")
 def test_a_released_program_passes(program: Path, package: str, dev: Dev, path: str, tmp_path: Path) -> None:
     source = ROOT / SOURCE if package == "present" else released_source(program.parents[1], tmp_path)
-    variables = os.environ | {"PYTHONPATH": str(source), "ATOMIX_URL": dev.url}
+    variables = os.environ | {"PYTHONPATH": str(source), "ATOMIX_URL": dev.url, "ATOMIX": BINARY}
     subprocess.run([sys.executable, program, path], cwd=tmp_path, env=variables, check=True)
