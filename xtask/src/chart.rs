@@ -1,13 +1,15 @@
 //! `cargo xtask chart`: lints the Helm chart, and generates the plain Kubernetes manifests from it.
 //!
 //! A manifest begins with a checksum of the chart and of its own text. So a test finds a stale or edited
-//! manifest on a machine without Helm.
+//! manifest on a machine without Helm. Another test checks that the chart still has every released value.
 
 use std::fs;
+use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use crate::command::{output, pass};
 use crate::copy::{self, Files};
+use crate::metadata::Metadata;
 use crate::task::{Context as _, End, Result, root};
 
 const FOLDER: &str = "docs/operations/deploy";
@@ -26,11 +28,18 @@ const ALL_PARTS: [&str; 2] = [
 
 pub(crate) fn run() -> Result<End> {
     output(&mut helm(&["version"])).context("this task needs Helm")?;
-    pass(&mut helm(&["lint", "--strict", "--quiet", "chart"]))?;
-    pass(helm(&["lint", "--strict", "--quiet", "chart"]).args(ALL_PARTS))?;
-
     let folder = root().join(FOLDER);
     let chart = copy::read(&folder.join("chart"))?;
+    lint(&folder.join("chart"))?;
+    for released in released_charts()? {
+        // `helm upgrade --reuse-values` replaces the new defaults with the old ones, so newer values are unset.
+        let mut upgraded = chart.clone();
+        upgraded.insert("values.yaml".into(), fs::read(released.join("values.yaml"))?);
+        let copy = Metadata::load()?.target_directory.join("released/chart");
+        copy::write(&copy, &upgraded)?;
+        lint(&copy).context(format!("with the values in {}", released.display()))?;
+    }
+
     for (name, arguments) in MANIFESTS {
         let rendered = output(helm(&["template", "atomix", "chart"]).args(arguments))?;
         // Without a namespace, `kubectl apply` can put the objects into any.
@@ -40,6 +49,20 @@ pub(crate) fn run() -> Result<End> {
         println!("chart: wrote {FOLDER}/{name}");
     }
     Ok(End::Passed)
+}
+
+fn lint(chart: &Path) -> Result<()> {
+    pass(helm(&["lint", "--strict", "--quiet"]).arg(chart))?;
+    pass(helm(&["lint", "--strict", "--quiet"]).arg(chart).args(ALL_PARTS))
+}
+
+/// Returns the folders that hold the values and the schema of each released chart.
+fn released_charts() -> Result<Vec<PathBuf>> {
+    let mut charts = Vec::new();
+    for release in fs::read_dir(root().join("tests/released"))? {
+        charts.extend(Some(release?.path().join("chart")).filter(|chart| chart.is_dir()));
+    }
+    Ok(charts)
 }
 
 fn helm(arguments: &[&str]) -> Command {
@@ -60,7 +83,42 @@ fn header(chart: &Files, body: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::{Value, json};
+
     use super::*;
+
+    /// Returns the values of a released schema that the present one has dropped, or accepts with fewer types.
+    fn lost_values(released: &Value, present: &Value) -> Vec<String> {
+        let types = |value: &Value| value["type"].as_array().cloned().unwrap_or(vec![value["type"].clone()]);
+        let mut lost = Vec::new();
+        for (name, old) in released["properties"].as_object().into_iter().flatten() {
+            let new = &present["properties"][name];
+            if types(old).iter().all(|kind| types(new).contains(kind)) {
+                lost.extend(lost_values(old, new).iter().map(|inner| format!("{name}.{inner}")));
+            } else {
+                lost.push(name.clone());
+            }
+        }
+        lost
+    }
+
+    #[test]
+    fn the_chart_still_has_every_released_value() {
+        let schema = |chart: &Path| -> Value {
+            serde_json::from_slice(&fs::read(chart.join("values.schema.json")).unwrap()).unwrap()
+        };
+        let (charts, present) = (released_charts().unwrap(), schema(&root().join(FOLDER).join("chart")));
+        assert!(!charts.is_empty());
+        for chart in charts {
+            let released = schema(&chart);
+            assert_eq!(lost_values(&released, &present), [""; 0], "lost since {}", chart.display());
+
+            let mut broken = present.clone();
+            broken["properties"]["tls"]["properties"].as_object_mut().unwrap().remove("secret");
+            broken["properties"]["user"]["type"] = json!("integer");
+            assert_eq!(lost_values(&released, &broken), ["tls.secret", "user"]);
+        }
+    }
 
     #[test]
     fn the_manifests_are_generated_from_the_current_chart() {
