@@ -22,6 +22,7 @@ const V0_1_2: Release = Release { version: "0.1.2", handshake_level: handshake::
 const V0_1_3: Release = Release { version: "0.1.3", handshake_level: handshake::UPGRADES };
 const V0_1_4: Release = Release { version: "0.1.4", handshake_level: handshake::ABSENT_CALLERS };
 const V0_1_5: Release = Release { version: "0.1.5", handshake_level: handshake::LAST_ATTEMPTS };
+const V0_1_6: Release = Release { version: "0.1.6", handshake_level: handshake::BOUNDED_WAITS };
 
 /// Which programs offer a feature. The others can apply it, but have no use for it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -134,6 +135,11 @@ features! {
     OneShare: "(0.1.5 one share)", V0_1_5, Registry;
     /// Tokens above 2^53 are odd, so a token that a JSON parser has rounded never equals another token.
     OddTokens: "(0.1.5 odd tokens)", V0_1_5, Registry;
+    /// Only a worker that keeps failing leaves a task's last attempt to a busy worker, and that wait is limited.
+    BoundedWaits: "(0.1.6 bounded waits)", V0_1_6, Registry;
+    /// A shard that its owner serves without failures never moves to a member that would then have more than an
+    /// even share.
+    EvenShares: "(0.1.6 even shares)", V0_1_6, Registry;
 }
 
 /// Returns the earliest release that has all features for which `is_on` holds. `None` without such features.

@@ -14,7 +14,10 @@ pub const MAGIC: u32 = 0x4154_4d58;
 pub const VERSIONS: (u16, u16) = (1, 1);
 
 /// Set of frames that this code understands. Each level includes the lower ones.
-pub const FEATURE_LEVEL: u32 = LAST_ATTEMPTS;
+pub const FEATURE_LEVEL: u32 = BOUNDED_WAITS;
+
+/// The first feature level at which a task queue limits how long a task's last attempt waits for a worker.
+pub(crate) const BOUNDED_WAITS: u32 = 9;
 
 /// The first feature level at which a task queue keeps a task's last attempt for another worker.
 #[doc(hidden)]

@@ -45,7 +45,7 @@ spec:
             seccompProfile: { type: RuntimeDefault }
           containers:
             - name: backup
-              image: atomix:0.1.5
+              image: atomix:0.1.6
               securityContext:
                 allowPrivilegeEscalation: false
                 readOnlyRootFilesystem: true

@@ -72,7 +72,7 @@ spec:
             matchLabels: { app.kubernetes.io/name: atomix }
       containers:
         - name: atomix
-          image: atomix:0.1.5
+          image: atomix:0.1.6
           securityContext:
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
