@@ -4,6 +4,7 @@
 //! [`Step::unknown`]. So a new operation fails the test until the reference model has it.
 
 mod client;
+mod server;
 mod state;
 mod turns;
 
@@ -16,6 +17,7 @@ use rand::rngs::Xoshiro256PlusPlus;
 use rand::{RngExt as _, SeedableRng as _};
 
 pub use crate::client::{Client, NO_REQUEST, PATH};
+pub use crate::server::{Server, encode};
 pub use crate::state::State;
 pub use crate::turns::TurnModel;
 

@@ -55,7 +55,8 @@ fn waiting_last_attempt(waiter: &Participant) -> Option<Finding> {
     }
     let problem = format!("{path} has waited {} for {detail}", time(waiter.duration.time));
     let remedy = format!(
-        "`atomix holders {}` shows what that worker runs; if it hangs, stop it and give the queue a time limit, or else start more workers",
+        "check why the waiting worker's tasks fail (`atomix tasks list {0}` shows their errors), and whether the other \
+         worker hangs (`atomix holders {0}` shows what it runs); if it does, stop it and give the queue a time limit",
         argument(path)
     );
     Some(Finding::new(Severity::Warning, Subject::LongWait, &problem, &remedy))

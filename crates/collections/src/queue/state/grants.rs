@@ -79,6 +79,7 @@ impl Queue {
         let taker = cx.caller();
         if let Some(reader) = claim {
             self.note_presence(cx, taker.session, reader);
+            self.workers.note_activity(cx, taker.session);
         }
         // While a task is due, others wait only if one entry could not serve them all, if their sessions are
         // congested or keep failing, or if they can't decode it or leave it to another worker.
@@ -163,7 +164,7 @@ impl Queue {
     /// Has a timer fire when the next task becomes due or may be handed out, if a request waits for one.
     pub(super) fn set_alarm(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
-        let opening = || self.waiting.next(Reader::ANY, now).and_then(|_| self.next_opening(now));
+        let opening = || self.waiting.next(Reader::ANY, now).and_then(|_| self.next_opening(cx));
         let is_awaited = !self.takers.is_empty() && !self.pacing.is_paused;
         let due = is_awaited.then(|| self.waiting.next_due(now).into_iter().chain(opening()).min()).flatten();
         match due {
@@ -176,6 +177,9 @@ impl Queue {
     fn hand_out(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
         let now = cx.time();
         let id = self.next_for(cx, taker, claim)?;
+        if let Some(reader) = claim {
+            self.note_hand_out(cx, taker.session, reader, id);
+        }
         let mut task = self.waiting.remove(id)?;
         self.revoke(cx, id);
         self.note_attempt(taker.session, now);
@@ -371,7 +375,7 @@ impl Queue {
 }
 
 /// Returns whether a request can get an event with a task now.
-fn is_reachable(cx: &Context<'_>, taker: &Caller) -> bool {
+pub(super) fn is_reachable(cx: &Context<'_>, taker: &Caller) -> bool {
     !cx.is_congested(taker.session) && !cx.has_ended(taker.session) && !cx.is_expelled(taker.session)
 }
 

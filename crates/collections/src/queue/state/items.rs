@@ -108,6 +108,7 @@ impl Apply<Done> for Queue {
         self.pacing.legacy.note_success(owner.session, now);
         if lease.is_some() {
             self.note_presence(cx, owner.session, Reader::ANY);
+            self.workers.note_activity(cx, owner.session);
             self.workers.note_success(owner.session, cx.index());
         }
         let may_unblock = ends_pause || self.waiting.has_last_attempts() || self.blocks_others(id, &task);

@@ -20,12 +20,15 @@ mod outcomes;
 mod pacing;
 mod participants;
 mod schedules;
+#[cfg(test)]
+mod search;
 mod settings;
 mod snapshot;
 mod task;
 mod task_map;
 mod tasks;
 mod waiting;
+mod workers;
 
 use atomix_resource::delegation::{Commands, Holdable};
 use atomix_resource::grant::{GrantEvent, Granting, Refusal, Verdict};
@@ -42,12 +45,12 @@ use self::groups::Groups;
 use self::health::Health;
 use self::import::Origins;
 use self::keys::TaskKeys;
-use self::last_attempts::Workers;
 use self::outcomes::Outcomes;
 use self::pacing::Pacing;
 use self::task::Task;
 use self::task_map::TaskMap;
 use self::waiting::WaitingTasks;
+use self::workers::Workers;
 use super::op::{
     BATCH_TASKS, Claim, Done, Extend, Fail, Given, ImportId, Leave, Outcome, QueueEvent, QueueOperations,
     Reader, Returned, ScheduleRecord, Span, Take,

@@ -54,11 +54,16 @@ impl Queue {
             && self.settings.rate.is_none_or(|rate| self.pacing.rate_allows_at(rate) <= now)
     }
 
-    /// Returns the next time at which the rate limit, a worker's pause or its presence ends.
-    pub(super) fn next_opening(&self, now: ClusterTime) -> Option<ClusterTime> {
+    /// Returns the next time at which the rate limit, a worker's pause or the wait for a worker ends.
+    pub(super) fn next_opening(&self, cx: &Context<'_>) -> Option<ClusterTime> {
         let by_rate = self.settings.rate.map(|rate| self.pacing.rate_allows_at(rate));
         let by_workers = self.health.pause_ends().chain(self.pacing.legacy.pause_ends());
-        by_rate.into_iter().chain(by_workers).chain(self.presence_ends()).filter(|time| *time > now).min()
+        by_rate
+            .into_iter()
+            .chain(by_workers)
+            .chain(self.last_attempt_deadlines(cx))
+            .filter(|time| *time > cx.time())
+            .min()
     }
 
     pub(super) fn is_resting(&self, worker: SessionId, now: ClusterTime) -> bool {

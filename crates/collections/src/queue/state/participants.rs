@@ -2,7 +2,6 @@
 
 use atomix_resource::{FAILING, Participants};
 
-use super::waiting::Withheld;
 use super::{Queue, of_session};
 
 impl Queue {
@@ -54,12 +53,7 @@ impl Queue {
             let due = task.details.due;
             let only_at = self.waiting.failed_only_at(id);
             let mut workers = self.extension.claims.keys().map(|taker| taker.session).chain(only_at);
-            let wait =
-                workers.find_map(|worker| match self.peer_of(worker, task.decliners(), due, |_| true)? {
-                    (peer, Withheld::All) => Some((worker, peer)),
-                    (peer, Withheld::Own) if only_at == Some(worker) => Some((worker, peer)),
-                    _ => None,
-                });
+            let wait = workers.find_map(|worker| Some((worker, self.awaited_by(worker, id, task)?)));
             if let Some((worker, peer)) = wait {
                 let detail =
                     format!("another worker, such as session {peer}, to make the last attempt of task {id}");

@@ -4,7 +4,7 @@
 use std::borrow::Cow;
 
 use atomix_resource::parts::{Deadlines, WaitQueue, Watchers};
-use atomix_resource::{Caller, Index, SessionId, TimerId, ordered};
+use atomix_resource::{Caller, ClusterTime, Index, SessionId, TimerId, ordered};
 use imbl::OrdMap;
 use serde::de::Error as _;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -14,11 +14,11 @@ use super::groups::Groups;
 use super::health::Health;
 use super::import::Origins;
 use super::keys::TaskKeys;
-use super::last_attempts::WorkerRecord;
 use super::outcomes::Outcomes;
 use super::pacing::Pacing;
 use super::task::{Additions, Details, Task};
 use super::waiting::FailureMark;
+use super::workers::{Activity, WorkerRecord};
 use super::{Extension, Queue};
 use crate::queue::op::{ImportId, Item, Span};
 use crate::queue::settings::{Limits, QueueSettings, Rate, Timing};
@@ -78,6 +78,9 @@ struct AdditionsForm<'a> {
     /// Needs the four fields before it.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
     outcomes: Option<Outcomes>,
+    /// Needs the five fields before it.
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_last")]
+    bounded_waits: Option<BoundedWaitsForm>,
 }
 
 #[derive(Default, PartialEq, Serialize, Deserialize)]
@@ -102,6 +105,29 @@ impl LastAttemptsForm {
         for (id, mark) in self.marks {
             queue.waiting.mark(id, mark);
         }
+    }
+}
+
+/// What 0.1.6 added to [`LastAttemptsForm`].
+#[derive(Default, PartialEq, Serialize, Deserialize)]
+struct BoundedWaitsForm {
+    activities: Vec<(SessionId, Activity)>,
+    last_release: ClusterTime,
+}
+
+impl BoundedWaitsForm {
+    fn of(queue: &Queue) -> Option<Self> {
+        let records = queue.workers.records().iter();
+        let activities = records.filter_map(|(worker, record)| Some((*worker, record.activity?))).collect();
+        let form = Self { activities, last_release: queue.workers.last_release };
+        (form != Self::default()).then_some(form)
+    }
+
+    fn restore(self, queue: &mut Queue) {
+        for (worker, activity) in self.activities {
+            queue.workers.change(worker, |record| record.activity = Some(activity));
+        }
+        queue.workers.last_release = self.last_release;
     }
 }
 
@@ -140,7 +166,8 @@ impl Serialize for Queue {
             Some((*owner, (grant.task, self.in_hand.get(&grant.task)?.item.clone())))
         });
         let leases = self.grants.iter().filter(|(_, grant)| grant.is_claim());
-        let has_outcomes = !self.outcomes.is_empty();
+        let bounded_waits = BoundedWaitsForm::of(self);
+        let has_outcomes = bounded_waits.is_some() || !self.outcomes.is_empty();
         let last_attempts = LastAttemptsForm::of(self).or_else(|| has_outcomes.then(Default::default));
         let has_health = last_attempts.is_some() || self.health != Health::default();
         let extended = self.is_extended().then(|| ExtensionForm {
@@ -158,6 +185,7 @@ impl Serialize for Queue {
                 health: has_health.then(|| self.health.clone()),
                 last_attempts,
                 outcomes: has_outcomes.then(|| self.outcomes.clone()),
+                bounded_waits,
             })
             .filter(|additions| *additions != AdditionsForm::default()),
         });
@@ -204,6 +232,7 @@ impl<'de> Deserialize<'de> for Queue {
             health,
             last_attempts,
             outcomes,
+            bounded_waits,
         } = additions.unwrap_or_default();
         let mut queue = Queue {
             settings: QueueSettings { limits: written.settings, timing, rate },
@@ -225,6 +254,7 @@ impl<'de> Deserialize<'de> for Queue {
             ..Queue::default()
         };
         last_attempts.unwrap_or_default().restore(&mut queue);
+        bounded_waits.unwrap_or_default().restore(&mut queue);
         for (id, task) in tasks(written.ready.0, of_waiting, to_waiting) {
             queue.waiting.insert(id, task);
         }

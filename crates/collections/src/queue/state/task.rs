@@ -82,6 +82,11 @@ impl Decliners {
         !self.is_empty() && (reader == Reader::ANY || !is_full && !self.0.contains(&reader))
     }
 
+    /// Returns whether a worker with this reader may be able to decode the task.
+    pub(super) fn may_be_read_by(self, reader: Reader) -> bool {
+        self.is_empty() || self.accepts_reader(reader)
+    }
+
     fn add(&mut self, reader: Reader) {
         if let Some(place) = self.0.iter_mut().find(|place| [reader, Reader::ANY].contains(place)) {
             *place = reader;

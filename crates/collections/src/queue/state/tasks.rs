@@ -180,6 +180,7 @@ impl Apply<Fail> for Queue {
             Retry::Unreadable(reader) => self.note_presence(cx, owner.session, reader),
             Retry::Never | Retry::Postponed(_) => self.note_presence(cx, owner.session, Reader::ANY),
         }
+        self.workers.note_activity(cx, owner.session);
         task.record(cx.time(), reason, error);
         self.retry(cx, id, task, retry);
         self.serve(cx);

@@ -271,22 +271,24 @@ impl WaitingTasks {
 
     /// Returns the task that a reader gets next. [`Reader::ANY`] gets a task if any reader does.
     pub(super) fn next(&self, reader: Reader, now: ClusterTime) -> Option<Index> {
-        self.next_except(reader, now, None, |_| Withheld::Nothing)
+        self.next_except(reader, now, None, |_, _| Withheld::Nothing)
     }
 
-    /// As [`WaitingTasks::next`], without the last attempts that a worker leaves to others.
+    /// As [`WaitingTasks::next`], without the last attempts that a worker leaves to others. `withheld` gets the first
+    /// task of each lane of last attempts, and says which tasks of that lane the worker must skip.
     pub(super) fn next_except(
         &self,
         reader: Reader,
         now: ClusterTime,
         worker: Option<SessionId>,
-        withheld: impl Fn(Decliners) -> Withheld,
+        withheld: impl Fn(Index, Decliners) -> Withheld,
     ) -> Option<Index> {
-        let first_allowed = |head: SortKey| match head.is_last_attempt.then(|| withheld(head.decliners)) {
-            Some(Withheld::All) => None,
-            Some(Withheld::Own) if self.failed_only_at(head.id) == worker => self.behind(head),
-            _ => Some(head),
-        };
+        let first_allowed =
+            |head: SortKey| match head.is_last_attempt.then(|| withheld(head.id, head.decliners)) {
+                Some(Withheld::All) => None,
+                Some(Withheld::Own) if self.failed_only_at(head.id) == worker => self.behind(head),
+                _ => Some(head),
+            };
         // A task that other readers can't decode goes first, because only this one may be able to.
         let rank = |head: &SortKey| (!head.decliners.accepts_reader(reader), head.due, head.number);
         let mut best: Option<SortKey> = None;

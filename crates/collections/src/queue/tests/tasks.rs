@@ -26,7 +26,8 @@ pub(super) const SECOND: Duration = Duration::from_secs(1);
 
 /// Returns a registry with the rules of 0.1.3.
 pub(super) fn without_evidence() -> Registry {
-    register(Registry::new()).as_of("(0.1.4 evidence)", 0).as_of("(0.1.5 last attempts)", 0)
+    let newer = ["(0.1.4 evidence)", "(0.1.5 last attempts)", "(0.1.6 bounded waits)"];
+    newer.into_iter().fold(register(Registry::new()), |registry, feature| registry.as_of(feature, 0))
 }
 
 pub(super) fn defaults() -> QueueSettings {

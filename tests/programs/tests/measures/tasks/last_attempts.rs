@@ -1,5 +1,5 @@
-//! One sick worker can't use up a task's attempts while another worker takes or runs tasks. And the wait for that
-//! worker holds up nothing else.
+//! While a healthy worker takes or runs tasks, a broken one uses up the attempts of two tasks at most, plus one task
+//! every five minutes. Waiting for the healthy worker holds up nothing else.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -214,6 +214,7 @@ impl Service {
 
     fn check(&self) {
         let last = self.plan.settings.get_attempts().expect("a limit");
+        let mut used_up = BTreeMap::<SessionId, Vec<u32>>::new();
         for (task, attempts) in self.attempts.borrow().iter().filter(|(_, all)| all.len() == last as usize) {
             let (worker, before) = attempts[&(last - 1)];
             if attempts.values().any(|(session, _)| *session != worker) {
@@ -222,13 +223,21 @@ impl Service {
             }
             mark("one worker makes all attempts");
             let begin = attempts[&last].1;
-            for (other, time) in self.witnesses.borrow().iter().filter(|(other, _)| **other != worker) {
-                assert!(
-                    !(time.contains(&before) && time.contains(&begin)),
-                    "one worker uses up the attempts of task {task} at {begin:?}, beside session {other}: {:?}",
-                    self.plan
-                );
+            let is_witness = |(other, time): (&SessionId, &Range<Duration>)| {
+                *other != worker && time.contains(&before) && time.contains(&begin)
+            };
+            if self.witnesses.borrow().iter().any(is_witness) {
+                used_up.entry(worker).or_default().push(*task);
             }
+        }
+        let attempts = self.attempts.borrow();
+        for (worker, tasks) in used_up {
+            let end = tasks.iter().map(|task| attempts[task][&last].1).max().unwrap_or_default();
+            assert!(
+                tasks.len() as u64 <= 2 + end.as_secs() / 300,
+                "one worker uses up the attempts of tasks {tasks:?} by {end:?}, in session {worker}: {:?}",
+                self.plan
+            );
         }
         let Some(groups) = self.plan.groups else { return };
         for group in 0..groups {
@@ -286,7 +295,7 @@ fn simulation(seeds: Range<u64>) -> Simulation {
 
 // Rule: L28
 #[test]
-fn one_sick_worker_uses_up_no_task_s_attempts() {
+fn one_sick_worker_uses_up_the_attempts_of_few_tasks() {
     let rules = Rules::chosen();
     let runs = simulation(test_sizes::seeds(0..40)).run(move |world| play(world, rules));
     for Run { seed, time, marks, failure, .. } in &runs {

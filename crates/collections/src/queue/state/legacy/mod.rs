@@ -1,5 +1,9 @@
-//! Frozen rules: how 0.1.3 slows workers down, for the entries before [`Feature::Evidence`], and how 0.1.4 holds
-//! a last attempt back as a *trial*, for those before [`Feature::LastAttempts`].
+//! The frozen rules of older releases, which still apply to log entries from before each upgrade.
+//!
+//! This file has the way 0.1.3 slowed workers down, until [`Feature::Evidence`], and the way 0.1.4 held a last attempt
+//! back as a *trial*, until [`Feature::LastAttempts`]. [`last_attempts`] has the rule of 0.1.5.
+
+mod last_attempts;
 
 use std::time::Duration;
 
@@ -9,6 +13,7 @@ use atomix_resource::{
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+pub(super) use self::last_attempts::counts_as_new_task;
 use super::Queue;
 use super::task::Task;
 use crate::queue::op::Reader;

@@ -1,0 +1,138 @@
+//! A breadth-first search over every small history of a task queue, on the real state machine (L28).
+//!
+//! `world` lists what workers can do, and `promises` says what must hold. Add `--nocapture` to see how many states a
+//! search covered.
+
+mod promises;
+mod world;
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::fmt;
+
+use atomix_resource::{Feature, Registry};
+
+use self::promises::Promise;
+use self::world::{Scope, Step, World};
+use super::Queue;
+
+#[derive(Default)]
+struct Report {
+    states: usize,
+    /// Whether the search reached every state, instead of stopping at its depth limit.
+    is_complete: bool,
+    /// The shortest history that breaks each promise.
+    faults: BTreeMap<Promise, Vec<Step>>,
+}
+
+impl fmt::Display for Report {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(
+            f,
+            "{} states ({})",
+            self.states,
+            if self.is_complete { "all" } else { "up to the depth limit" }
+        )?;
+        for (promise, history) in &self.faults {
+            writeln!(f, "{promise:?} is broken by this history:")?;
+            history.iter().try_for_each(|step| writeln!(f, "    {step:?}"))?;
+        }
+        Ok(())
+    }
+}
+
+/// Visits every state that is at most `depth` steps away from the end of `opening`.
+fn search(registry: Registry, scope: Scope, opening: &[Step], depth: usize) -> Report {
+    let mut report = Report { is_complete: true, ..Report::default() };
+    let mut seen = BTreeSet::new();
+    // Keeping a whole world for each pending state would take gigabytes, so only its history is kept. Consecutive
+    // histories share most of their steps, so `path` keeps the world after each step of the previous one.
+    let mut pending = VecDeque::from([opening.to_vec()]);
+    let (mut previous, mut path) = (Vec::new(), vec![World::new(registry, scope)]);
+    while let Some(history) = pending.pop_front() {
+        let shared = history.iter().zip(&previous).take_while(|(one, other)| one == other).count();
+        path.truncate(shared + 1);
+        for step in &history[shared..] {
+            path.push(after(&path[path.len() - 1], *step).0);
+        }
+        let world = &path[history.len()];
+        for step in world.steps() {
+            let (next, broken) = after(world, step);
+            let longer = || [&history[..], &[step]].concat();
+            for promise in broken {
+                report.faults.entry(promise).or_insert_with(longer);
+            }
+            if !seen.insert(next.fingerprint()) {
+                continue;
+            }
+            if history.len() + 1 - opening.len() < depth {
+                pending.push_back(longer());
+            } else {
+                report.is_complete = false;
+            }
+        }
+        previous = history;
+    }
+    report.states = seen.len();
+    println!("{scope:?}, after {} given steps: {report}", opening.len());
+    report
+}
+
+fn after(world: &World, step: Step) -> (World, Vec<Promise>) {
+    let mut next = world.clone();
+    next.take(step);
+    let broken = next.take_broken();
+    (next, broken)
+}
+
+fn current_rules() -> Registry {
+    Registry::new().with::<Queue>()
+}
+
+fn assert_no_faults(scope: Scope, opening: &[Step], depth: usize) {
+    let report = search(current_rules(), scope, opening, depth);
+    assert!(report.faults.is_empty(), "{scope:?}: {report}");
+}
+
+const PAIR: Scope = Scope { slots: &[1, 1], tasks: 3, subtasks: 1, attempts: 2, old_worker: None };
+const UNLIMITED: usize = usize::MAX;
+
+/// It takes eight steps until one worker is busy and the other one keeps failing. Starting there lets a shallow search
+/// reach the waits and releases.
+fn with_a_failing_worker() -> Vec<Step> {
+    let failures = (1..4).flat_map(|task| [Step::Ask { worker: 1 }, Step::Fail { worker: 1, task }]);
+    [Step::Ask { worker: 0 }].into_iter().chain(failures).collect()
+}
+
+#[test]
+fn l28_two_workers_always_make_progress() {
+    assert_no_faults(PAIR, &[], test_sizes::pick(6, UNLIMITED));
+}
+
+#[test]
+fn l28_a_failing_worker_neither_blocks_the_queue_nor_kills_the_backlog() {
+    let scope = Scope { tasks: 4, ..PAIR };
+    assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(6, UNLIMITED));
+}
+
+#[test]
+fn l28_three_workers_concurrent_handlers_and_undecodable_tasks_keep_the_promises() {
+    let scope = Scope { tasks: 4, subtasks: 0, ..PAIR };
+    for scope in [
+        Scope { slots: &[1, 1, 1], ..scope },
+        Scope { slots: &[1, 1, 1], old_worker: Some(2), ..scope },
+        Scope { slots: &[2, 2], ..scope },
+    ] {
+        assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(4, 12));
+    }
+    if test_sizes::is_full() {
+        assert_no_faults(Scope { slots: &[1, 1, 1], ..PAIR }, &[], 12);
+        assert_no_faults(Scope { attempts: 3, ..scope }, &[], UNLIMITED);
+    }
+}
+
+#[test]
+fn the_search_finds_the_deadlock_of_0_1_5() {
+    let rules = current_rules().as_of(Feature::BoundedWaits.name(), 0);
+    let report = search(rules, Scope { tasks: 1, ..PAIR }, &[], test_sizes::pick(7, UNLIMITED));
+    assert!(report.faults.contains_key(&Promise::NoDeadlock), "{report}");
+}

@@ -1,0 +1,199 @@
+//! What a queue remembers about its workers, so that [`last_attempts`](super::last_attempts) can tell a broken
+//! worker from a healthy one (L28). A worker is a session that claims tasks.
+
+use atomix_resource::{Caller, ClusterTime, Context, Feature, Index, SessionId};
+use imbl::{OrdMap, OrdSet};
+use serde::{Deserialize, Serialize};
+
+use super::task::Task;
+use super::waiting::FailureMark;
+use super::{Queue, legacy, requests_of};
+use crate::queue::op::Reader;
+
+/// A worker *keeps failing* once it has failed this many different tasks with no success in between. The number is
+/// above one because a healthy worker also gets a bad task now and then.
+const MIN_FAILED_TASKS: u32 = 3;
+/// New workers between two searches for absent ones. A queue does not hear of the end of a session that has
+/// closed its handle.
+const SWEEP_INTERVAL: usize = 64;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct WorkerRecord {
+    pub(super) reader: Reader,
+    /// The worker counts as present until this time, even between two tasks, when it has no request open.
+    pub(super) present_until: ClusterTime,
+    /// The log index of its last success. Only the rule of 0.1.5 reads it.
+    pub(super) last_success: Index,
+    /// The number of different tasks that it has failed since its last success.
+    pub(super) failed_tasks: u32,
+    /// Whether [`Health`](super::health::Health) was slowing it down at its last failure.
+    pub(super) is_sick: bool,
+    /// `None` before [`Feature::BoundedWaits`]. Snapshots store it separately, so that this record keeps the
+    /// format of 0.1.5.
+    #[serde(skip)]
+    pub(super) activity: Option<Activity>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct Activity {
+    /// When the worker last asked for a task, received one, or reported a result.
+    pub(super) at: ClusterTime,
+    /// The last different tasks that it has failed since its last success, so that none of them counts twice.
+    pub(super) failed: [Index; MIN_FAILED_TASKS as usize - 1],
+}
+
+impl WorkerRecord {
+    pub(super) fn keeps_failing(&self) -> bool {
+        self.is_sick || self.failed_tasks >= MIN_FAILED_TASKS
+    }
+
+    /// Remembers that the worker failed a task. Returns whether that task differs from the last ones it failed.
+    fn remember_failure(&mut self, task: Index) -> bool {
+        let failed = &mut self.activity.get_or_insert_default().failed;
+        let is_new = !failed.contains(&task);
+        if is_new {
+            failed.rotate_right(1);
+            failed[0] = task;
+        }
+        is_new
+    }
+}
+
+/// The workers of a queue that allows a limited number of retries.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Workers {
+    records: OrdMap<SessionId, WorkerRecord>,
+    /// The workers that are not sick, by their failed tasks. Invariant: derived from `records`.
+    ranking: OrdSet<(u32, SessionId)>,
+    /// When the queue last gave up waiting for a healthy worker, and handed a last attempt to a failing one.
+    pub(super) last_release: ClusterTime,
+}
+
+impl Workers {
+    pub(super) fn records(&self) -> &OrdMap<SessionId, WorkerRecord> {
+        &self.records
+    }
+
+    /// Returns the workers that are not being slowed down, starting with those that have failed the fewest tasks.
+    pub(super) fn ranked(&self) -> impl Iterator<Item = (SessionId, &WorkerRecord)> {
+        self.ranking.iter().filter_map(|(_, worker)| Some((*worker, self.records.get(worker)?)))
+    }
+
+    /// Returns the workers that don't keep failing.
+    pub(super) fn healthy(&self) -> impl Iterator<Item = (SessionId, &WorkerRecord)> {
+        self.ranked().take_while(|(_, record)| !record.keeps_failing())
+    }
+
+    /// Changes the record of a worker, or a new one.
+    pub(super) fn change(&mut self, worker: SessionId, change: impl FnOnce(&mut WorkerRecord)) {
+        let rank = |record: &WorkerRecord| (!record.is_sick).then_some((record.failed_tasks, worker));
+        let before = self.records.get(&worker).and_then(rank);
+        let record = self.records.entry(worker).or_default();
+        change(record);
+        if before != rank(record) {
+            if let Some(before) = before {
+                self.ranking.remove(&before);
+            }
+            self.ranking.extend(rank(record));
+        }
+    }
+
+    pub(super) fn forget(&mut self, worker: SessionId) {
+        if let Some(record) = self.records.remove(&worker) {
+            self.ranking.remove(&(record.failed_tasks, worker));
+        }
+    }
+
+    pub(super) fn note_success(&mut self, worker: SessionId, entry: Index) {
+        if self.records.contains_key(&worker) {
+            self.change(worker, |record| {
+                *record = WorkerRecord { last_success: entry, failed_tasks: 0, is_sick: false, ..*record };
+                if let Some(activity) = &mut record.activity {
+                    activity.failed = Default::default();
+                }
+            });
+        }
+    }
+
+    /// Notes that a worker has asked for a task, received one, or reported a result.
+    pub(super) fn note_activity(&mut self, cx: &Context<'_>, worker: SessionId) {
+        if cx.is_on(Feature::BoundedWaits)
+            && let Some(record) = self.records.get_mut(&worker)
+        {
+            record.activity.get_or_insert_default().at = cx.time();
+        }
+    }
+}
+
+impl Queue {
+    fn guards_last_attempts(&self, cx: &Context<'_>) -> bool {
+        self.settings.limits.attempts.is_some_and(|attempts| attempts > 1) && cx.is_on(Feature::LastAttempts)
+    }
+
+    /// Lets a worker be present for one more session timeout, within which its next request can arrive.
+    pub(super) fn note_presence(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader) {
+        if !self.guards_last_attempts(cx) {
+            self.workers = Workers::default();
+            return;
+        }
+        if self.workers.records.is_empty() {
+            // These workers have come before the limit of attempts, or before the upgrade.
+            for (owner, _) in self.grants.iter().filter(|(_, grant)| grant.is_claim()) {
+                self.workers.change(owner.session, |_| {});
+                self.workers.note_activity(cx, owner.session);
+            }
+            for (taker, reader) in &self.extension.claims {
+                self.workers.change(taker.session, |record| record.reader = *reader);
+                self.workers.note_activity(cx, taker.session);
+            }
+        }
+        let records = &self.workers.records;
+        if records.len().is_multiple_of(SWEEP_INTERVAL) && !records.contains_key(&worker) {
+            let absent = records.keys().copied().filter(|other| !self.is_present(*other, cx.time()));
+            for other in Vec::from_iter(absent) {
+                self.workers.forget(other);
+            }
+        }
+        self.workers.change(worker, |record| {
+            record.present_until = cx.time().plus(cx.timeout_of(worker).unwrap_or_default());
+            if reader != Reader::ANY {
+                record.reader = reader;
+            }
+        });
+    }
+
+    /// Forgets the claim of a request that waits no more.
+    pub(super) fn end_claim(&mut self, cx: &Context<'_>, taker: Caller) {
+        if let Some(reader) = self.extension.claims.remove(&taker) {
+            self.note_presence(cx, taker.session, reader);
+        }
+    }
+
+    /// Notes that a worker has used up an attempt, before the task waits again.
+    pub(super) fn note_spent_attempt(&mut self, cx: &Context<'_>, worker: SessionId, id: Index, task: &Task) {
+        let earlier = self.waiting.unmark(id);
+        if !self.guards_last_attempts(cx) {
+            return;
+        }
+        let only_at = earlier.is_none_or(|mark| mark.only_at == Some(worker)).then_some(worker);
+        self.waiting.mark(id, FailureMark { only_at, is_last_next: self.attempts_left(task) == Some(1) });
+        let is_sick = self.health.is_sick(worker);
+        self.note_presence(cx, worker, Reader::ANY);
+        self.workers.change(worker, |record| {
+            let is_new_task = if cx.is_on(Feature::BoundedWaits) {
+                record.remember_failure(id)
+            } else {
+                legacy::counts_as_new_task(worker, earlier)
+            };
+            record.failed_tasks = record.failed_tasks.saturating_add(is_new_task.into());
+            record.is_sick = is_sick;
+        });
+    }
+
+    /// Returns whether a worker takes or runs tasks. A run beyond the patience does not count.
+    pub(super) fn is_present(&self, worker: SessionId, now: ClusterTime) -> bool {
+        self.workers.records.get(&worker).is_some_and(|record| now < record.present_until)
+            || requests_of(&self.extension.claims, worker).next().is_some()
+            || requests_of(&self.grants, worker).any(|(_, grant)| self.in_hand.contains_key(&grant.task))
+    }
+}
