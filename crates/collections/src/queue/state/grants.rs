@@ -78,8 +78,7 @@ impl Queue {
     ) -> Verdict<Given> {
         let taker = cx.caller();
         if let Some(reader) = claim {
-            self.note_presence(cx, taker.session, reader);
-            self.workers.note_activity(cx, taker.session);
+            self.note_request(cx, taker.session, reader);
         }
         // While a task is due, others wait only if one entry could not serve them all, if their sessions are
         // congested or keep failing, or if they can't decode it or leave it to another worker.

@@ -28,7 +28,7 @@ impl Queue {
         if !cx.is_on(Feature::BoundedWaits) {
             return self.legacy_next_for(cx, worker, reader);
         }
-        let released = self.released_to(cx, worker, reader);
+        let released = self.released_to(cx, worker);
         self.waiting.next_except(reader, now, Some(worker), |id, decliners| {
             if released == Some(id) {
                 Withheld::Nothing
@@ -44,12 +44,24 @@ impl Queue {
         })
     }
 
-    /// Notes that a worker receives a task, which must still be waiting. A release restarts the wait.
+    /// Notes that a worker receives a task, which must still be waiting. A release restarts the wait, unless
+    /// the worker will probably return the task because it can't decode it.
     pub(super) fn note_hand_out(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader, id: Index) {
-        if cx.is_on(Feature::BoundedWaits) && self.released_to(cx, worker, reader) == Some(id) {
+        if cx.is_on(Feature::BoundedWaits)
+            && self.released_to(cx, worker) == Some(id)
+            && self.waiting.tasks().get(&id).is_some_and(|task| task.decliners().may_be_read_by(reader))
+        {
             self.workers.last_release = cx.time();
         }
         self.workers.note_activity(cx, worker);
+    }
+
+    /// Notes that a worker asks for a task. A worker that finds nothing to do is idle, not stalled.
+    pub(super) fn note_request(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader) {
+        self.note_presence(cx, worker, reader);
+        if self.waiting.next(reader, cx.time()).is_none() {
+            self.workers.note_activity(cx, worker);
+        }
     }
 
     /// Returns the times at which a last attempt may stop waiting for a worker, even if nothing else happens.
@@ -89,11 +101,13 @@ impl Queue {
     }
 
     fn end_of_wait_for(&self, peer: &WorkerRecord) -> ClusterTime {
-        peer.activity.unwrap_or_default().at.max(self.workers.last_release).plus(MAX_WAIT)
+        // For a record from before the upgrade, the end of its presence is the best estimate.
+        let progress = peer.activity.map_or(peer.present_until, |activity| activity.at);
+        progress.max(self.workers.last_release).plus(MAX_WAIT)
     }
 
     /// Returns the oldest last attempt for which `worker` has waited long enough.
-    fn released_to(&self, cx: &Context<'_>, worker: SessionId, reader: Reader) -> Option<Index> {
+    fn released_to(&self, cx: &Context<'_>, worker: SessionId) -> Option<Index> {
         let now = cx.time();
         if !self.keeps_failing(worker) {
             return None;
@@ -110,10 +124,8 @@ impl Queue {
                 .peekable();
             peers.peek().is_some() && peers.all(is_stalled)
         };
-        // Releasing a task to a worker that can't decode it would only restart the wait.
-        let can_run = |task: &Task| task.details.due <= now && task.decliners().may_be_read_by(reader);
-        let overdue =
-            self.waiting.first_last_attempts().filter(|(_, task)| can_run(task) && is_overdue(task));
+        let due = self.waiting.first_last_attempts().filter(|(_, task)| task.details.due <= now);
+        let overdue = due.filter(|(_, task)| is_overdue(task));
         overdue.min_by_key(|(id, task)| (task.details.due, *id)).map(|(id, _)| id)
     }
 

@@ -36,7 +36,7 @@ pub(super) struct WorkerRecord {
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Activity {
-    /// When the worker last asked for a task, received one, or reported a result.
+    /// When the worker last received a task, reported a result, or found that no task was due.
     pub(super) at: ClusterTime,
     /// The last different tasks that it has failed since its last success, so that none of them counts twice.
     pub(super) failed: [Index; MIN_FAILED_TASKS as usize - 1],
@@ -115,7 +115,7 @@ impl Workers {
         }
     }
 
-    /// Notes that a worker has asked for a task, received one, or reported a result.
+    /// Notes that a worker has received a task, reported a result, or found that no task is due.
     pub(super) fn note_activity(&mut self, cx: &Context<'_>, worker: SessionId) {
         if cx.is_on(Feature::BoundedWaits)
             && let Some(record) = self.records.get_mut(&worker)
@@ -158,6 +158,9 @@ impl Queue {
             record.present_until = cx.time().plus(cx.timeout_of(worker).unwrap_or_default());
             if reader != Reader::ANY {
                 record.reader = reader;
+            }
+            if cx.is_on(Feature::BoundedWaits) {
+                record.activity.get_or_insert(Activity { at: cx.time(), ..Activity::default() });
             }
         });
     }

@@ -98,6 +98,19 @@ fn a_healthy_worker_that_polls_an_empty_queue_is_not_stalled() {
 }
 
 #[test]
+fn a_healthy_worker_that_the_rate_limit_turns_away_makes_no_progress() {
+    let loopback = loopback();
+    let [broken, healthy] = [(); 2].map(|()| numbers(&loopback, two_attempts().rate_limit(1, SECOND)));
+    ready(broken.submit_all(0..80)).unwrap();
+    loopback.advance(SECOND);
+    while take(&broken).is_some() {
+        assert!(take(&healthy).is_none());
+        loopback.advance(4 * SECOND);
+    }
+    assert_eq!(dead(&broken), 1);
+}
+
+#[test]
 fn l28_a_last_attempt_waits_one_session_timeout_for_a_worker_between_two_tasks() {
     let loopback = loopback();
     let broken = numbers(&loopback, two_attempts());
@@ -144,16 +157,20 @@ fn a_restarted_broken_worker_is_recognized_by_tasks_that_also_failed_elsewhere()
     assert_eq!(dead(&one), 3);
 }
 
+/// Turning a feature on doesn't wake a queue, so the release notes say to pause and resume one that is stuck.
 #[test]
-fn a_wait_that_began_under_0_1_5_ends_after_the_upgrade() {
+fn a_wait_that_began_under_0_1_5_ends_when_the_queue_is_next_used() {
     let loopback = Loopback::new(register(Registry::new()).as_of(Feature::BoundedWaits.name(), 0));
     let [flaky, busy] = [(); 2].map(|()| numbers(&loopback, two_attempts()));
     let _running = begin_new(&busy);
     fail_new(&flaky, 1);
+    let mut taking = pin!(flaky.take());
     loopback.advance(DAY);
-    assert!(take(&flaky).is_none());
+    assert!(poll(&mut taking).is_pending());
     loopback.snapshot_and_restore(register(Registry::new()));
-    assert!(take(&flaky).is_some());
+    ready(busy.pause()).unwrap();
+    ready(busy.resume()).unwrap();
+    assert!(poll(&mut taking).is_ready());
 }
 
 #[test]

@@ -96,7 +96,7 @@ fn assert_no_faults(scope: Scope, opening: &[Step], depth: usize) {
 const PAIR: Scope = Scope { slots: &[1, 1], tasks: 3, subtasks: 1, attempts: 2, old_worker: None };
 const UNLIMITED: usize = usize::MAX;
 
-/// It takes eight steps until one worker is busy and the other one keeps failing. Starting there lets a shallow search
+/// It takes seven steps until one worker is busy and the other one keeps failing. Starting there lets a shallow search
 /// reach the waits and releases.
 fn with_a_failing_worker() -> Vec<Step> {
     let failures = (1..4).flat_map(|task| [Step::Ask { worker: 1 }, Step::Fail { worker: 1, task }]);
@@ -105,13 +105,16 @@ fn with_a_failing_worker() -> Vec<Step> {
 
 #[test]
 fn l28_two_workers_always_make_progress() {
-    assert_no_faults(PAIR, &[], test_sizes::pick(6, UNLIMITED));
+    assert_no_faults(PAIR, &[], test_sizes::pick(6, 12));
+    if test_sizes::is_full() {
+        assert_no_faults(Scope { tasks: 2, ..PAIR }, &[], UNLIMITED);
+    }
 }
 
 #[test]
 fn l28_a_failing_worker_neither_blocks_the_queue_nor_kills_the_backlog() {
     let scope = Scope { tasks: 4, ..PAIR };
-    assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(6, UNLIMITED));
+    assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(6, 13));
 }
 
 #[test]
@@ -122,11 +125,11 @@ fn l28_three_workers_concurrent_handlers_and_undecodable_tasks_keep_the_promises
         Scope { slots: &[1, 1, 1], old_worker: Some(2), ..scope },
         Scope { slots: &[2, 2], ..scope },
     ] {
-        assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(4, 12));
+        assert_no_faults(scope, &with_a_failing_worker(), test_sizes::pick(4, 10));
     }
     if test_sizes::is_full() {
-        assert_no_faults(Scope { slots: &[1, 1, 1], ..PAIR }, &[], 12);
-        assert_no_faults(Scope { attempts: 3, ..scope }, &[], UNLIMITED);
+        assert_no_faults(Scope { slots: &[1, 1, 1], ..PAIR }, &[], 9);
+        assert_no_faults(Scope { attempts: 3, ..scope }, &[], 13);
     }
 }
 

@@ -13,8 +13,7 @@ use crate::queue::QueueSettings;
 use crate::queue::op::{Claim, Done, Enqueue, Fail, Leave, NewTask, Reader, Retry, Returned};
 use crate::queue::state::Queue;
 
-/// Time passes in steps of this length, which is half of the longest wait. It is also the session timeout, so that
-/// every deadline falls on a step and the number of states is finite.
+/// Time passes in steps of this length, which is half of the longest wait and also the session timeout.
 pub(super) const PERIOD: Duration = Duration::from_secs(150);
 /// A worker with this reader can't decode the first task.
 const OLD_READER: Reader = Reader(2);
@@ -217,8 +216,9 @@ impl World {
         std::mem::take(&mut self.monitor.broken)
     }
 
-    /// Returns a hash of everything that decides who gets which task. It replaces ids with numbers, and times with
-    /// ages, so that different histories can arrive at the same state.
+    /// Returns a hash of what decides who gets which task. It replaces IDs with numbers and times with ages in
+    /// periods, so that the number of states is finite. It ignores the pauses of `Health` and the exact backoff
+    /// of an undecodable task, so the search follows only one of the states that differ just in those.
     pub(super) fn fingerprint(&self) -> u64 {
         let (queue, now, mut hasher) = (self.queue(), self.server.now, DefaultHasher::new());
         let position = |session: SessionId| self.workers.iter().position(|it| it.caller.session == session);
