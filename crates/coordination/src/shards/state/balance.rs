@@ -1,50 +1,15 @@
 //! Assigns the shards to the members: evenly, and with the fewest moves (L21).
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use atomix_resource::{ClusterTime, Context, Feature, Index};
 
 use super::health::Stage;
-use super::quotas::{Load, free_one_for_canary, quotas, total};
-use super::{Member, MemberId, Shards, Slot};
+use super::quotas::{Load, Quotas, free_one_for_canary, quotas, total};
+use super::{MemberId, Shards, Slot};
 use crate::shards::layout::ShardId;
 
-/// Time after a change of the members for which several releases count as a deployment that is in progress.
-pub(super) const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
-
 impl Shards {
-    /// Returns the release of a member's active process.
-    pub(super) fn release_of(&self, member: &Member) -> Option<Option<&str>> {
-        Some(self.terms_of(member.process?).and_then(|terms| terms.release.as_deref()))
-    }
-
-    /// Returns the release of the youngest process, if another one has a different release.
-    fn newest_of_several_releases(&self) -> Option<Option<&str>> {
-        let joined = |member: &&Member| Some(self.processes.get(&member.process?)?.joined);
-        let admitted = || {
-            self.members.iter().filter(|(id, _)| !self.newcomers().is_waiting(**id)).map(|(_, member)| member)
-        };
-        let newest = self.release_of(admitted().max_by_key(joined)?)?;
-        let mut releases = admitted().filter_map(|member| self.release_of(member));
-        releases.any(|release| release != newest).then_some(newest)
-    }
-
-    /// Begins or prolongs a deployment, after a member has come or gone. A crash loop would prolong it for ever.
-    pub(super) fn follow_deployment(&mut self, cx: &mut Context<'_>) {
-        if self.newest_of_several_releases().is_none() {
-            self.supervision.deployment.clear_all(cx);
-        } else if self.supervision.deployment.is_empty() || !self.newcomers().keep_ending(cx.time()) {
-            self.supervision.deployment.set(cx, (), DEPLOYMENT_PAUSE);
-        }
-    }
-
-    /// Returns whether a deployment could leave a suspect with more than its share, given the free shards.
-    fn may_favour_suspect(&self, now: ClusterTime, loads: &[Load], free: usize) -> bool {
-        let mut suspects = loads.iter().filter(|load| self.newcomers().is_suspect(now, load.member));
-        suspects.any(|load| load.shards + free > self.slots.len().div_ceil(loads.len()))
-    }
-
     /// Assigns all shards, and begins the handovers that follow from that. A second call moves nothing. `joiner`
     /// is a member that has just come.
     pub(super) fn rebalance(&mut self, cx: &mut Context<'_>, joiner: Option<MemberId>) {
@@ -58,7 +23,8 @@ impl Shards {
             let list = slot.member.and_then(|member| assigned.get_mut(&member));
             list.unwrap_or(&mut loose).push(shard.clone());
         }
-        let deployed = self.newest_of_several_releases().filter(|_| !self.supervision.deployment.is_empty());
+        let newest = self.newest_of_several_releases().filter(|_| !self.supervision.deployment.is_empty());
+        let deployed = newest.map(|(_, process)| self.label_of(process));
         let loads = self.members.iter().zip(assigned.values()).map(|((id, member), shards)| Load {
             member: *id,
             shards: shards.len(),
@@ -67,20 +33,17 @@ impl Shards {
             rank: member.process.and_then(|process| self.terms_of(process)).map(|terms| terms.rank),
             limit: self.supervision.legacy.limit_of(&member.name),
             is_deployed: deployed.is_some() && self.release_of(member) == deployed,
+            is_suspect: false,
         });
-        let mut loads = Vec::from_iter(loads);
-        let waiting = Vec::from_iter(loads.extract_if(.., |load| self.newcomers().is_waiting(load.member)));
-        let free = loose.len() + waiting.iter().map(|load| load.shards).sum::<usize>();
-        let is_deploying = deployed.is_some() && !self.may_favour_suspect(cx.time(), &loads, free);
-        if is_current && is_deploying && free == 0 {
-            free_one_for_canary(&mut loads);
-        }
-        let admitted = quotas(self.slots.len(), loads, is_deploying);
-        // Members that wait get only the shards that would otherwise have no member.
-        let stand_ins = quotas(self.slots.len() - total(&admitted), waiting, false);
+        let loads = Vec::from_iter(loads);
+        let quotas = if cx.is_on(Feature::EvenShares) {
+            self.plan(cx.time(), loads, deployed.is_some())
+        } else {
+            self.plan_before_even_shares(cx, loads, deployed.is_some())
+        };
 
         let mut room = BTreeMap::new();
-        for (member, quota) in admitted.into_iter().chain(stand_ins) {
+        for (member, quota) in quotas {
             let mut shards = assigned.remove(&member).unwrap_or_default();
             if shards.len() > quota {
                 // A shard on which the member does not work yet moves for free. A faulty one moves last.
@@ -97,6 +60,44 @@ impl Shards {
         let since = if earlier_offers_hold { cx.index() } else { Index::ZERO };
         self.review_health(cx);
         self.hand_over(cx, since);
+    }
+
+    /// Decides how many shards each member should have. No shard leaves a running member unless the receiver ends
+    /// up with at most an even share.
+    fn plan(&self, now: ClusterTime, mut loads: Vec<Load>, is_deploying: bool) -> Quotas {
+        let shards = self.slots.len();
+        let is_waiting = |load: &Load| self.newcomers().is_waiting(load.member);
+        if loads.iter().all(|load| load.is_absent || is_waiting(load)) {
+            // Nobody else can serve the shards, so the waiting members share those that aren't reserved for an
+            // absent member.
+            let waiting = Vec::from_iter(loads.extract_if(.., |load| is_waiting(load)));
+            let mut plan = quotas(shards, loads, false);
+            plan.extend(quotas(shards - total(&plan), waiting, false));
+            return plan;
+        }
+        loads.retain(|load| load.shards > 0 || !is_waiting(load));
+        let share = shards.div_ceil(loads.len());
+        for load in &mut loads {
+            load.is_suspect = self.newcomers().is_suspect(now, load.member);
+            if load.is_suspect && load.is_absent {
+                load.shards = load.shards.min(share);
+            }
+            // Like an absent member, a waiting one keeps its shards but gains none.
+            load.is_absent |= is_waiting(load);
+        }
+        if is_deploying && loads.iter().map(|load| load.shards).sum::<usize>() == shards {
+            free_one_for_canary(&mut loads);
+        }
+        // We can't even out the shares without the shards of a waiting member, so that waits too.
+        let keeps_shards_in_place = is_deploying || loads.iter().any(is_waiting);
+        quotas(shards, loads, keeps_shards_in_place)
+    }
+
+    /// Frees the shards of a member. The caller must rebalance.
+    pub(super) fn unassign(&mut self, member: MemberId) {
+        for (shard, slot) in self.slots.clone().into_iter().filter(|(_, slot)| slot.member == Some(member)) {
+            self.slots.insert(shard, Slot { member: None, ..slot });
+        }
     }
 
     pub(super) fn is_served_by(&self, shard: &ShardId, member: MemberId) -> bool {

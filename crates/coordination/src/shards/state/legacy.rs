@@ -3,15 +3,18 @@
 //!
 //! A suspended member has no shards. Then it gets one, on probation. If it fails again, its next suspension is
 //! twice as long. The record belongs to the name, so it outlasts the member.
+//!
+//! The end of this file has the quotas of 0.1.5 and older releases, for entries before `Feature::EvenShares`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix_resource::parts::Deadlines;
-use atomix_resource::{Caller, ClusterTime, Context, TimerId};
+use atomix_resource::{Caller, ClusterTime, Context, Feature, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
+use super::quotas::{Load, Quotas, free_one_for_canary, quotas, total};
 use super::{Grant, Member, MemberId, Shards};
 use crate::shards::MOST_MEMBERS;
 use crate::shards::layout::ShardId;
@@ -291,5 +294,29 @@ impl Shards {
             self.supervision.legacy.suspend(cx, &name, format!("most of its handlers keep failing: {error}"));
             self.rebalance(cx, None);
         }
+    }
+}
+
+impl Shards {
+    /// Decides how many shards each member should have, as 0.1.5 did. A waiting member loses all its shards as soon
+    /// as any other member can take them, and a suspect that could get more than one share suspends the deployment.
+    pub(super) fn plan_before_even_shares(
+        &self,
+        cx: &Context<'_>,
+        mut loads: Vec<Load>,
+        is_deploying: bool,
+    ) -> Quotas {
+        let shards = self.slots.len();
+        let waiting = Vec::from_iter(loads.extract_if(.., |load| self.newcomers().is_waiting(load.member)));
+        let free = shards - loads.iter().map(|load| load.shards).sum::<usize>();
+        let mut suspects = loads.iter().filter(|load| self.newcomers().is_suspect(cx.time(), load.member));
+        let is_deploying =
+            is_deploying && !suspects.any(|load| load.shards + free > shards.div_ceil(loads.len()));
+        if cx.is_on(Feature::Evidence) && is_deploying && free == 0 {
+            free_one_for_canary(&mut loads);
+        }
+        let mut plan = quotas(shards, loads, is_deploying);
+        plan.extend(quotas(shards - total(&plan), waiting, false));
+        plan
     }
 }

@@ -46,7 +46,8 @@ impl Shards {
             if let Some((member, active)) = self.member_named(&left.name)
                 && active == Some(*process)
             {
-                self.end_life(cx, member, departure, has_lost_session);
+                let release = terms.as_ref().and_then(|(terms, _)| terms.release.as_deref());
+                self.end_life(cx, member, release, departure, has_lost_session);
                 let has_grace = departure == Departure::Restart && !self.newcomers().is_waiting(member);
                 let grace_ms = if has_grace { left.grace_ms } else { 0 };
                 if let Some((terms, since)) = terms.filter(|_| departure == Departure::Restart) {
@@ -81,7 +82,7 @@ impl Shards {
         let process = standbys.min_by_key(|(_, process)| process.joined).map(|(caller, _)| *caller);
         if process.is_none() && grace.is_zero() {
             self.remove_member(cx, member);
-            return self.follow_deployment(cx);
+            return self.follow_deployment(cx, member);
         }
         if let Some((_, since)) = process.and_then(|process| self.supervision.terms.get_mut(&process)) {
             *since = cx.time();
@@ -149,7 +150,7 @@ impl Shards {
         self.members.insert(member, Member { name: name.clone(), process: Some(caller) });
         if known.is_none() {
             self.note_newcomer(cx, &name, caller);
-            self.follow_deployment(cx);
+            self.follow_deployment(cx, member);
         }
         self.rebalance(cx, known.is_none().then_some(member));
         Ok(true)
@@ -202,7 +203,7 @@ impl Apply<Remove> for Shards {
             }
         }
         self.remove_member(cx, member);
-        self.follow_deployment(cx);
+        self.follow_deployment(cx, member);
         self.rebalance(cx, None);
         true
     }

@@ -7,7 +7,8 @@
 //! | `grants` | moves a shard to that member in two steps |
 //! | `health` | lends a shard that keeps failing to another member |
 //! | `newcomers` | lets new names wait while an instance keeps returning under such names |
-//! | `legacy` | what 0.1.3 did instead of `health` |
+//! | `releases` | recognizes deployments, and releases that are not part of a crash loop |
+//! | `legacy` | what 0.1.3 did instead of `health`, and how 0.1.5 treated waiting members |
 //! | `reports` | queries, and the table that watchers copy |
 //!
 //! A claim or a release costs the logarithm of the number of shards. Only a change of the members or of the
@@ -22,7 +23,10 @@ mod legacy;
 mod members;
 mod newcomers;
 mod quotas;
+mod releases;
 mod reports;
+#[cfg(test)]
+mod tests;
 
 use atomix_resource::fencing::FenceRefusal;
 use atomix_resource::parts::{Deadlines, Watchers};
@@ -234,7 +238,7 @@ impl Resource for Shards {
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(member) = self.absences.next_due(cx, timer) {
             self.remove_member(cx, member);
-            self.follow_deployment(cx);
+            self.follow_deployment(cx, member);
         }
         while let Some(member) = self.supervision.health.newcomers.waits.next_due(cx, timer) {
             self.admit(cx, member);

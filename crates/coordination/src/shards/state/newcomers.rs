@@ -1,11 +1,11 @@
-//! An instance that keeps failing holds at most one share under all its new names together (L32).
+//! Limits a crash loop to one share of the shards, however many names it uses (L32).
 //!
-//! Servers can't tell which names belong to one instance, but those names never run at the same time. So a *crash
-//! loop* shows when a process ends early, and then also a member that has joined after that process died. The
-//! instances that a deployment kills have run side by side, and are no crash loop.
+//! Servers can't tell which names belong to one instance, but those names never run at the same time. So we detect
+//! a *crash loop* when a process exits early, and then a member that joined after that exit does the same. The
+//! instances that a deployment kills ran side by side, so they don't count as one.
 //!
-//! During a crash loop, a new name waits until the sessions of its predecessors must have ended. If it still has
-//! its own session then, it takes their place.
+//! During a crash loop, a new name is a *suspect*. It waits until the sessions of its possible predecessors must
+//! have expired, and if it is still there, it replaces them. `releases` decides which names are spared this.
 
 use std::time::Duration;
 
@@ -14,8 +14,8 @@ use atomix_resource::{Caller, ClusterTime, Context, Feature};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-use super::balance::DEPLOYMENT_PAUSE;
-use super::{MemberId, Shards};
+use super::releases::{DEPLOYMENT_PAUSE, FailedReleases};
+use super::{MemberId, Shards, is_default, read_last};
 use crate::shards::op::Departure;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -28,6 +28,9 @@ pub(super) struct Newcomers {
     series: Series,
     /// All early ends. One with a hand-over idles no shard, but would still prolong a deployment.
     turnover: Series,
+    /// Empty before `Feature::EvenShares`, so that 0.1.5 can read the snapshot.
+    #[serde(default, skip_serializing_if = "is_default", deserialize_with = "read_last")]
+    pub(super) failed_releases: FailedReleases,
 }
 
 /// The present process of a member, or its last one.
@@ -108,7 +111,15 @@ impl Newcomers {
         self.waits.clear(cx, &member);
     }
 
-    /// Lets a member wait, as if it had begun to do so at `since`.
+    /// Stops treating a member as part of the crash loop.
+    fn clear_suspicion(&mut self, cx: &mut Context<'_>, member: MemberId) {
+        self.waits.clear(cx, &member);
+        if let Some(life) = self.lives.get_mut(&member) {
+            life.is_suspect = false;
+        }
+    }
+
+    /// Marks `member` as a suspect and makes it wait for shards, counting from `since`.
     fn hold_back(&mut self, cx: &mut Context<'_>, member: MemberId, since: ClusterTime) {
         let Some(life) = self.lives.get_mut(&member) else { return };
         life.is_suspect = true;
@@ -143,6 +154,36 @@ impl Shards {
         if newcomers.is_waiting(member) || (is_new && newcomers.has_crash_loop(now)) {
             newcomers.hold_back(cx, member, now);
         }
+        if cx.is_on(Feature::EvenShares) {
+            self.review_suspect(cx, member, process);
+        }
+    }
+
+    /// Decides what the crash loop means for a member whose process just started.
+    fn review_suspect(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
+        let now = cx.time();
+        let is_waiting = self.newcomers().is_waiting(member);
+        let peers = self.clean_peers(member, process);
+        if !peers.is_empty() {
+            for id in peers.into_iter().chain([member]) {
+                self.supervision.health.newcomers.clear_suspicion(cx, id);
+            }
+        } else if is_waiting && self.has_clean_release(process) && !self.has_running_suspect(now) {
+            // This could be another restart under a new label, so the member remains a suspect. But no
+            // predecessor still has a session, so there is nothing to wait for.
+            self.admit(cx, member);
+            self.supervision.health.newcomers.waits.clear(cx, &member);
+        } else if is_waiting {
+            // The new process serves nothing yet. If it inherited its member's shards, a name that keeps
+            // restarting, and therefore keeps waiting, would hold them forever.
+            self.unassign(member);
+        }
+    }
+
+    fn has_running_suspect(&self, now: ClusterTime) -> bool {
+        let newcomers = self.newcomers();
+        let mut running = self.members.iter().filter(|(_, member)| member.process.is_some());
+        running.any(|(id, _)| newcomers.is_waiting(*id) || newcomers.is_suspect(now, *id))
     }
 
     /// Notes that the active process of a member has ended.
@@ -150,13 +191,14 @@ impl Shards {
         &mut self,
         cx: &mut Context<'_>,
         member: MemberId,
+        release: Option<&str>,
         departure: Departure,
         has_lost_session: bool,
     ) {
         let now = cx.time();
         let newcomers = &mut self.supervision.health.newcomers;
         let had_crash_loop = newcomers.has_crash_loop(now);
-        let Newcomers { lives, series, turnover, .. } = newcomers;
+        let Newcomers { lives, series, turnover, failed_releases, .. } = newcomers;
         let Some(life) = lives.get_mut(&member) else { return };
         if now >= life.young_until {
             life.is_suspect = false;
@@ -164,6 +206,12 @@ impl Shards {
         }
         let silence = if has_lost_session { life.timeout } else { Duration::ZERO };
         let death = life.since.plus(now.since(life.since).saturating_sub(silence));
+        if cx.is_on(Feature::EvenShares) {
+            if life.since >= turnover.until.max(series.until) {
+                *failed_releases = FailedReleases::default();
+            }
+            failed_releases.insert(release);
+        }
         turnover.add(now, life, death);
         if departure == Departure::HandOver && !has_lost_session {
             return;
@@ -171,10 +219,12 @@ impl Shards {
         series.add(now, life, death);
         life.is_suspect |= life.since > series.first_death;
         if series.is_crash_loop && !had_crash_loop {
-            // Names can arrive faster than sessions end.
+            // New names can join faster than old sessions expire, so some may have arrived before we detected
+            // the loop. Make those wait too.
             for (id, later) in lives.clone().into_iter().filter(|(_, life)| life.joined > death) {
-                if self.members.get(&id).is_some_and(|member| member.process.is_some()) {
-                    newcomers.hold_back(cx, id, later.since);
+                let process = self.members.get(&id).and_then(|member| member.process);
+                if process.is_some_and(|process| self.clean_peers(id, process).is_empty()) {
+                    self.supervision.health.newcomers.hold_back(cx, id, later.since);
                 }
             }
         }
@@ -189,7 +239,7 @@ impl Shards {
                 self.remove_member(cx, *id);
             }
         }
-        self.follow_deployment(cx);
+        self.follow_deployment(cx, member);
     }
 
     /// A new leader gives each session a whole timeout, also that of a dead process. So the waits begin again.

@@ -12,7 +12,8 @@ use crate::shards::op::{Fail, Join, JoinWith, Terms};
 use crate::shards::*;
 
 fn old_registry() -> Registry {
-    register(Registry::new()).as_of(Feature::Evidence.name(), 0).as_of(Feature::OneShare.name(), 0)
+    let later = [Feature::Evidence, Feature::OneShare, Feature::EvenShares];
+    later.into_iter().fold(register(Registry::new()), |registry, feature| registry.as_of(feature.name(), 0))
 }
 
 pub(super) fn old_team(shards: u32) -> Team {

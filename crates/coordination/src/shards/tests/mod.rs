@@ -7,8 +7,10 @@
 //! | `handovers` | joins, departures, restarts and changes of the layout |
 //! | `supervision` | deadlines, ranks and releases |
 //! | `health`, `legacy` | members and shards that keep failing: today, and in 0.1.3 |
-//! | `newcomers` | an instance that keeps failing under new names |
+//! | `newcomers` | an instance that keeps failing under new names, at many speeds |
 //! | `handlers` | handlers that fail or are slow, operators, and limits |
+//!
+//! The exhaustive search over small histories is in `state::tests`.
 
 mod handlers;
 mod handovers;

@@ -233,19 +233,18 @@ fn deploy(registry: Registry, seed: u64) -> Vec<Vec<(String, u32)>> {
 #[test]
 fn l32_a_deployment_that_kills_is_no_crash_loop() {
     for seed in test_sizes::seeds(0..200) {
-        let former = deploy(register(Registry::new()).as_of(Feature::OneShare.name(), 0), seed);
+        let registry = register(Registry::new()).as_of(Feature::OneShare.name(), 0);
+        let former = deploy(registry.as_of(Feature::EvenShares.name(), 0), seed);
         let present = deploy(register(Registry::new()), seed);
         assert_eq!(present, former, "0.1.4 deploys differently; replay: {}", test_sizes::replay(seed));
     }
 }
 
 /// Returns six shards whose two names have crashed. Sessions have a timeout of a second.
-fn after_two_crashes(grace_ms: u64, has_sound_member: bool) -> Service {
+fn after_two_crashes(grace_ms: u64) -> Service {
     let mut service = Service::new(register(Registry::new()), &Step::new("Limits", 0));
     ready(service.shards.set_layout(6)).unwrap();
-    if has_sound_member {
-        service.join("sound", 0, 1_000);
-    }
+    service.join("sound", 0, 1_000);
     for (name, grace_ms) in [("first", 0), ("second", grace_ms)] {
         service.grace_ms = grace_ms;
         let session = service.join(name, 0, 1_000);
@@ -257,7 +256,7 @@ fn after_two_crashes(grace_ms: u64, has_sound_member: bool) -> Service {
 
 #[test]
 fn l32_a_new_name_waits_under_one_leader_and_then_replaces_its_predecessor() {
-    let mut service = after_two_crashes(60_000, true);
+    let mut service = after_two_crashes(60_000);
     service.join("third", 0, 1_000);
     service.pass(1_999);
     service.change_leader();
@@ -265,14 +264,4 @@ fn l32_a_new_name_waits_under_one_leader_and_then_replaces_its_predecessor() {
     assert_eq!(assigned(service.seen.last().unwrap(), "third"), 0, "a name that may be dead has shards");
     service.pass(1);
     assert_eq!(assigned(service.seen.last().unwrap(), "third"), 3, "the predecessor keeps shards");
-}
-
-#[test]
-fn newcomers_stand_in_for_missing_members_and_a_crash_loop_is_forgotten() {
-    let mut service = after_two_crashes(0, false);
-    for (name, at_once) in [("a", 6), ("b", 0), ("c", 2)] {
-        service.join(name, 0, 1_000);
-        assert_eq!(assigned(service.seen.last().unwrap(), name), at_once);
-        service.pass(DEPLOYMENT_PAUSE_MS / 2 + 1_000);
-    }
 }

@@ -19,9 +19,11 @@ pub(super) struct Load {
     pub(super) limit: Option<usize>,
     /// Whether it has the release that is being deployed.
     pub(super) is_deployed: bool,
+    /// Whether it may be part of a crash loop.
+    pub(super) is_suspect: bool,
 }
 
-type Quotas = Vec<(MemberId, usize)>;
+pub(super) type Quotas = Vec<(MemberId, usize)>;
 
 /// Returns the quota of each member. Limits count only while an active member has none.
 pub(super) fn quotas(shards: usize, mut loads: Vec<Load>, is_deploying: bool) -> Quotas {
@@ -73,10 +75,11 @@ fn shares(shards: usize, loads: &[Load]) -> impl Iterator<Item = (&Load, usize)>
 }
 
 /// Each member keeps its shards. Those without a member go to the new release, where they can stay. A member of
-/// that release gets at most twice its even share.
+/// that release is preferred until it has twice its even share, or one share if it is a suspect.
 fn during_deployment(shards: usize, mut loads: Vec<Load>) -> Quotas {
-    let max = 2 * shards.div_ceil(loads.len());
+    let share = shards.div_ceil(loads.len());
     let turn = |at: usize, load: &Load| {
+        let max = if load.is_suspect { share } else { 2 * share };
         Reverse((!load.is_deployed || load.shards >= max, load.shards, load.rank, at))
     };
     let active = loads.iter().enumerate().filter(|(_, load)| !load.is_absent);

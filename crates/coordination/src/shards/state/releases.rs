@@ -1,0 +1,94 @@
+//! Release labels: when a deployment is in progress (L21), and which releases are not part of a crash loop (L32).
+//!
+//! A release is *clean* if none of its processes has exited early. That alone doesn't prove much, because an
+//! instance may get a new label at every restart. But such an instance never has two members with the same label,
+//! so once a clean release has two running members, we treat it as if there were no crash loop.
+
+use std::time::Duration;
+
+use atomix_resource::{Caller, Context};
+use serde::{Deserialize, Serialize};
+
+use super::{Member, MemberId, Shards};
+
+/// How long after the last membership change a mix of releases still counts as a deployment in progress.
+pub(super) const DEPLOYMENT_PAUSE: Duration = Duration::from_secs(120);
+/// How many failed releases we remember. A forgotten release counts as clean until its next early exit.
+const MAX_FAILED_RELEASES: usize = 16;
+
+/// The releases that had an exit in the latest series of early exits, most recent last. Processes without a label
+/// count as one release.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+pub(super) struct FailedReleases(Vec<Option<String>>);
+
+impl FailedReleases {
+    pub(super) fn insert(&mut self, release: Option<&str>) {
+        self.0.retain(|failed| failed.as_deref() != release);
+        if self.0.len() == MAX_FAILED_RELEASES {
+            self.0.remove(0);
+        }
+        self.0.push(release.map(String::from));
+    }
+
+    /// If the list is empty during a crash loop, all of its exits happened before `Feature::EvenShares` was turned
+    /// on. Any release could then be the failing one, so none is clean.
+    fn is_clean(&self, release: Option<&str>) -> bool {
+        !self.0.is_empty() && self.0.iter().all(|failed| failed.as_deref() != release)
+    }
+}
+
+impl Shards {
+    pub(super) fn label_of(&self, process: Caller) -> Option<&str> {
+        self.terms_of(process)?.release.as_deref()
+    }
+
+    /// Returns the release of a member's active process, or `None` if the member is absent.
+    pub(super) fn release_of(&self, member: &Member) -> Option<Option<&str>> {
+        Some(self.label_of(member.process?))
+    }
+
+    pub(super) fn has_clean_release(&self, process: Caller) -> bool {
+        self.newcomers().failed_releases.is_clean(self.label_of(process))
+    }
+
+    /// Returns the members other than `member` that run the same release as `process`, if that release is clean.
+    pub(super) fn clean_peers(&self, member: MemberId, process: Caller) -> Vec<MemberId> {
+        if !self.has_clean_release(process) {
+            return Vec::new();
+        }
+        let release = Some(self.label_of(process));
+        let peers =
+            self.members.iter().filter(|(id, other)| **id != member && self.release_of(other) == release);
+        peers.map(|(id, _)| *id).collect()
+    }
+
+    /// Returns the member with the newest process, and that process, if some member runs a different release.
+    /// Waiting members don't count.
+    pub(super) fn newest_of_several_releases(&self) -> Option<(MemberId, Caller)> {
+        let admitted = || {
+            let members = self.members.iter().filter(|(id, _)| !self.newcomers().is_waiting(**id));
+            members.filter_map(|(id, member)| Some((*id, member.process?)))
+        };
+        let (member, newest) =
+            admitted().max_by_key(|(_, process)| self.processes.get(process).map(|it| it.joined))?;
+        admitted()
+            .any(|(_, process)| self.label_of(process) != self.label_of(newest))
+            .then_some((member, newest))
+    }
+
+    /// Starts, extends or ends a deployment after the member `changed` joined or left.
+    pub(super) fn follow_deployment(&mut self, cx: &mut Context<'_>, changed: MemberId) {
+        let Some((newest, process)) = self.newest_of_several_releases() else {
+            return self.supervision.deployment.clear_all(cx);
+        };
+        // A crash loop would extend the deployment forever, so during one, only the rollout of a clean release
+        // does. Names that joined after the rollout's newest member belong to the loop.
+        let is_clean_rollout = || changed <= newest && !self.clean_peers(newest, process).is_empty();
+        if self.supervision.deployment.is_empty()
+            || !self.newcomers().keep_ending(cx.time())
+            || is_clean_rollout()
+        {
+            self.supervision.deployment.set(cx, (), DEPLOYMENT_PAUSE);
+        }
+    }
+}

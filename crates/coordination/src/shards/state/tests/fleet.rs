@@ -1,0 +1,247 @@
+//! The processes of a service, and the steps that a history consists of. A live process claims and releases its
+//! shards immediately. A crashed one does nothing until its session expires.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use atomix_resource::{Bytes, Caller, ClusterTime};
+
+use super::super::{Member, MemberId, Shards};
+use super::promises::Promise;
+use super::server::{PATH, Rules, SESSION_TIMEOUT, Server};
+use crate::shards::layout::rank_of;
+use crate::shards::op::{Claim, Departure, Join, JoinWith, Leave, Release, Terms};
+
+const MAX_LIVE_PROCESSES: usize = 4;
+const GRACE: Duration = Duration::from_secs(10);
+/// The time between two steps.
+const MOMENT: Duration = Duration::from_millis(100);
+/// These outlast a session, a grace period or a wait, and the pause of a deployment, in seconds.
+const PAUSES: [u64; 3] = [6, 11, 125];
+
+/// Names and release labels are numbered in the order of their first use. Release 0 has no label.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) enum Step {
+    Join { name: usize, release: usize },
+    Crash { name: usize },
+    Exit { name: usize, departure: Departure },
+    Wait { seconds: u64 },
+    NewLeader,
+    Upgrade,
+}
+
+/// A process that has a session.
+#[derive(Clone)]
+pub(super) struct Process {
+    pub(super) name: usize,
+    pub(super) release: usize,
+    pub(super) join: Caller,
+    last_command: Caller,
+    started: ClusterTime,
+    /// When its session expires. `None` while the process is alive.
+    pub(super) expiry: Option<ClusterTime>,
+}
+
+/// What really happened to a name, as opposed to what the servers can see.
+#[derive(Clone)]
+pub(super) struct Name {
+    pub(super) release: usize,
+    pub(super) joined: ClusterTime,
+    /// `None` while one of its processes is alive.
+    pub(super) died: Option<ClusterTime>,
+    /// Whether its shards count toward the one share of a crash loop. See `Promise::OneShare`.
+    pub(super) is_limited: bool,
+}
+
+#[derive(Clone)]
+pub(super) struct Fleet {
+    pub(super) server: Server,
+    pub(super) processes: Vec<Process>,
+    pub(super) names: Vec<Name>,
+    /// The releases in which the servers saw a process exit.
+    pub(super) exited: BTreeSet<usize>,
+    /// When they last saw a process of each release exit within two minutes of its start.
+    pub(super) early_exits: BTreeMap<usize, ClusterTime>,
+    pub(super) newest_release: usize,
+    /// The promises that were broken so far, each with a description.
+    pub(super) broken: Vec<(Promise, String)>,
+}
+
+impl Fleet {
+    pub(super) fn new(rules: Rules) -> Self {
+        let (processes, names, exited, early_exits, broken) = Default::default();
+        Fleet { server: Server::new(rules), processes, names, exited, early_exits, newest_release: 0, broken }
+    }
+
+    pub(super) fn live(&self) -> impl Iterator<Item = &Process> {
+        self.processes.iter().filter(|process| process.expiry.is_none())
+    }
+
+    /// Returns the member's active process, even if it has crashed.
+    pub(super) fn process_of(&self, member: &Member) -> Option<&Process> {
+        self.processes.iter().find(|process| Some(process.join) == member.process)
+    }
+
+    pub(super) fn is_alive(&self, member: &Member) -> bool {
+        self.process_of(member).is_some_and(|process| process.expiry.is_none())
+    }
+
+    /// Returns every step that can come next.
+    pub(super) fn steps(&self) -> Vec<Step> {
+        let shards = self.server.shards();
+        let mut steps = Vec::new();
+        if self.live().count() < MAX_LIVE_PROCESSES {
+            let new_release = self.newest_release + usize::from(!self.names.is_empty());
+            let releases = BTreeSet::from([0, self.newest_release, new_release]);
+            steps.extend(releases.into_iter().map(|release| Step::Join { name: self.names.len(), release }));
+            for name in shards.members.values().map(name_of).filter(|name| self.names[*name].died.is_some()) {
+                steps.extend(
+                    [self.names[name].release, new_release].map(|release| Step::Join { name, release }),
+                );
+            }
+        }
+        for &Process { name, .. } in self.live() {
+            steps.push(Step::Crash { name });
+            steps.extend(
+                [Departure::Restart, Departure::HandOver].map(|departure| Step::Exit { name, departure }),
+            );
+        }
+        if !shards.members.is_empty() {
+            steps.extend(PAUSES.map(|seconds| Step::Wait { seconds }));
+        }
+        if !shards.newcomers().waits.is_empty() {
+            steps.push(Step::NewLeader);
+        }
+        steps
+    }
+
+    pub(super) fn take(&mut self, step: Step) {
+        self.pass(MOMENT);
+        match step {
+            Step::Join { name, release } => self.join(name, release),
+            Step::Crash { name } => _ = self.stop(name),
+            Step::Exit { name, departure } => {
+                let mut process = self.stop(name);
+                let leave = Leave { process: process.join.sequence, departure };
+                self.note_exit(&process);
+                self.apply(|server| server.command(&mut process.last_command, &leave));
+                self.end_session(&process);
+            }
+            Step::Wait { seconds } => self.pass(Duration::from_secs(seconds)),
+            Step::Upgrade => {
+                self.server.upgrade();
+                // The current rules don't know the releases of earlier exits, or answer for earlier faults.
+                self.early_exits.clear();
+                self.broken.clear();
+            }
+            Step::NewLeader => {
+                let renewed = self.server.now.plus(SESSION_TIMEOUT);
+                self.processes
+                    .iter_mut()
+                    .flat_map(|process| &mut process.expiry)
+                    .for_each(|it| *it = renewed);
+                self.apply(Server::change_leader);
+            }
+        }
+    }
+
+    /// Lets time pass, and checks the promises at every timer and every session expiry.
+    pub(super) fn pass(&mut self, time: Duration) {
+        let end = self.server.now.plus(time);
+        loop {
+            let expiry = self.processes.iter().filter_map(|process| process.expiry).min();
+            let timer = self.server.next_timer();
+            let Some(next) = expiry.into_iter().chain(timer).min().filter(|next| *next <= end) else { break };
+            self.server.now = self.server.now.max(next);
+            if timer == Some(next) {
+                self.apply(Server::fire_timers);
+            } else {
+                let process = self.processes.iter().find(|process| process.expiry == expiry).unwrap().clone();
+                self.note_exit(&process);
+                self.end_session(&process);
+            }
+        }
+        self.server.now = end;
+    }
+
+    fn join(&mut self, name: usize, release: usize) {
+        let now = self.server.now;
+        if name == self.names.len() {
+            let is_limited = self.server.shards().newcomers().has_crash_loop(now);
+            self.names.push(Name { release, joined: now, died: None, is_limited });
+        }
+        self.names[name] = Name { release, died: None, ..self.names[name] };
+        self.newest_release = self.newest_release.max(release);
+        let mut caller = self.server.connect();
+        let join = Caller { sequence: caller.sequence.next(), ..caller };
+        self.processes.push(Process { name, release, join, last_command: join, started: now, expiry: None });
+        let name = name.to_string();
+        let release = (release > 0).then(|| release.to_string());
+        let terms = Terms { stop_timeout_ms: None, release, rank: rank_of(PATH, &name) };
+        let join = Join { name, data: Bytes::new(), grace_ms: GRACE.as_millis() as u64 };
+        self.apply(|server| server.command(&mut caller, &JoinWith { join, terms }));
+    }
+
+    fn stop(&mut self, name: usize) -> Process {
+        let now = self.server.now;
+        self.names[name].died = Some(now);
+        let process = self.processes.iter_mut().find(|it| it.name == name && it.expiry.is_none()).unwrap();
+        process.expiry = Some(now.plus(SESSION_TIMEOUT));
+        process.clone()
+    }
+
+    fn note_exit(&mut self, process: &Process) {
+        let now = self.server.now;
+        let is_active = self.server.shards().members.values().any(|it| it.process == Some(process.join));
+        self.exited.insert(process.release);
+        if is_active && now.since(process.started) < Duration::from_secs(120) {
+            self.early_exits.insert(process.release, now);
+        }
+    }
+
+    fn end_session(&mut self, process: &Process) {
+        self.processes.retain(|other| other.join != process.join);
+        self.apply(|server| server.end_session(process.join.session));
+    }
+
+    fn apply(&mut self, entry: impl FnOnce(&mut Server)) {
+        let before = self.server.shards();
+        entry(&mut self.server);
+        self.check_entry(&before, &self.server.shards());
+        self.hand_over();
+    }
+
+    /// Lets the live processes release their recalled shards, and claim the ones that are offered to them.
+    fn hand_over(&mut self) {
+        let shards = self.server.shards();
+        for (claim, _) in shards.claims.iter().filter(|(_, shard)| shards.grants[*shard].is_recalled) {
+            let is_holder = |it: &&mut Process| it.join.session == claim.session && it.expiry.is_none();
+            if let Some(process) = self.processes.iter_mut().find(is_holder) {
+                self.server.command(&mut process.last_command, &Release { claim: claim.sequence });
+            }
+        }
+        let shards = self.server.shards();
+        for shard in shards.slots.keys().filter(|shard| !shards.grants.contains_key(*shard)) {
+            let Some((_, join)) = shards.rightful_holder(shard) else { continue };
+            if let Some(process) = self.processes.iter_mut().find(|it| it.join == join && it.expiry.is_none())
+            {
+                let claim = Claim { process: join.sequence, shard: shard.clone() };
+                self.server.command(&mut process.last_command, &claim);
+            }
+        }
+    }
+}
+
+pub(super) fn name_of(member: &Member) -> usize {
+    member.name.parse().unwrap()
+}
+
+/// Returns the number of shards assigned to a member. Trials and loans don't change it.
+pub(super) fn load(shards: &Shards, member: MemberId) -> usize {
+    shards.slots.values().filter(|slot| slot.member == Some(member)).count()
+}
+
+/// Returns the number of shards assigned to each name.
+pub(super) fn loads(shards: &Shards) -> BTreeMap<usize, usize> {
+    shards.members.iter().map(|(id, member)| (name_of(member), load(shards, *id))).collect()
+}

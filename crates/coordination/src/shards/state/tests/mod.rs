@@ -1,0 +1,206 @@
+//! An exhaustive search over the small histories of a service, on the real state machine (L21, L32).
+//!
+//! | file | content |
+//! |---|---|
+//! | `server` | applies log entries, and can be copied |
+//! | `fleet` | the processes, and the steps that can come next |
+//! | `promises` | what must hold |
+//!
+//! The state remembers the exact times of recent joins and exits, so different histories almost never lead to
+//! the same state. The search therefore doesn't try to recognize states that it has already seen.
+
+mod fleet;
+mod promises;
+mod server;
+
+use std::collections::BTreeMap;
+use std::fmt::Write;
+
+use test_histories::Step as Dice;
+
+use self::fleet::{Fleet, Step};
+use self::promises::Promise;
+use self::server::{Rules, encode};
+use crate::shards::op::Departure;
+
+#[derive(Default)]
+struct Search {
+    states: u64,
+    /// The shortest history that breaks each promise, and what went wrong.
+    faults: BTreeMap<Promise, (Vec<Step>, String)>,
+}
+
+impl Search {
+    fn explore_from(&mut self, rules: Rules, mut opening: Vec<Step>) {
+        // An empty service offers few choices at first, so we can afford to look further.
+        let depth = if opening.is_empty() { test_sizes::pick(3, 6) } else { test_sizes::pick(2, 4) };
+        self.explore(replay(rules, &opening), &mut opening, depth);
+    }
+
+    /// Checks a state, and all states that are at most `depth` steps away from it.
+    fn explore(&mut self, mut fleet: Fleet, history: &mut Vec<Step>, depth: usize) {
+        self.check(&mut fleet, history);
+        for step in if depth > 0 { fleet.steps() } else { Vec::new() } {
+            let mut next = fleet.clone();
+            next.take(step);
+            history.push(step);
+            self.explore(next, history, depth - 1);
+            history.pop();
+        }
+    }
+
+    fn check(&mut self, fleet: &mut Fleet, history: &[Step]) {
+        self.states += 1;
+        fleet.check_state();
+        for (promise, details) in fleet.broken.drain(..) {
+            if self.faults.get(&promise).is_none_or(|(known, _)| history.len() < known.len()) {
+                self.faults.insert(promise, (history.to_vec(), details));
+            }
+        }
+    }
+
+    fn report(&self) -> String {
+        let mut report = format!("{} states\n", self.states);
+        for (promise, (history, details)) in &self.faults {
+            writeln!(
+                report,
+                "{promise:?} is broken: {details}\n  the shortest history, after which time passes:"
+            )
+            .unwrap();
+            history.iter().for_each(|step| writeln!(report, "    {step:?}").unwrap());
+        }
+        report
+    }
+
+    fn assert_no_faults(&self) {
+        assert!(self.faults.is_empty(), "{}", self.report());
+        println!("{}", self.report());
+    }
+}
+
+fn replay(rules: Rules, history: &[Step]) -> Fleet {
+    let mut fleet = Fleet::new(rules);
+    history.iter().for_each(|step| fleet.take(*step));
+    fleet
+}
+
+/// Returns a history in which `healthy` members have run for a while, and then a new name of each of these
+/// releases exits right after its start.
+fn opening(healthy: usize, failing: &[usize]) -> Vec<Step> {
+    let mut history = Vec::from_iter((0..healthy).map(|name| Step::Join { name, release: 0 }));
+    history.extend((healthy > 0).then_some(Step::Wait { seconds: 600 }));
+    for (name, &release) in (healthy..).zip(failing) {
+        history.extend([Step::Join { name, release }, Step::Exit { name, departure: Departure::Restart }]);
+    }
+    history
+}
+
+/// It takes four steps to start a crash loop. So that the search gets well beyond that, it also starts from
+/// running services that have had up to two early exits: with their own release, a new one, or two new ones.
+fn openings() -> impl Iterator<Item = Vec<Step>> {
+    let exits: [&[usize]; 6] = [&[], &[0], &[1], &[0, 0], &[1, 1], &[1, 2]];
+    let sizes = test_sizes::pick(vec![0, 2], vec![0, 1, 2]);
+    sizes.into_iter().flat_map(move |healthy| exits.map(|failing| opening(healthy, failing)))
+}
+
+#[test]
+fn l32_every_small_history_keeps_the_promises() {
+    let mut search = Search::default();
+    openings().for_each(|history| search.explore_from(Rules::Current, history));
+    search.assert_no_faults();
+}
+
+#[test]
+fn the_search_finds_the_pile_up_of_0_1_5() {
+    let mut search = Search::default();
+    let is_found = openings().any(|history| {
+        search.explore_from(Rules::V0_1_5, history);
+        search.faults.contains_key(&Promise::NoPileUp)
+    });
+    assert!(is_found, "{}", search.report());
+    println!("{}", search.report());
+}
+
+/// It takes more restarts to exceed a share with one shard per label than the search can afford.
+#[test]
+fn l32_a_crash_loop_with_a_new_label_at_every_restart_costs_one_share() {
+    let mut search = Search::default();
+    for seconds in [0, 2, 6, 11] {
+        let mut history = opening(2, &[1, 2]);
+        for name in 4..12 {
+            history.extend([
+                Step::Join { name, release: name },
+                Step::Crash { name },
+                Step::Wait { seconds },
+            ]);
+        }
+        search.check(&mut replay(Rules::Current, &history), &history);
+    }
+    search.assert_no_faults();
+}
+
+/// Takes random steps, and calls `visit` with each state and its history.
+fn wander(
+    fleet: &mut Fleet,
+    history: &mut Vec<Step>,
+    dice: &Dice,
+    steps: u64,
+    mut visit: impl FnMut(&mut Fleet, &[Step]),
+) {
+    for _ in 0..steps {
+        let step = dice.pick(&fleet.steps());
+        fleet.take(step);
+        history.push(step);
+        visit(fleet, history);
+    }
+}
+
+#[test]
+fn l32_long_histories_keep_the_promises() {
+    let mut search = Search::default();
+    for seed in test_sizes::seeds(0..100) {
+        let dice = Dice::new("Shards", seed);
+        wander(&mut Fleet::new(Rules::Current), &mut Vec::new(), &dice, 40, |fleet, history| {
+            search.check(fleet, history)
+        });
+    }
+    search.assert_no_faults();
+}
+
+/// The feature can be turned on at any point, including in the middle of a crash loop.
+#[test]
+fn l32_the_promises_hold_after_an_upgrade_from_any_state() {
+    let mut search = Search::default();
+    for seed in test_sizes::seeds(0..400) {
+        let dice = Dice::new("Upgrade", seed);
+        let mut history = dice.pick(&Vec::from_iter(openings()));
+        let mut fleet = replay(Rules::V0_1_5, &history);
+        wander(&mut fleet, &mut history, &dice, dice.below(8), |_, _| {});
+        fleet.take(Step::Upgrade);
+        history.push(Step::Upgrade);
+        wander(&mut fleet, &mut history, &dice, 8, |fleet, history| search.check(fleet, history));
+    }
+    // 0.1.5 didn't record which releases failed, so until the next early exit, every new name has to wait.
+    search.faults.remove(&Promise::CleanRollout);
+    search.assert_no_faults();
+}
+
+/// The expected hash comes from running this test on the code of 0.1.5.
+#[test]
+fn without_the_feature_every_snapshot_is_that_of_0_1_5() {
+    let mut hash = 0u64;
+    for seed in 0..20 {
+        wander(
+            &mut Fleet::new(Rules::V0_1_5),
+            &mut Vec::new(),
+            &Dice::new("Shards", seed),
+            50,
+            |fleet, _| {
+                for byte in encode(&*fleet.server.shards()) {
+                    hash = (hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
+                }
+            },
+        );
+    }
+    assert_eq!(hash, 602_415_738_465_937_554);
+}
