@@ -32,7 +32,7 @@ impl Margin {
     }
 
     /// Returns whether lasting disks would lose their majority by one vote less, or by one more ephemeral vote.
-    fn is_bare(self) -> bool {
+    pub(super) fn is_bare(self) -> bool {
         self.0 == 1
     }
 }

@@ -4,6 +4,8 @@
 //! never lower the number of voters.
 
 mod disks;
+#[cfg(test)]
+mod search;
 mod standbys;
 mod step;
 #[cfg(test)]
@@ -89,6 +91,17 @@ pub(crate) struct MemberView<'a> {
     pub(crate) has_replacement: bool,
 }
 
+impl MemberView<'_> {
+    /// Lets time pass without any change in the member's condition.
+    fn advance(&mut self, elapsed: Duration) {
+        let (Presence::Up(time) | Presence::Gone(time)) = &mut self.presence;
+        *time = time.saturating_add(elapsed);
+        if let Health::Full(time) = &mut self.health {
+            *time = time.saturating_add(elapsed);
+        }
+    }
+}
+
 /// What the leader sees.
 pub(crate) struct View<'a> {
     pub(crate) goal: Goal,
@@ -118,17 +131,16 @@ impl<'a> View<'a> {
                 [self.patience_with(member), self.goal.remove_after()].map(|due| due.saturating_sub(time))
             }
         });
+        let full_disks = self.members.iter().filter_map(|member| match member.health {
+            Health::Full(time) => Some(self.goal.replace_after.saturating_sub(time)),
+            Health::Good | Health::CrashLoop => None,
+        });
         let mut later = View { members: self.members.clone(), ..*self };
         let mut forecast = Vec::new();
-        for wait in waits.chain([Duration::ZERO]).collect::<BTreeSet<_>>() {
-            for member in &mut later.members {
-                member.presence =
-                    match self.members.iter().find(|now| now.id == member.id).map(|now| now.presence) {
-                        Some(Presence::Up(time)) => Presence::Up(time.saturating_add(wait)),
-                        Some(Presence::Gone(time)) => Presence::Gone(time.saturating_add(wait)),
-                        None => member.presence,
-                    };
-            }
+        let mut elapsed = Duration::ZERO;
+        for wait in waits.chain(full_disks).chain([Duration::ZERO]).collect::<BTreeSet<_>>() {
+            later.members.iter_mut().for_each(|member| member.advance(wait - elapsed));
+            elapsed = wait;
             forecast
                 .extend(core::iter::from_fn(|| later.take_step()).take(MAX_STEPS).map(|step| (wait, step)));
         }
@@ -274,13 +286,10 @@ impl<'a> View<'a> {
         if reason == Reason::Leaves {
             return self.dismiss(voter);
         }
-        if self.of_kind(Voter).count() > self.goal.voters && self.must_outlast_surplus(voter) {
-            return self.demote_surplus();
-        }
         let demote = Some((voter.id, (reason != Reason::Superseded).then_some(Learner)));
         let needs_no_successor = self.of_kind(Voter).count() > self.goal.voters;
         if needs_no_successor {
-            return Some(Step { promote: None, demote, reason });
+            return self.shrink(voter, Step { promote: None, demote, reason });
         }
         let successors = self.successors(|standby| match reason {
             _ if !self.may_succeed(standby, voter) => false,
@@ -290,6 +299,24 @@ impl<'a> View<'a> {
             _ => true,
         });
         Some(Step { promote: Some((successors.first()?.id, Voter)), demote, reason })
+    }
+
+    /// Returns the next step towards `demotion` of a voter that needs no successor, because there are too many.
+    fn shrink(&self, voter: &MemberView, demotion: Step) -> Option<Step> {
+        let step = if self.must_outlast_surplus(voter) { self.demote_surplus()? } else { demotion };
+        let (demoted, _) = step.demote?;
+        let rest = self.of_kind(Voter).filter(|other| other.id != demoted);
+        let (responding, silent): (Vec<&MemberView>, Vec<_>) = rest.partition(|other| other.presence.is_up());
+        if responding.len() > silent.len() {
+            return Some(step);
+        }
+        // Consensus would reject that step, and a voter that is stopping would then take the majority with it. Demote
+        // a silent voter first, unless persistent disks need its vote.
+        let can_go = |other: &&MemberView| {
+            !other.presence.is_up() && (other.is_ephemeral() || !self.margin().is_bare())
+        };
+        let demote = Some((self.dispensable_voters().into_iter().find(can_go)?.id, Some(Learner)));
+        Some(Step { promote: None, demote, reason: Reason::TooManyVoters })
     }
 
     /// Returns the next step towards the removal of a voter that leaves.

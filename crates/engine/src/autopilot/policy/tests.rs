@@ -1,13 +1,10 @@
-use rand::rngs::Xoshiro256PlusPlus;
-use rand::{RngExt as _, SeedableRng as _};
-
 use super::*;
 
 const LONG: Duration = Duration::from_secs(3_600);
 
 /// Reads members, whose ids count from 1. The first one leads. Each is a role (`V`, `L` or `R`) with remarks
 /// after colons. Without remarks, it is managed, stable and caught up, and its disk lasts.
-fn view(voters: usize, members: &str) -> View<'_> {
+pub(super) fn view(voters: usize, members: &str) -> View<'_> {
     let member = |(id, text): (u64, _)| {
         let mut words = str::split(text, ':');
         let kind = match words.next() {
@@ -131,6 +128,13 @@ fn the_majority_never_depends_on_a_voter_that_leaves() {
 }
 
 #[test]
+fn a_silent_surplus_voter_goes_before_one_that_the_majority_needs() {
+    check(3, "V V V:stop V:5 V:5", "5L 3L");
+    check(1, "V V:5 V:full", "2L 3L");
+    check(1, "V V:5:stop V:E", "");
+}
+
+#[test]
 fn a_new_server_shortens_the_wait_for_a_silent_member() {
     check(3, "V V V:5:replaced L L:new", "");
     check(3, "V V V:6:replaced L L:new", "4V/3L 3R");
@@ -200,50 +204,16 @@ fn a_full_list_loses_the_member_that_is_gone_longest() {
 }
 
 #[test]
-fn the_policy_settles_and_keeps_its_voters() {
-    let remarks = [
-        "",
-        "",
-        "",
-        "",
-        ":5",
-        ":40",
-        ":400",
-        ":new",
-        ":stop",
-        ":0:stop",
-        ":fixed",
-        ":0:wiped",
-        ":full",
-        ":filled",
-        ":loop",
-        ":7:replaced",
-    ];
-    for seed in test_sizes::seeds(0..3_000) {
-        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut pick = |words: &[&'static str]| words[random.random_range(0..words.len())];
-        let disks = &["", ":E", ":?"][..=(seed % 5).min(2) as usize];
-        let mut members = String::from("V");
-        for _ in 0..seed % 12 {
-            members +=
-                &[pick(&[" V", " L", " R"]), pick(&[":a", ":b", ":c"]), pick(&remarks), pick(disks)].concat();
-        }
-        let mut view = view(1 + (seed % 7) as usize, &members);
-        let least = view.of_kind(Voter).count().min(view.goal.voters);
-        let available = |view: &View| view.of_kind(Voter).filter(|voter| View::is_healthy(voter)).count();
-        // A voter that has stopped may keep its place ahead of an ephemeral one.
-        let reserved = view.of_kind(Voter).filter(|voter| disks.len() > 1 && voter.intent == Intent::Stop);
-        let least_available = available(&view).min(view.goal.voters.saturating_sub(reserved.count()));
-        settle(&mut view);
-        assert!(view.of_kind(Voter).count() >= least && available(&view) >= least_available, "{members}");
-    }
-}
-
-#[test]
 fn the_forecast_has_the_time_of_each_step() {
     let forecast = view(3, "V V V:10 L").forecast();
     let demotions = forecast.iter().map(|(wait, step)| (wait.as_secs(), step.demote.map(|(_, kind)| kind)));
     assert!(demotions.eq([(20, Some(Some(Learner))), (20, Some(Some(Reserve))), (290, Some(None))]));
+}
+
+#[test]
+fn the_forecast_includes_the_replacement_of_a_voter_whose_disk_is_full() {
+    let forecast = view(3, "V V V:filled L").forecast();
+    assert!(forecast.iter().map(|(wait, step)| (wait.as_secs(), step.reason)).eq([(30, Reason::FullDisk)]));
 }
 
 #[test]
@@ -302,37 +272,4 @@ fn u9_unknown_disks_rank_between_the_others_and_never_cost_a_zone() {
     check(3, "V:a V:b V:c:? L:a", "");
     check(3, "V:E V:E V:E L:?", "");
     check(3, "V:E V:? V:?:leave L:E", "4V/-3");
-}
-
-#[test]
-fn u9_no_stop_takes_the_majority_in_any_mix_and_all_roles_return() {
-    let lasting = |view: &View, kind| view.of_kind(kind).filter(|member| !member.is_ephemeral()).count();
-    let has_majority = |view: &View| lasting(view, Voter) * 2 > view.of_kind(Voter).count();
-    for seed in test_sizes::seeds(0..3_000) {
-        let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
-        let mut pick = |words: &[&'static str]| words[random.random_range(0..words.len())];
-        let mut members = ["V", pick(&["", ":stop", ":E", ":E:leave"])].concat();
-        for _ in 0..seed % 11 {
-            let remark = pick(&["", ":new", ":stop", ":40:stop", ":E", ":E", ":E:leave"]);
-            members += &[pick(&[" V", " V", " L", " R"]), pick(&[":a", ":b", ":c"]), remark].concat();
-        }
-        let mut view = view(1 + (seed % 5) as usize, &members);
-        view.goal.standbys = (seed % 3) as usize;
-        let all = view.members.iter().filter(|member| !member.is_ephemeral()).count();
-        for _ in 0..MAX_STEPS {
-            let had_majority = has_majority(&view);
-            let Some(step) = view.take_step() else { break };
-            let are_too_few = step.reason == Reason::TooFewVoters && all * 2 <= view.goal.voters;
-            assert!(has_majority(&view) || !had_majority || are_too_few, "{members}: {step:?}");
-        }
-        assert_eq!(settle(&mut view), [], "{members}");
-        for member in &mut view.members {
-            member.intent = Intent::Stay;
-            member.presence = Presence::Up(LONG);
-        }
-        settle(&mut view);
-        let votes = all.min(view.of_kind(Voter).count());
-        assert_eq!(lasting(&view, Voter), votes, "{members}");
-        assert!(lasting(&view, Learner) >= view.goal.standbys.min(all - votes), "{members}");
-    }
 }
