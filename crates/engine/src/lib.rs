@@ -54,6 +54,7 @@ mod snapshots;
 
 pub use crate::admission::origin::Origin;
 pub use crate::autopilot::AutopilotOptions;
+pub use crate::autopilot::departure::KeptVote;
 pub use crate::autopilot::policy::{Reason, Step};
 pub use crate::calls::{Call, Returned};
 pub use crate::disk::repair::Reading;

@@ -45,6 +45,11 @@ pub struct Setup {
     #[doc(hidden)]
     #[serde(skip)]
     pub sides: BTreeMap<String, Vec<Vec<ServerId>>>,
+    /// The stopped voters whose votes the leader will only give to a member with a persistent disk, while it has no
+    /// such member. Servers before 0.1.6 send none.
+    #[doc(hidden)]
+    #[serde(skip)]
+    pub held_votes: Vec<ServerId>,
 }
 
 impl Setup {
@@ -65,7 +70,9 @@ impl Setup {
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let tail = (&self.differences, &self.slow_calls, &self.outlooks, &self.load);
-        if !self.sides.is_empty() {
+        if !self.held_votes.is_empty() {
+            codec::frame(SETUP, GroupId::DEFAULT, &(self, tail, &self.sides, &self.held_votes), &[])
+        } else if !self.sides.is_empty() {
             codec::frame(SETUP, GroupId::DEFAULT, &(self, tail, &self.sides), &[])
         } else if tail == (&Vec::new(), &Vec::new(), &Vec::new(), &Load::default()) {
             codec::frame(SETUP, GroupId::DEFAULT, self, &[])
@@ -80,8 +87,9 @@ impl Setup {
         let (setup, rest) = codec::later_frame(SETUP, frame)?;
         let ((differences, slow_calls, outlooks, load), rest) =
             codec::take_from_bytes(&rest).unwrap_or_default();
-        let sides = codec::take_from_bytes(&rest).map(|(sides, _)| sides).unwrap_or_default();
-        Some(Setup { differences, slow_calls, outlooks, load, sides, ..setup })
+        let (sides, rest) = codec::take_from_bytes(&rest).unwrap_or_default();
+        let (held_votes, _) = codec::take_from_bytes(&rest).unwrap_or_default();
+        Some(Setup { differences, slow_calls, outlooks, load, sides, held_votes, ..setup })
     }
 }
 
@@ -102,6 +110,7 @@ mod tests {
             outlooks: Vec::new(),
             load: Load::default(),
             sides: BTreeMap::new(),
+            held_votes: Vec::new(),
         };
         assert_eq!(setup.encode()[..], *b"E\0\0\0\0\x0d\0\0\0\x011\x01\x03map\x07\x01\x01a\x01b");
         assert!(Setup::is_request(&Setup::request()) && !Setup::is_request(&setup.encode()));
@@ -125,6 +134,9 @@ mod tests {
         let split = Setup { sides: [("/".into(), sides)].into(), ..differing.clone() };
         assert_eq!(split.encode()[9..], [&differing.encode()[9..], &[1, 1, b'/', 2, 1, 7, 1, 8]].concat());
         assert_eq!(Setup::decode(&split.encode()), Some(split));
+        let held = Setup { held_votes: alloc::vec![ServerId(7)], ..differing.clone() };
+        assert_eq!(held.encode()[9..], [&differing.encode()[9..], &[0, 1, 7]].concat());
+        assert_eq!(Setup::decode(&held.encode()), Some(held));
         assert_eq!(Setup::decode(&differing.encode()), Some(differing));
     }
 }

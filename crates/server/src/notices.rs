@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::mem;
 use std::time::Duration;
 
-use atomix_engine::{DiskChange, Engine, Notice, Role, Split, Step};
+use atomix_engine::{DiskChange, Engine, KeptVote, Notice, Role, Split, Step};
 use atomix_protocol::access::Denial;
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::slow_call::SlowCall;
@@ -232,6 +232,7 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
             term,
             "this stop takes the majority away: the cluster serves again when enough of its voters have restarted"
         ),
+        Notice::KeepsVote { cause, is_needed } => log_kept_vote(server, term, *cause, *is_needed),
         Notice::AwaitsSuccessor(time) => warn!(
             server,
             term,
@@ -244,6 +245,32 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
         // The end of the server reports this.
         Notice::Leaving { .. } => {}
         other => log_disk(server, term, other),
+    }
+}
+
+fn log_kept_vote(server: u64, term: u64, cause: KeptVote, is_needed: bool) {
+    let why = match cause {
+        KeptVote::PersistentMajority => {
+            "only servers with ephemeral disks could take it, and persistent disks would lose their majority"
+        }
+        KeptVote::NoSuccessor => "no other server is available to take it",
+        KeptVote::NotMoved => "no leader moved it to another server in time",
+    };
+    let remove = format!("`atomix member remove {server}`");
+    let advice = if is_needed {
+        format!(
+            "Don't delete its data directory: the voters that are still running are not a majority. To retire this server, start it again, remove any voters that are gone for good, and then run {remove}"
+        )
+    } else {
+        format!(
+            "If it is coming back with its data directory, don't remove it. If it isn't, run {remove} or start a replacement with a persistent disk before you stop another voter"
+        )
+    };
+    // The other causes are part of every restart of a cluster without standbys.
+    if cause == KeptVote::PersistentMajority {
+        warn!(server, term, "this server is stopping but keeps its vote, because {why}. {advice}");
+    } else {
+        info!(server, term, "this server is stopping but keeps its vote, because {why}. {advice}");
     }
 }
 

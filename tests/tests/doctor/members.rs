@@ -4,12 +4,12 @@ use std::sync::Arc;
 
 use atomix::Error;
 use atomix::doctor::Severity::{Critical, Warning};
-use atomix::doctor::{Report, Subject};
+use atomix::doctor::{Finding, Report, Subject};
 use atomix_tests::ClusterExt as _;
 
 use super::Test;
 use super::faults::Route;
-use super::servers::{Servers, finding, report_of, says};
+use super::servers::{Servers, finding, report_of, report_that, says};
 
 fn addresses(report: &Report) -> Vec<&str> {
     report.servers.iter().map(|server| server.address.as_str()).collect()
@@ -145,5 +145,55 @@ async fn o3_a_cluster_that_has_shrunk_is_a_finding_and_a_single_server_is_none()
         let report = report_of(&doctor, &[(severity, Subject::Tolerance)]).await;
         says(&report.findings[0], &format!("has shrunk to {left} of 5 voters"), "lower `voters`");
     }
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn u9_a_missing_persistent_voter_that_holds_up_new_instances_is_named() -> Test {
+    let single = Servers::start(1).await;
+    let seeds = ["a", "b", "c"];
+    let start = |address| single.cluster.newcomer(address).ephemeral_disk(address >= "c").start(seeds);
+    let [a, b, c] = [start("a").await?, start("b").await?, start("c").await?];
+    for replica in [&a, &b, &c] {
+        replica.ready().await?;
+    }
+    let doctor = single.doctor_over(single.cluster.transport(), ["a"]);
+    b.shutdown().await?;
+    let missing = finding(&doctor, Warning, Subject::Unreachable).await;
+    says(&missing, "persistent disks keep their majority", "`atomix member remove 2`");
+    assert!(missing.remedy.starts_with("don't remove it if it is coming back"), "{missing:#?}");
+
+    let _ephemeral = start("d").await?;
+    report_that(&doctor, |report| report.findings.iter().any(|it| it.problem.ends_with("(waiting: d)")))
+        .await;
+
+    // Following the advice resolves the finding.
+    let _persistent = start("b2").await?;
+    report_that(&doctor, |report| report.worst() < Some(Warning)).await;
+    Ok(())
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_voter_that_any_instance_can_replace_needs_no_operator() -> Test {
+    let single = Servers::start(1).await;
+    let seeds = ["a", "b", "c"];
+    let start = |address| single.cluster.newcomer(address).ephemeral_disk(address > "c").start(seeds);
+    let [a, b, c] = [start("a").await?, start("b").await?, start("c").await?];
+    for replica in [&a, &b, &c] {
+        replica.ready().await?;
+    }
+    let doctor = single.doctor_over(single.cluster.transport(), ["a"]);
+    c.shutdown().await?;
+    says(&finding(&doctor, Warning, Subject::Unreachable).await, "(server 3)", "start another instance");
+
+    let d = start("d").await?;
+    d.ready().await?;
+    let e = start("e").await?;
+    e.ready().await?;
+    // Persistent disks now need this vote, but a crashed voter is replaced by any disk.
+    drop(b);
+    let advises_waiting = |it: &Finding| it.remedy.contains("wait until the leader moves its vote");
+    report_that(&doctor, |report| report.findings.iter().any(advises_waiting)).await;
+    report_that(&doctor, |report| report.worst() < Some(Warning)).await;
     Ok(())
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use atomix_protocol::ServerId;
 use atomix_protocol::autopilot::Outlook;
 
 use super::evidence::Evidence;
@@ -142,16 +143,27 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
         return Finding::new(Severity::Warning, Subject::Unreachable, &problem, remedy);
     };
     let problem = format!("{address} (server {id}) does not answer: {reason}");
-    if outlook(evidence, server).is_some() {
-        // After a deployment, the former instances stay in the list for a while.
-        let is_voter = server.member.as_ref().is_some_and(|member| member.kind == MemberKind::Voter);
-        let (severity, remedy) = if is_voter {
+    if evidence
+        .leader()
+        .and_then(|leader| leader.setup.as_ref())
+        .is_some_and(|it| it.held_votes.contains(&id))
+    {
+        return held_vote(evidence, id, &problem);
+    }
+    if let Some(outlook) = outlook(evidence, server) {
+        let (severity, remedy) = if !is_voter(server) {
+            // After a deployment, the former instances stay in the list for a while.
+            (Severity::Advice, "start it again, or wait until the leader removes it")
+        } else if outlook.next.is_empty() {
             (
                 Severity::Warning,
                 "start it again, or start another instance, which the leader puts in its place",
             )
         } else {
-            (Severity::Advice, "start it again, or wait until the leader removes it")
+            (
+                Severity::Warning,
+                "start it again, or wait until the leader moves its vote; new instances may not become ready until then",
+            )
         };
         return Finding::new(severity, Subject::Unreachable, &problem, remedy);
     }
@@ -167,6 +179,29 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
         // Without a leader, no member can be removed.
         "start it, or check the network".into()
     };
+    Finding::new(Severity::Warning, Subject::Unreachable, &problem, &remedy)
+}
+
+fn is_voter(server: &ServerReport) -> bool {
+    server.member.as_ref().is_some_and(|member| member.kind == MemberKind::Voter)
+}
+
+/// Reports a missing voter that the leader won't replace with an instance whose disk is ephemeral. Only the operator
+/// knows whether that voter is coming back.
+fn held_vote(evidence: &Evidence, id: ServerId, silence: &str) -> Finding {
+    let mut problem = format!(
+        "{silence}; it keeps its vote so that persistent disks keep their majority, and until it is back or replaced, new instances with ephemeral disks don't become ready"
+    );
+    let waiting = evidence
+        .members()
+        .filter(|(server, status)| !is_voter(server) && status.is_serving() && !status.is_ready());
+    let waiting: Vec<&str> = waiting.map(|(server, _)| server.address.as_str()).collect();
+    if !waiting.is_empty() {
+        problem += &format!(" (waiting: {})", waiting.join(", "));
+    }
+    let remedy = format!(
+        "don't remove it if it is coming back: start it again with its data directory; if it is gone for good, start a replacement with a persistent disk, or run `atomix member remove {id}`, which lets ephemeral disks take the majority; stop no other voter until then"
+    );
     Finding::new(Severity::Warning, Subject::Unreachable, &problem, &remedy)
 }
 

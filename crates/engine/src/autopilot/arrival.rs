@@ -8,8 +8,7 @@ use core::time::Duration;
 use atomix_protocol::autopilot::Intent;
 use atomix_protocol::{LocalTime, Member, ServerId};
 
-use super::policy::{self, Margin};
-use super::wanted_voters;
+use super::{policy, wanted_voters};
 use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::reports::readiness;
@@ -75,7 +74,7 @@ fn observe_copy(node: &mut Node) {
 fn missing_lasting_voter(node: &Node) -> Option<&Member> {
     let own = node.server().filter(|_| node.has_ephemeral_disk())?;
     let configuration = node.configuration().filter(|latest| !latest.is_voter(own))?;
-    let margin = Margin::of(configuration.voters().map(|voter| node.disk_of(voter)));
+    let margin = node.margin(configuration);
     let mut needed = configuration.voters().filter(|voter| margin.needs(node.disk_of(*voter)));
     configuration.member(needed.find(|voter| !node.peers.reaches(*voter))?)
 }

@@ -1,8 +1,9 @@
 //! The graceful stop of this server. It asks the leader to take its vote, and waits for the answer.
 
 use atomix_protocol::autopilot::Intent;
-use atomix_protocol::{Configuration, LinkId, LocalTime};
+use atomix_protocol::{Configuration, LinkId, LocalTime, ServerId};
 
+use super::policy::Disk;
 use super::{Autopilot, may_go};
 use crate::members::Members;
 use crate::node::Node;
@@ -11,6 +12,17 @@ use crate::output::Notice;
 
 /// Maximum wait for a leader: a multiple of the maximum election timeout.
 const ELECTIONS: u32 = 5;
+
+/// Why a server that stops gracefully is still a voter.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum KeptVote {
+    /// Only members with ephemeral disks could take the vote, and that would give those disks the majority (U9).
+    PersistentMajority,
+    /// No other member could take the vote.
+    NoSuccessor,
+    /// There was no leader, the leader has a fixed role, or the handoff timed out.
+    NotMoved,
+}
 
 /// A stop that waits for the leader.
 #[derive(Debug)]
@@ -84,6 +96,8 @@ impl Autopilot {
             if node.roster.intent == Intent::Leave {
                 let is_last = awaits_successor || (was_released && keeps_vote);
                 node.notice(Notice::Leaving { has_left, is_last });
+            } else if is_member && keeps_vote {
+                report_kept_vote(node, was_released);
             }
             finish(node, members);
         }
@@ -115,13 +129,34 @@ fn has_young_follower(node: &Node) -> bool {
     connected.any(|since| node.now.since(since) < node.options.raft.election_timeout.0)
 }
 
+fn keeps_running(node: &Node, server: ServerId) -> bool {
+    node.peers.reaches(server) && node.intent_of(server) == Intent::Stay
+}
+
+/// Tells the operator why this server is still a voter, because the cluster will count on it until it is removed.
+fn report_kept_vote(node: &mut Node, was_released: bool) {
+    // A single server has no one to give its vote to.
+    let Some(raft) = node.raft.as_ref().filter(|raft| raft.configuration().members.len() > 1) else { return };
+    let configuration = raft.configuration();
+    let has_ephemeral_spare = configuration.members.iter().map(|member| member.id).any(|id| {
+        !configuration.is_voter(id) && keeps_running(node, id) && node.disk_of(id) == Disk::Ephemeral
+    });
+    let cause = if !was_released {
+        KeptVote::NotMoved
+    } else if has_ephemeral_spare && node.margin(configuration).needs(Disk::Lasting) {
+        KeptVote::PersistentMajority
+    } else {
+        KeptVote::NoSuccessor
+    };
+    let is_needed = !raft.is_majority(|server| keeps_running(node, server));
+    node.notice(Notice::KeepsVote { cause, is_needed });
+}
+
 /// Hands the leadership over, and reports a stop that takes the majority away.
 fn finish(node: &mut Node, members: &mut Members) {
     if let Some(raft) = &node.raft {
-        let is_reached = |server| node.peers.reaches(server);
-        let has_majority = raft.is_majority(|server| server == raft.server() || is_reached(server));
-        let keeps_majority =
-            raft.is_majority(|server| is_reached(server) && node.intent_of(server) == Intent::Stay);
+        let has_majority = raft.is_majority(|server| server == raft.server() || node.peers.reaches(server));
+        let keeps_majority = raft.is_majority(|server| keeps_running(node, server));
         // The stop of a single server is no surprise.
         let is_one_of_several = raft.configuration().members.len() > 1;
         if has_majority

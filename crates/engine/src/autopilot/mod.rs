@@ -166,6 +166,11 @@ pub(crate) fn outlooks(node: &Node, presences: &Presences) -> Vec<Outlook> {
     view.members.iter().map(outlook).collect()
 }
 
+/// Returns the stopped voters that only a persistent disk can replace, if this leader chooses roles.
+pub(crate) fn held_votes(node: &Node, presences: &Presences) -> Vec<ServerId> {
+    view(node, presences).map(|view| view.held_votes()).unwrap_or_default()
+}
+
 /// Returns the highest number of voters in the members' settings, if this member has started from seeds.
 pub(crate) fn wanted_voters(node: &Node) -> Option<usize> {
     let own = node.options.autopilot.as_ref()?.voters;

@@ -2,10 +2,10 @@
 
 use atomix_protocol::autopilot::{Disks, Intent, Message, Profile};
 use atomix_protocol::handshake::UPGRADES;
-use atomix_protocol::{LinkId, ServerId, limits};
+use atomix_protocol::{Configuration, LinkId, ServerId, limits};
 
 use super::Node;
-use crate::autopilot::policy::Disk;
+use crate::autopilot::policy::{Disk, Margin};
 use crate::output::Output;
 
 impl Node {
@@ -80,6 +80,11 @@ impl Node {
             Some(None) => Disk::Lasting,
             _ => self.roster.disks.get(&server).copied().unwrap_or(Disk::Unknown),
         }
+    }
+
+    /// Returns by how many votes persistent disks outnumber ephemeral ones, as far as this server knows.
+    pub(crate) fn margin(&self, configuration: &Configuration) -> Margin {
+        Margin::of(configuration.voters().map(|voter| self.disk_of(voter)))
     }
 
     /// Returns whether the leader has a fixed role, so that it changes no roles by itself.

@@ -7,6 +7,7 @@ use atomix_protocol::slow_call::SlowCall;
 use atomix_protocol::{Address, ClusterId, Index, LinkId, ServerId, SessionId, Term};
 use atomix_raft::Role;
 
+use crate::autopilot::departure::KeptVote;
 use crate::node::differences::Split;
 use crate::reports::interventions::InterventionReport;
 
@@ -118,6 +119,13 @@ pub enum Notice {
     },
     /// This server stops, and the voters that stay are no majority.
     StopTakesMajority,
+    /// This server is stopping, and is still a voter.
+    KeepsVote {
+        /// Why no other server took the vote.
+        cause: KeptVote,
+        /// Whether the voters that keep running are too few for a majority.
+        is_needed: bool,
+    },
     /// The last voter stops, and its disk does not last. It waits at most this long for a successor.
     AwaitsSuccessor(core::time::Duration),
     /// This server has ended its attempt to leave the cluster.

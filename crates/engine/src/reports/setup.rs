@@ -27,6 +27,7 @@ pub(crate) fn on_request(node: &mut Node, presences: &Presences, id: LinkId) {
     setup.slow_calls = node.call_watch.list(node.now);
     setup.load = node.sampler.report(node.now);
     setup.outlooks = autopilot::outlooks(node, presences);
+    setup.held_votes = autopilot::held_votes(node, presences);
     // A reserve and a server that is no member have no rules, so they can't tell a manager from other clients.
     let own = node.server().and_then(|server| node.configuration()?.member(server));
     if own.is_some_and(|own| own.kind != MemberKind::Reserve) {

@@ -1,6 +1,6 @@
 //! Lasting and ephemeral disks in one cluster (U9). The simulator for programs draws the usual cases.
 
-use atomix_engine::Input;
+use atomix_engine::{Input, KeptVote, Notice};
 use atomix_protocol::MemberKind::{Learner, Voter};
 
 use crate::support::seeds::{REPLACE_AFTER, address};
@@ -52,6 +52,43 @@ fn u9_a_deployment_waits_for_an_operator_before_it_ends_the_lasting_majority() {
     world.changed(|change| change.remove = vec![id]);
     world.until_ready();
     assert_eq!(world.with_role(Voter), [0, 2, new]);
+}
+
+#[test]
+fn u9_removing_each_stopped_server_moves_a_cluster_to_ephemeral_disks() {
+    for order in [[0, 1, 2], [2, 1, 0]] {
+        let mut world = mixed(3, "LLLEEE");
+        for old in order {
+            let id = world.id(old);
+            world.stop(&[old]);
+            world.until("a leader", |world| world.leader().is_some());
+            world.changed(|change| change.remove = vec![id]);
+            world.run(REPLACE_AFTER);
+        }
+        assert_eq!(world.with_role(Voter), [3, 4, 5]);
+    }
+}
+
+#[test]
+fn u9_a_server_that_stops_says_why_it_keeps_its_vote() {
+    use KeptVote::{NoSuccessor, NotMoved, PersistentMajority};
+    // The first three servers stop one after another, and each reports the cause and whether it is needed.
+    for (disks, expected) in [
+        ("LLLEEE", [None, Some((PersistentMajority, false)), Some((PersistentMajority, true))]),
+        ("LLL", [Some((NoSuccessor, false)), Some((NoSuccessor, true)), Some((NotMoved, true))]),
+        ("LLLLLL", [None; 3]),
+    ] {
+        let mut world = mixed(3, disks);
+        let reports = [0, 1, 2].map(|server| {
+            world.stop(&[server]);
+            world.run(REPLACE_AFTER);
+            world.servers[server].notices.iter().find_map(|notice| match notice {
+                Notice::KeepsVote { cause, is_needed } => Some((*cause, *is_needed)),
+                _ => None,
+            })
+        });
+        assert_eq!(reports, expected, "{disks}");
+    }
 }
 
 #[test]

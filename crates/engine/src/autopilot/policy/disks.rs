@@ -4,6 +4,7 @@
 //! over the zones, or else lowers the number of unknown disks among them. So no move undoes another.
 
 use atomix_protocol::MemberKind::{Learner, Voter};
+use atomix_protocol::ServerId;
 use atomix_protocol::autopilot::Intent;
 
 use super::{MemberView, Reason, Step, View};
@@ -69,6 +70,14 @@ impl View<'_> {
             _ => self.worst_margin().needs(voter.disk) && self.has_lasting_candidate(),
         };
         !(takes_majority && voter.may_have_stopped())
+    }
+
+    /// Returns the stopped voters that no member may replace, and that a new one with an ephemeral disk couldn't either.
+    pub(crate) fn held_votes(&self) -> Vec<ServerId> {
+        let is_held = |voter: &&MemberView| {
+            voter.may_have_stopped() && self.margin().needs(voter.disk) && !self.has_candidate_for(voter)
+        };
+        self.of_kind(Voter).filter(is_held).map(|voter| voter.id).collect()
     }
 
     /// Returns whether a voter keeps its vote only because of the other members' disks. No copy would change that.
