@@ -55,7 +55,9 @@ pub struct Flags {
     #[arg(long, value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub expect_cluster: bool,
-    /// The data directory does not outlast this process, with --seeds. Each stop then leaves the cluster
+    /// The data directory is lost when this process stops, so each stop leaves the cluster, with --seeds. Don't set
+    /// it on a persistent disk. If a rollout adds this setting at new addresses, stop the old servers one at a time,
+    /// and run `atomix member remove` for each before you stop the next, or the cluster can lose its majority
     #[arg(long, value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub ephemeral_disk: bool,
