@@ -57,7 +57,8 @@ pub struct Flags {
     pub expect_cluster: bool,
     /// The data directory is lost when this process stops, so each stop leaves the cluster, with --seeds. Don't set
     /// it on a persistent disk. If a rollout adds this setting at new addresses, stop the old servers one at a time,
-    /// and run `atomix member remove` for each before you stop the next, or the cluster can lose its majority
+    /// and run `atomix member remove` for each before you stop the next, or the cluster can lose its majority. With
+    /// fewer than three voters, remove each server before you stop it
     #[arg(long, value_name = "BOOL", value_parser = BoolishValueParser::new(), action = ArgAction::Set)]
     #[arg(num_args = 0..=1, default_value = "false", default_missing_value = "true")]
     pub ephemeral_disk: bool,
