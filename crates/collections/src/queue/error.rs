@@ -11,26 +11,29 @@ use atomix_resource::{Effect, HasEffect, ResourceError};
 
 use super::op::{Full, Rejected};
 
-/// Why an operation of a queue failed.
+/// An error returned by an operation on a queue or a task queue.
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum QueueError {
-    /// The queue has as many items as it may have. Nothing was added.
+    /// The queue has reached its capacity, so nothing was added.
     Full,
-    /// Too many clients wait for items already.
+    /// The request for an item was rejected because too many other requests are already waiting.
     TooManyWait,
-    /// An item does not decode as the type of this handle. It was removed by
-    /// [`DistributedQueue::pop`](super::DistributedQueue::pop), and has returned to its place after
-    /// [`DistributedQueue::take`](super::DistributedQueue::take). [`HasEffect::effect`] tells these apart.
+    /// An item couldn't be decoded as this handle's item type.
+    ///
+    /// What happened to the item depends on the call. [`DistributedQueue::pop`](super::DistributedQueue::pop)
+    /// removes the item anyway, whereas [`DistributedQueue::take`](super::DistributedQueue::take) returns it
+    /// to its position in the queue. You can use [`HasEffect::effect`] to tell the two cases apart.
     Unreadable {
-        /// The value, as JSON.
+        /// The item's value, formatted as JSON.
         value: String,
-        /// The reason, such as "missing field `age`".
+        /// Why decoding failed, such as "missing field `age`".
         reason: EncodingError,
     },
-    /// The stream of changes has ended.
+    /// The stream of changes from a watch has ended.
     Ended(StreamEnd),
-    /// The operation was not done, or its outcome is unknown.
+    /// The operation failed for a reason that isn't specific to queues, such as an expired session. The inner
+    /// error tells you whether the operation may have taken effect.
     Resource(ResourceError),
 }
 
@@ -48,7 +51,8 @@ impl fmt::Display for QueueError {
     }
 }
 
-/// A full quota, disk or queue is the source, so that a worker finds it through any wrapper.
+/// If the error was caused by a full quota, disk or queue, `source` returns that cause. This lets a worker
+/// recognize the cause even when the error is wrapped in another one.
 impl std::error::Error for QueueError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
@@ -72,13 +76,14 @@ impl From<ResourceError> for QueueError {
 }
 
 impl QueueError {
-    /// Returns whether the operation certainly was not done, and never will be.
+    /// Returns `true` if the operation changed nothing and never will, so that you can safely retry it.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the operation was done, or may yet be.
+    /// Returns `true` if the operation may have taken effect or may still do so. Retrying such an operation
+    /// could apply it twice.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
@@ -96,7 +101,7 @@ impl HasEffect for QueueError {
     }
 }
 
-/// As derived, but a long value is shortened.
+/// Formats the error like a derived `Debug` implementation, except that long item values are shortened.
 impl fmt::Debug for QueueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {

@@ -1,47 +1,28 @@
-//! Replicated queues: for items that programs take out, and for tasks that workers do.
+//! Replicated queues, for passing items between clients and for running background tasks.
 //!
-//! Both handles serve the same kind of resource. Items without a delay or a priority are in the order in
-//! which they were added.
+//! This module has two handles, which use the same resource type on the servers. Use [`DistributedQueue`] to
+//! take items in your own loop. Use [`DistributedTaskQueue`] to have workers call your code for each task and
+//! retry the tasks that fail. Items that have no delay or priority are delivered in the order in which they
+//! were added.
 //!
-//! **[`DistributedQueue`]** gives each item to one client. [`DistributedQueue::pop`] removes it at once: if
-//! the answer is lost, so is the item. [`DistributedQueue::take`] waits for an item, and the servers keep it
-//! until [`Taken::done`]. If the program drops the item, or its session ends, the item returns to its place.
+//! # Plain queues
 //!
-//! **[`DistributedTaskQueue`]** runs the program's code for each task, in a [`Worker`]. No task is lost: each
-//! is done at least once, or is put aside as dead after its last attempt. [`TaskOptions`] delay a task, give
-//! it a priority, make it unique, or order it in a group. A [`Schedule`] adds tasks at given times.
+//! A [`DistributedQueue`] delivers each item to one client. There are two ways to get an item:
 //!
-//! | the handler | the attempt | the task |
-//! |---|---|---|
-//! | returns `Ok` | | is done |
-//! | returns an error, panics, or its session expires | fails | waits for its [backoff](QueueSettings::backoff), or as the [`Failure`] says |
-//! | exceeds the [patience](QueueSettings::patience) | fails | waits for its backoff; the handler goes on until the task is handed out again or dead |
-//! | exceeds the [time limit](QueueSettings::time_limit) | fails | waits for its backoff; the handler is cancelled |
-//! | is cancelled by a [graceful stop](Worker::run_spawned_until) | does not count | returns to its place |
-//! | is dropped with its worker, or its client closes | does not count, three times for each task | returns to its place |
-//! | returns an error for a full quota, disk or queue | does not count | runs again after 1 to 30 s |
-//! | is not called, because the task does not decode | does not count | goes to a worker that can decode it |
+//! - [`DistributedQueue::take`] waits for an item, and the servers keep that item until you call
+//!   [`Taken::done`]. If you drop the item or your session ends first, the item returns to its original
+//!   position in the queue.
+//! - [`DistributedQueue::pop`] removes the item immediately. If the response is lost, the item is lost with
+//!   it.
 //!
-//! With a single [attempt](QueueSettings::attempts), each run counts, unless the handler postpones its task.
+//! # Task queues
 //!
-//! A task has one valid owner at a time. The worker cancels a handler when it hears that the task is lost,
-//! and that takes a moment. Until then the handler may run beside the next one, but neither its result nor
-//! its [fenced](Attempt) writes count.
+//! A [`DistributedTaskQueue`] stores tasks until a [`Worker`] completes them by running your handler. Tasks
+//! are never lost: each one is either completed or, after its last attempt fails, kept as a dead task that
+//! you can inspect and revive. A task can run more than once, so you must make your handlers idempotent.
 //!
-//! **When a session ends**, the items that it has added stay. A task queue keeps its settings and schedules
-//! while it is empty. A queue that has neither is deleted when it is empty and no client has it open.
-//!
-//! **Earlier versions.** While a server has an earlier version, `submit` and `work` behave as in that
-//! version, and the calls that it lacks return
-//! [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood). Workers of earlier versions share a
-//! queue with later ones. Their failed tasks return without a backoff, as the items of
-//! [`DistributedQueue::take`] do.
-//!
-//! **Limits.** An item must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES).
-//! [`DistributedQueue::remove`] and [`DistributedQueue::contains`] compare all items, so their cost grows
-//! with the queue. Every server keeps the whole queue in memory. While 16 MiB of events are on their way to a
-//! client, its requests for items wait, and other clients may pass it. A watch lags at a
-//! [`DistributedQueue::clear`] of more than about 3 MiB.
+//! Use [`TaskOptions`] to delay, prioritize or deduplicate a task, or to run related tasks in order. Use a
+//! [`Schedule`] to submit tasks at regular times.
 //!
 //! ```
 //! # use atomix_collections::{DistributedTaskQueue, register};
@@ -52,16 +33,71 @@
 //! # let session = Loopback::new(register(atomix_resource::Registry::new())).session();
 //! # let settings = QueueSettings::default().attempts(3);
 //! # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", settings).await?;
-//! // `mails` comes from `atomix.task_queue("/mails", settings)`, and `stop` from `tokio::signal::ctrl_c()`.
+//! // In a real service, you would get `mails` from `atomix.task_queue("/mails", settings)` and use
+//! // `tokio::signal::ctrl_c()` as `stop`.
 //! mails.submit("ada@example.org").await?;
 //! # let stop = mails.submit_and_wait("bob@example.org");
 //! mails.worker().concurrency(16).run_spawned_until(stop, async move |address, _attempt| {
 //!     println!("a mail to {address}");
-//!     Ok(()) // an error counts as a failed attempt
+//!     Ok(()) // Returning an error would count as a failed attempt.
 //! }).await?;
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! ## What happens after an attempt
+//!
+//! Each run of a task is called an attempt. The table shows which events use up one of the task's
+//! [attempts](QueueSettings::attempts). A task that has no attempts left becomes dead instead of being
+//! retried.
+//!
+//! | Event | Uses up an attempt? | What happens to the task |
+//! |---|---|---|
+//! | The handler returns `Ok`. | | The task is complete and is removed from the queue. |
+//! | The handler returns an error or panics, or the worker's session expires. | Yes | The task is retried after its [backoff](QueueSettings::backoff), unless the [`Failure`] asks for something else. |
+//! | The handler exceeds the [visibility timeout](QueueSettings::patience). | Yes | The task is retried after its backoff. The handler keeps running until the task is delivered again or becomes dead. |
+//! | The handler exceeds the [time limit](QueueSettings::time_limit). | Yes | The handler is canceled, and the task is retried after its backoff. |
+//! | The handler is canceled during a [graceful shutdown](Worker::run_spawned_until). | No | The task returns to its position in the queue. |
+//! | The worker's future is dropped, or its client is closed. | Not the first three times for each task | The task returns to its position in the queue. From the fourth time on, it is retried after its backoff. |
+//! | The handler fails because an Atomix quota, disk or queue is full. | No | The task runs again after 1 to 30 seconds. |
+//! | The worker can't decode the task, so the handler isn't called. | No | The task waits for a worker that can decode it. |
+//!
+//! A queue that allows only [one attempt](QueueSettings::attempts) is stricter. In such a queue, every run of
+//! the handler uses up the attempt, unless the handler postpones its task.
+//!
+//! ## When a worker loses a task
+//!
+//! Only one worker owns a task at a time. A worker can lose its task, for example when its session expires,
+//! and it cancels the handler as soon as it finds out. Because that takes a moment, the old handler may
+//! briefly overlap with the next attempt. The queue ignores the old handler's result, and the cluster rejects
+//! its [fenced writes](Attempt).
+//!
+//! # How long a queue exists
+//!
+//! Items remain in the queue after the session that added them ends. An empty queue is deleted automatically
+//! once no client has it open, unless it has something else to remember, such as custom settings or
+//! schedules. A task queue therefore keeps its settings and schedules while it is empty.
+//!
+//! # Compatibility with older versions
+//!
+//! While any server runs an older version of Atomix, `submit` and `work` behave as they did in that version.
+//! Calls that the older version doesn't support return
+//! [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood).
+//!
+//! Workers built with older and newer versions can share a queue. A task that fails on a worker from version
+//! 0.1.1 or older returns to the queue without a backoff, like an item from [`DistributedQueue::take`].
+//!
+//! # Limits
+//!
+//! - Every server keeps the whole queue in memory.
+//! - An item must fit in one command, whose size is limited to
+//!   [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES).
+//! - [`DistributedQueue::remove`] and [`DistributedQueue::contains`] find an item by its encoded value, so
+//!   equal items must have the same encoding.
+//! - While 16 MiB of events are in transit to a client, that client's requests for items wait, and other
+//!   clients may be served first.
+//! - If [`DistributedQueue::clear`] removes more than about 3 MiB of items, watches on the queue lag, which
+//!   closes their streams.
 
 mod error;
 mod handle;

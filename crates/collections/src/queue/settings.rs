@@ -5,14 +5,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// How a queue is configured. By default, nothing is limited, and a task that has failed waits from 250 ms up
-/// to 5 minutes.
+/// The settings of a queue, which control retries, timeouts, capacity and the rate limit.
 ///
-/// The queue stores its settings, and keeps them while it is empty. A program that opens it with the default
-/// settings, as a producer does, accepts any that have no capacity. Any other difference is an error that names
-/// both, unless the queue has the default settings, was configured, or is empty and no client has it open.
-/// `atomix.get(path)` accepts any settings.
-/// [`configure`](super::DistributedTaskQueue::configure) changes them at any time.
+/// By default, nothing is limited. A failed task is retried indefinitely, after a backoff that grows from 250
+/// milliseconds to 5 minutes.
 ///
 /// ```
 /// use std::time::Duration;
@@ -22,8 +18,28 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 /// assert_eq!(settings.get_attempts(), Some(10));
 /// ```
 ///
-/// With serde, formats that people read hold all settings. Binary formats hold the attempts, the patience and
-/// the capacity.
+/// # Opening a queue that has different settings
+///
+/// The settings are stored in the queue, which keeps them even while it is empty. You can change them at any
+/// time with [`configure`](super::DistributedTaskQueue::configure). If you open an existing queue with
+/// settings that differ from the stored ones, the first of these cases that matches applies:
+///
+/// - If you pass the default settings, as a producer typically does, and the queue has no capacity, opening
+///   succeeds and the queue keeps its settings.
+/// - If the queue's settings were set with `configure`, the queue keeps them. Opening succeeds, and the
+///   client logs a warning.
+/// - If the queue has the default settings, it adopts yours.
+/// - If the queue is empty and no client has it open, opening succeeds. The queue adopts your settings,
+///   unless you passed the defaults. In that case it keeps its own, and continues to accept clients with the
+///   default settings until a client opens it with custom ones.
+/// - Otherwise, opening fails with an error that shows both sets of settings.
+///
+/// To open a queue regardless of its settings, use `atomix.get(path)`.
+///
+/// # Serialization
+///
+/// Human-readable serde formats, such as JSON, include all of the settings. Binary formats include only
+/// `attempts`, `patience` and `capacity`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct QueueSettings {
     pub(super) limits: Limits,
@@ -78,10 +94,71 @@ impl Timing {
 }
 
 impl QueueSettings {
-    /// An item that was handed out this many times, and returned each time, is put aside as dead.
+    /// Sets the maximum number of attempts for each task or item, including the first.
     ///
-    /// With 1, a task runs at most once, unless the program postpones it or gives it back. So it is also dead if
-    /// its worker is stopped in the middle, or if its handler meets a full quota, disk or queue.
+    /// When its last attempt fails, a task becomes dead and remains in the queue until you
+    /// [revive](super::DistributedTaskQueue::revive) or discard it. By default, attempts are unlimited, so a
+    /// task that always fails is retried forever. A value of 0 is treated as 1.
+    ///
+    /// # Running a task at most once
+    ///
+    /// With `attempts(1)`, a task runs at most once, unless you postpone it, give it back or revive it. The
+    /// task therefore becomes dead even if its worker is stopped in the middle of the attempt, or if its
+    /// handler fails because an Atomix quota, disk or queue is full.
+    ///
+    /// # Which worker gets the last attempt
+    ///
+    /// A broken worker, such as one with the wrong password for a mail server, could use up the attempts of
+    /// tasks that other workers would complete. To limit the damage, the queue tries to give each task's last
+    /// attempt to a healthy worker. This rule applies when `attempts` is 2 or more, and only once the cluster
+    /// has finished upgrading to version 0.1.6.
+    ///
+    /// A worker *keeps failing* once it has failed three different tasks with no success in between. For this
+    /// rule, every other worker is *healthy*, and a single success makes a worker healthy again. Errors,
+    /// panics, [`Failure::retry_after`](super::Failure::retry_after), and exceeding the
+    /// [visibility timeout](Self::patience) or the [time limit](Self::time_limit) all count as failures.
+    /// Permanent failures, postponements and tasks that the worker can't decode don't count.
+    ///
+    /// A worker that keeps failing doesn't get any task's last attempt while there is a healthy worker that
+    /// can decode the task. The last attempt waits even if that healthy worker is busy, while the failing
+    /// worker still gets earlier attempts. The queue counts on a healthy worker while it is asking for a task
+    /// or running one, and for one session timeout afterward.
+    ///
+    /// The wait for a healthy worker is bounded. Whenever five minutes pass in which no healthy worker that
+    /// can decode the task takes or finishes any task, the queue gives the oldest waiting last attempt to the
+    /// failing worker, and the five minutes start again. A worker that hangs or is shutting down therefore
+    /// can't block the queue forever, and neither can a handler that is waiting for a subtask. If a last
+    /// attempt has waited for as long as the `--long-wait` option of `atomix doctor`, that command reports a
+    /// `long-wait` finding.
+    ///
+    /// In all other cases, a last attempt doesn't wait for a particular worker. If a task has failed on only
+    /// one worker, its last attempt goes to a different worker only when both of these conditions hold:
+    ///
+    /// - The other worker is asking for a task at that moment.
+    /// - The other worker has failed no more tasks than the first worker, counting from each worker's own
+    ///   last success.
+    ///
+    /// Otherwise, the worker that failed the task also gets its last attempt.
+    ///
+    /// Separately from this rule, the queue slows down a worker whose failed tasks are then completed by
+    /// other workers. See [`Worker`](super::Worker) for details.
+    ///
+    /// # How many tasks a broken worker can make dead
+    ///
+    /// The rule for last attempts doesn't save every task, so you should watch for dead tasks and revive them
+    /// once you have fixed the cause.
+    ///
+    /// - Before the queue recognizes that a worker keeps failing, that worker can use up the last attempts of
+    ///   at most two tasks that failed only there. It can also use up the last attempts of tasks that had
+    ///   already failed elsewhere, at most one for each handler that it can run
+    ///   [concurrently](super::Worker::concurrency).
+    /// - After the queue has recognized a broken worker, that worker can still make one task dead every five
+    ///   minutes while the healthy workers are occupied with long tasks, such as ones that take an hour.
+    /// - The queue identifies a worker by its session. A restarted worker has a new session, so its count of
+    ///   failures starts again from zero.
+    /// - If every worker keeps failing, for example because a shared dependency is down, the queue holds
+    ///   nothing back. You should [pause](super::DistributedTaskQueue::pause) the queue until the dependency
+    ///   recovers.
     #[must_use]
     #[doc(alias("retries", "max_attempts"))]
     pub fn attempts(mut self, attempts: u32) -> Self {
@@ -89,10 +166,15 @@ impl QueueSettings {
         self
     }
 
-    /// Sets the timeout after which an attempt counts as failed, and its item returns to the queue.
+    /// Sets the visibility timeout, which is how long a client can keep a task or item before the attempt
+    /// counts as failed and the queue offers it again. By default, there is no visibility timeout.
     ///
-    /// A worker goes on until another one gets the task, or until the task is dead. Its result counts until
-    /// then. A handler that makes progress can [extend](super::Attempt::extend) its time.
+    /// The timeout doesn't cancel a worker's handler. The handler keeps running, and its result still counts,
+    /// until the task is delivered again or becomes dead. If the timeout expires during the last attempt, the
+    /// task becomes dead immediately.
+    ///
+    /// A handler that is making progress can call [`Attempt::extend`](super::Attempt::extend) to get more
+    /// time. For a deadline that cancels the handler, use [`QueueSettings::time_limit`].
     #[must_use]
     #[doc(alias("visibility_timeout", "ack_timeout"))]
     pub fn patience(mut self, patience: Duration) -> Self {
@@ -100,15 +182,24 @@ impl QueueSettings {
         self
     }
 
-    /// The queue refuses a new item while it has this many.
+    /// Sets the maximum number of items that the queue can hold. By default, there is no limit.
+    ///
+    /// A full queue rejects new items with [`QueueError::Full`](super::QueueError::Full). Items that are
+    /// waiting, in progress or dead all count toward the capacity, so dead tasks can fill the queue if you
+    /// never discard them.
     #[must_use]
     pub fn capacity(mut self, items: u64) -> Self {
         self.limits.capacity = Some(items);
         self
     }
 
-    /// A task waits for `first` after its first failed attempt, and twice as long after each further one, up
-    /// to `longest`. Each wait differs from that by up to an eighth, at random.
+    /// Sets how long a failed task waits before it is retried.
+    ///
+    /// The task waits for `first` after its first failed attempt. The wait doubles with each additional
+    /// failure, up to `longest`. If `longest` is less than `first`, every wait is `first`.
+    ///
+    /// Each wait is randomly lengthened or shortened by up to one eighth, so that tasks that failed together
+    /// aren't all retried at the same moment.
     #[must_use]
     pub fn backoff(mut self, first: Duration, longest: Duration) -> Self {
         self.timing.first_wait_ms = milliseconds(first);
@@ -116,8 +207,11 @@ impl QueueSettings {
         self
     }
 
-    /// Sets the timeout after which an attempt fails, and its handler is cancelled. A handler can't extend
-    /// this time.
+    /// Sets how long a handler can run before it is canceled and its attempt counts as failed. By default,
+    /// there is no time limit.
+    ///
+    /// Unlike the [visibility timeout](QueueSettings::patience), the time limit can't be extended by the
+    /// handler.
     #[must_use]
     #[doc(alias = "timeout")]
     pub fn time_limit(mut self, limit: Duration) -> Self {
@@ -125,11 +219,14 @@ impl QueueSettings {
         self
     }
 
-    /// All workers together begin at most `tasks` attempts within any `period`. Retries count too. The least is
-    /// one task, and one millisecond.
+    /// Limits all workers together to starting at most `tasks` attempts within any `period`. By default,
+    /// there is no rate limit.
     ///
-    /// The attempts of a period may begin at once. For an even pace, choose a short period: 10 in a second in
-    /// place of 600 in a minute.
+    /// Retries count toward the limit. `tasks` is raised to at least 1, and `period` to at least one
+    /// millisecond.
+    ///
+    /// All of the attempts that a period allows may start in one burst. For an even pace, choose a short
+    /// period, such as 10 per second instead of 600 per minute.
     #[must_use]
     #[doc(alias = "throttle")]
     pub fn rate_limit(mut self, tasks: u32, period: Duration) -> Self {
@@ -137,37 +234,39 @@ impl QueueSettings {
         self
     }
 
-    /// Returns the tasks and the period of [`QueueSettings::rate_limit`].
+    /// Returns the [rate limit](QueueSettings::rate_limit) as a number of attempts and a period, or `None` if
+    /// there is no rate limit.
     #[must_use]
     pub fn get_rate_limit(&self) -> Option<(u32, Duration)> {
         self.rate.map(|rate| (rate.tasks, Duration::from_millis(rate.period_ms)))
     }
 
-    /// Returns the value of [`QueueSettings::attempts`].
+    /// Returns the maximum number of [attempts](QueueSettings::attempts), or `None` if attempts are
+    /// unlimited.
     #[must_use]
     pub fn get_attempts(&self) -> Option<u32> {
         self.limits.attempts
     }
 
-    /// Returns the value of [`QueueSettings::patience`].
+    /// Returns the [visibility timeout](QueueSettings::patience), or `None` if there is none.
     #[must_use]
     pub fn get_patience(&self) -> Option<Duration> {
         self.limits.patience_ms.map(Duration::from_millis)
     }
 
-    /// Returns the value of [`QueueSettings::capacity`].
+    /// Returns the [capacity](QueueSettings::capacity), or `None` if the number of items is unlimited.
     #[must_use]
     pub fn get_capacity(&self) -> Option<u64> {
         self.limits.capacity
     }
 
-    /// Returns the first and the maximum wait of [`QueueSettings::backoff`].
+    /// Returns the first and the longest wait of the [backoff](QueueSettings::backoff), in that order.
     #[must_use]
     pub fn get_backoff(&self) -> (Duration, Duration) {
         (Duration::from_millis(self.timing.first_wait_ms), Duration::from_millis(self.timing.longest_wait_ms))
     }
 
-    /// Returns the value of [`QueueSettings::time_limit`].
+    /// Returns the [time limit](QueueSettings::time_limit) for an attempt, or `None` if there is none.
     #[must_use]
     pub fn get_time_limit(&self) -> Option<Duration> {
         self.timing.time_limit_ms.map(Duration::from_millis)
@@ -237,7 +336,7 @@ impl<'de> Deserialize<'de> for QueueSettings {
     }
 }
 
-/// [`QueueSettings`] on the wire, without the rate limit.
+/// The wire format of [`QueueSettings`] that includes every setting except the rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllSettings(Limits, Timing);
 
@@ -253,7 +352,7 @@ impl From<AllSettings> for QueueSettings {
     }
 }
 
-/// All [`QueueSettings`] on the wire.
+/// The wire format of [`QueueSettings`] that includes every setting, including the rate limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RatedSettings(AllSettings, Option<Rate>);
 

@@ -38,12 +38,14 @@ use super::op::{
 use super::settings::milliseconds;
 use super::state::Queue;
 
-/// A queue with items of the type `T`. For jobs that need retries with a backoff, prefer
-/// [`DistributedTaskQueue`](crate::DistributedTaskQueue).
+/// A handle to a replicated queue of items of type `T`, which delivers each item to one client.
 ///
-/// `atomix.queue(path)` returns this handle. The [module](crate::queue) has the guarantees and an example.
+/// Call `atomix.queue(path)` to get this handle. For background jobs that should be retried with a backoff,
+/// use a [`DistributedTaskQueue`](crate::DistributedTaskQueue) instead. The
+/// [module documentation](crate::queue) describes the guarantees and limits of both.
 ///
-/// Clones are cheap and share the open queue. Each method submits its operation when it is called.
+/// The handle is cheap to clone, and all clones share the same open queue. Each method submits its operation
+/// as soon as you call it, without waiting for the returned future to be polled.
 pub struct DistributedQueue<T> {
     queue: Arc<Requests<Queue>>,
     /// The handle for commands that add or remove items. It may be fenced.
@@ -53,11 +55,11 @@ pub struct DistributedQueue<T> {
 
 /// # Adding and taking items
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Adds an item at the end.
+    /// Adds an item to the back of the queue.
     ///
     /// # Errors
-    /// - [`QueueError::Full`] if the queue has reached its capacity.
-    /// - [`ResourceError::Refused`] if a `T` can't be read back from its encoding.
+    /// - Returns [`QueueError::Full`] if the queue has reached its capacity.
+    /// - Returns [`ResourceError::Refused`] if the encoded item can't be decoded again as a `T`.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn push<Q>(&self, item: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
@@ -70,16 +72,21 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { push?.await?.1.map_err(|_| QueueError::Full) }
     }
 
-    /// Waits for an item, and takes it. The servers keep the item until [`Taken::done`], so it returns to the
-    /// queue if this process crashes. Clients get items in the order of their calls. If the future is
-    /// dropped, no item is lost, and no attempt is used up.
+    /// Waits until an item is available and takes it for processing.
+    ///
+    /// The servers keep the item until you call [`Taken::done`], so it returns to the queue if this process
+    /// crashes. Waiting clients receive items in the order in which they asked for them.
     ///
     /// # Errors
-    /// - [`QueueError::Unreadable`] if the item does not decode. The item has then returned to its place.
-    /// - [`QueueError::TooManyWait`] if too many clients wait already.
+    /// - Returns [`QueueError::Unreadable`] if the item can't be decoded. The item returns to its position in
+    ///   the queue.
+    /// - Returns [`QueueError::TooManyWait`] if too many requests are already waiting for an item.
     ///
-    /// A retry is safe after any error. If the servers had already handed out an item, it returns to the
+    /// You can safely retry after any error. If the servers had already delivered an item, it returns to the
     /// queue.
+    ///
+    /// # Cancel safety
+    /// Dropping the future doesn't lose an item or use up an attempt.
     #[track_caller]
     pub fn take(&self) -> impl Future<Output = Result<Taken<T>, QueueError>> + Send + use<T> {
         let take = self.request(Location::caller(), Wait::Forever, None);
@@ -89,10 +96,13 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         }
     }
 
-    /// As [`DistributedQueue::take`], but waits at most this long. `None` if there was no item.
+    /// Waits up to `limit` for an item and takes it for processing. Returns `None` if no item became
+    /// available in that time.
+    ///
+    /// As with [`DistributedQueue::take`], you must call [`Taken::done`] to remove the item from the queue.
     ///
     /// # Errors
-    /// The same as for [`DistributedQueue::take`].
+    /// This method fails in the same cases as [`DistributedQueue::take`].
     #[track_caller]
     pub fn take_for(
         &self,
@@ -110,16 +120,17 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         }
     }
 
-    /// Prefer this to [`take`](DistributedQueue::take) only if you can afford to lose an item, for example
-    /// when the process crashes.
+    /// Removes the first item from the queue and returns it, or returns `None` if no item is available.
     ///
-    /// Removes the first item, and returns it. Returns `None` if the queue is empty.
+    /// The item is removed before you process it, so it is lost if this process crashes. If you can't afford
+    /// to lose items, use [`take`](DistributedQueue::take) instead.
     ///
-    /// The item is removed even if the future is dropped. With a timeout or in `select!`, call
-    /// [`DistributedQueue::take_for`], which loses no item.
+    /// The item is removed even if you drop the future. With a timeout or in `select!`, you should use
+    /// [`DistributedQueue::take_for`], which never loses an item.
     ///
     /// # Errors
-    /// [`QueueError::Unreadable`] if the item does not decode. The item was removed, and the error holds it.
+    /// Returns [`QueueError::Unreadable`] if the item can't be decoded. The item is removed anyway, and the
+    /// error contains its value.
     ///
     #[doc = atomix_resource::errors_doc!(effect)]
     pub fn pop(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
@@ -130,7 +141,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
 
 /// # Reading and watching
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Returns the number of items that wait.
+    /// Returns the number of waiting items, which excludes items that are taken or dead.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -139,7 +150,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { Ok(inspection.await?.1.ready) }
     }
 
-    /// Returns whether no item waits.
+    /// Returns `true` if no items are waiting. The queue may still have items that are taken or dead.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -148,10 +159,10 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { Ok(len.await? == 0) }
     }
 
-    /// Returns the first item, and leaves it there.
+    /// Returns the first item without removing it, or `None` if no item is available.
     ///
     /// # Errors
-    /// [`QueueError::Unreadable`] if the item does not decode.
+    /// Returns [`QueueError::Unreadable`] if the item can't be decoded.
     ///
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn peek(&self) -> impl Future<Output = Result<Option<T>, QueueError>> + Send + use<T> {
@@ -159,7 +170,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { peek.await?.1.map(|value| read(&value)).transpose() }
     }
 
-    /// Returns whether an item has this value. Items that a client has taken do not count.
+    /// Returns `true` if a waiting item has the given value. Items that are taken or dead are ignored.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -173,7 +184,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { Ok(contains?.await?.1) }
     }
 
-    /// Returns the settings, and how many items there are.
+    /// Returns the queue's settings and the numbers of items that are waiting, taken and dead.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -186,8 +197,9 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         }
     }
 
-    /// Watches which items are added and removed. Once this has returned the stream, every later change
-    /// arrives.
+    /// Starts watching the queue, and returns a stream of the items that are added and removed.
+    ///
+    /// The stream reports every change that happens after the returned future resolves.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -198,8 +210,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
 
 /// # Removing items
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Removes the first item with this value. Returns whether there was one. Items that a client has taken
-    /// do not count.
+    /// Removes the first waiting item that has the given value, and returns `true` if there was one. Items
+    /// that are taken or dead are ignored.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -213,7 +225,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         async move { Ok(remove?.await?.1) }
     }
 
-    /// Removes all waiting items. Items that a client has taken stay.
+    /// Removes all waiting items. Items that are taken or dead remain in the queue.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -224,7 +236,10 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
 
 /// # Transactions
 impl<T> DistributedQueue<T> {
-    /// Returns this queue as a part of a [transaction](atomix_resource::transaction).
+    /// Returns a handle for reading and changing this queue as part of a
+    /// [transaction](atomix_resource::transaction).
+    ///
+    /// This example atomically moves an item from one queue to another:
     ///
     /// ```
     /// # use atomix_collections::{DistributedQueue, register};
@@ -255,18 +270,20 @@ impl<T> DistributedQueue<T> {
 
 /// # Fencing
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Returns the same queue, but with writes that carry the fencing token of a lock's guard. Once the lock
-    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    /// Returns a handle to the same queue whose writes carry the fencing token of `guard`.
     ///
-    /// [`take`](DistributedQueue::take) still hands out an item, but [`Taken::done`] is refused. The item
-    /// then returns to its place.
+    /// Once the guard's lock has a newer holder, writes through the returned handle fail with
+    /// [`ResourceError::Fenced`]. See [`Handle::fenced`] for details.
+    ///
+    /// [`take`](DistributedQueue::take) isn't fenced, so it still delivers an item after the lock has a newer
+    /// holder. However, [`Taken::done`] is then rejected, and the item returns to its position in the queue.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         DistributedQueue { writer: self.writer.fenced(guard), ..self.clone() }
     }
 }
 
-/// # Path and opening
+/// # Opening a queue and getting its path
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// Returns the path of the queue.
     #[must_use]
@@ -274,9 +291,10 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
         self.queue.handle().path()
     }
 
-    /// Prefer `atomix.queue(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the queue at `path`, creating it if it doesn't exist. An existing queue keeps its settings.
     ///
-    /// Opens the queue at a path, and creates it if there is none. An existing one keeps its settings.
+    /// Most applications should call `atomix.queue(path)` instead. This function is for code that has only a
+    /// [`Session`], such as a test that runs without a cluster.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]

@@ -13,10 +13,11 @@ use crate::queue::error::QueueError;
 use crate::queue::op::{Done, Leave, Returned};
 use crate::queue::state::Queue;
 
-/// An item that this program has taken. The servers keep it until [`Taken::done`]. If this is dropped, the
-/// item returns to its place.
+/// An item that this client took from a queue and is processing. It dereferences to the item's value.
 ///
-/// It dereferences to the value.
+/// The servers keep the item until you call [`Taken::done`]. If you drop the `Taken` instead, that counts as
+/// an attempt, and the item returns to its position in the queue. An item that has no
+/// [attempts](crate::queue::QueueSettings::attempts) left becomes dead.
 #[must_use = "dropping it returns the item to the queue"]
 pub struct Taken<T> {
     pub(super) value: T,
@@ -83,22 +84,26 @@ impl Lease {
 }
 
 impl<T> Taken<T> {
-    /// Removes the item from the queue. Returns `false` if this client had lost the item, because the queue's
-    /// [patience](crate::queue::QueueSettings::patience) had run out. Another client may then process the
-    /// item too.
+    /// Marks the item as processed, which removes it from the queue.
     ///
-    /// The report waits out backpressure at the client and at the servers. It takes effect even if the future
-    /// is dropped.
+    /// Returns `false` if this client had already lost the item because the queue's
+    /// [visibility timeout](crate::queue::QueueSettings::patience) expired. In that case, another client may
+    /// process the item too.
+    ///
+    /// If the client or the servers are applying backpressure, this call waits instead of failing. The call
+    /// takes effect even if you drop the future.
     ///
     /// # Errors
     /// If the error's `is_not_done()` is true, the item returns to the queue. If `is_unknown()` is true, the
-    /// item was either removed, or returns.
+    /// item may have been removed, and otherwise returns to the queue.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.lease.done()
     }
 
-    /// Returns this item as a part of a [transaction](atomix_resource::transaction), which can remove it from
-    /// the queue. Keep the item until the commit has returned.
+    /// Returns a handle for removing this item from the queue as part of a
+    /// [transaction](atomix_resource::transaction).
+    ///
+    /// You must keep the `Taken` until the commit returns, because dropping it returns the item to the queue.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TakenWithin<'a> {
         let Lease { writer, hold, completion, .. } = &self.lease;
@@ -106,44 +111,50 @@ impl<T> Taken<T> {
         TakenWithin { transaction, queue, request: hold.request(), completion }
     }
 
-    /// Returns the item to its place, as a failed attempt.
+    /// Reports that processing failed, which uses up an attempt and returns the item to its position in the
+    /// queue. An item that has no attempts left becomes dead.
     ///
     /// # Errors
-    /// The call fails if the cluster has not confirmed the report, for example because the session has ended.
-    /// The item returns to the queue all the same.
+    /// Returns an error if the cluster didn't confirm the report, for example because the session ended. The
+    /// item returns to the queue anyway.
     pub fn fail(self) -> impl Future<Output = Result<(), QueueError>> + Send + use<T> {
         self.lease.give_back(Returned::Failed)
     }
 
-    /// How often the item was handed out, this time included.
+    /// Returns the number of times the item has been delivered, including this delivery.
     #[must_use]
     pub fn attempts(&self) -> u32 {
         self.lease.attempts
     }
 
-    /// Why the item returned the last time. `None` at the first attempt.
+    /// Returns the reason why the item last returned to the queue, or `None` if this is its first delivery.
     #[must_use]
     pub fn returned(&self) -> Option<Returned> {
         self.lease.returned
     }
 
-    /// Returns how much longer the item surely stays with this client, if nothing more is heard from the
-    /// cluster. The patience of the queue does not count.
+    /// Returns how much longer this client's session is guaranteed to keep the item, even if the client hears
+    /// nothing more from the cluster.
+    ///
+    /// The result doesn't take the queue's visibility timeout into account, which may expire sooner.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         self.lease.hold.valid_for()
     }
 
-    /// Resolves when the item is lost, because the session has ended or could have.
+    /// Returns a future that resolves when this client loses the item because its session ended or may have
+    /// ended.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()>> {
         Joinable::new(self.lease.hold.lost())
     }
 
-    /// Runs a future as long as the session of this client lasts. Then it is dropped, because another client
-    /// gets the item.
+    /// Runs `work` for as long as this client's session holds the item, and returns its output.
+    ///
+    /// If the session ends or may have ended, `work` is dropped, because the queue will deliver the item to
+    /// another client.
     ///
     /// # Errors
-    /// [`Lost`] if this client has lost the item.
+    /// Returns [`Lost`] if this client lost the item before `work` finished.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         self.lease.hold.run(Box::pin(work)).await
     }

@@ -15,12 +15,13 @@ use crate::queue::error::QueueError;
 use crate::queue::op::{QueueEvent, Unwatch, Watch};
 use crate::queue::state::Queue;
 
-/// A change of a queue.
+/// A change to a queue, as reported by a [`QueueStream`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum QueueChange<T> {
-    /// An item was added.
+    /// An item was added to the queue.
     Added(T),
-    /// An item was removed: taken out and done, or removed without that.
+    /// An item left the queue, either because a client finished processing it or because it was removed
+    /// without being processed.
     Removed(T),
 }
 
@@ -31,9 +32,11 @@ fn decode<T: DeserializeOwned>(change: QueueChange<Bytes>) -> Result<QueueChange
     })
 }
 
-/// The changes of a queue, in their order. Dropping it ends the watch.
+/// A stream of the changes to a queue, in the order in which they happened. Dropping the stream stops the
+/// watch.
 ///
-/// As a [`Stream`], it returns [`QueueError::Ended`] once, and then ends.
+/// When you use it as a [`Stream`] and the watch ends, it yields [`QueueError::Ended`] once and then
+/// finishes.
 #[must_use = "dropping it ends the watch"]
 pub struct QueueStream<T> {
     changes: ValueWatch<QueueChange<Bytes>>,
@@ -54,18 +57,24 @@ impl<T: DeserializeOwned> QueueStream<T> {
         async move { Ok(QueueStream { changes: changes.await?, types: PhantomData }) }
     }
 
-    /// Waits for the next change. If the future is dropped, no change is lost.
+    /// Waits for the next change to the queue and returns it.
     ///
     /// # Errors
-    /// - [`QueueError::Ended`] if the stream has ended, for example because the program has read too slowly
-    ///   or the session has ended. Each later call returns that error too.
-    /// - [`QueueError::Unreadable`] if an item does not decode. The stream continues after this error.
+    /// - Returns [`QueueError::Ended`] if the stream has ended, for example because you read it too slowly or
+    ///   the session ended. Every later call returns the same error.
+    /// - Returns [`QueueError::Unreadable`] if an item can't be decoded. You can keep reading the stream
+    ///   after this error.
+    ///
+    /// # Cancel safety
+    /// Dropping the future doesn't lose any changes.
     pub async fn next(&mut self) -> Result<QueueChange<T>, QueueError> {
         decode(self.changes.next().await?)
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged. It reports each
-    /// such gap.
+    /// Converts this stream into one that automatically restarts the watch after the stream lags or the
+    /// client recovers its session.
+    ///
+    /// Changes may be missed while the watch restarts, so the new stream reports a gap each time.
     ///
     /// ```
     /// # use atomix_collections::{DistributedQueue, queue::QueueChange, register};

@@ -17,8 +17,10 @@ use super::{encoded, read};
 use crate::queue::op::{Add, Cancel, Done, Enqueue, Inspect, Peek, Pop, Rejected, Selector, Submitted};
 use crate::queue::state::Queue;
 
-/// A queue as a part of a [transaction](atomix_resource::transaction). Read the queue before you change it:
-/// for example, `len` fails after a `push` in the same transaction.
+/// A handle for reading and changing a queue as part of a [transaction](atomix_resource::transaction).
+///
+/// Within a transaction, you must read the queue before you change it. For example, `len` fails if you call
+/// it after `push`.
 pub struct QueueWithin<'a, T> {
     pub(super) scope: Scope<'a, Queue>,
     pub(super) queue: &'a Handle<Queue>,
@@ -26,24 +28,25 @@ pub struct QueueWithin<'a, T> {
 }
 
 impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
-    /// Returns the first item.
+    /// Returns the first item without removing it, or `None` if no item is available.
     pub fn peek(&self) -> impl Future<Output = Result<Option<T>, TransactionError>> + Send + use<T> {
         self.scope.read("peek", &Peek {}).and_then(|item| item.as_ref().map(read).transpose())
     }
 
-    /// Returns the number of items that wait.
+    /// Returns the number of waiting items, which excludes items that are taken or dead.
     pub fn len(&self) -> impl Future<Output = Result<u64, TransactionError>> + Send + use<T> {
         let inspection = self.scope.read("len", &Inspect {});
         async move { Ok(inspection.await?.ready) }
     }
 
-    /// Returns whether no item waits.
+    /// Returns `true` if no items are waiting.
     pub fn is_empty(&self) -> impl Future<Output = Result<bool, TransactionError>> + Send + use<T> {
         let len = self.len();
         async move { Ok(len.await? == 0) }
     }
 
-    /// Adds an item at the end. A full queue refuses the transaction.
+    /// Adds an item to the back of the queue when the transaction commits. If the queue is full, the whole
+    /// transaction is rejected.
     pub fn push<Q>(&self, item: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -53,7 +56,8 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         self
     }
 
-    /// Removes the first item, if there is one.
+    /// Removes the first item, if there is one, when the transaction commits. You can get the item from the
+    /// returned [`Deferred`] after the commit.
     pub fn pop(&self) -> Deferred<Option<T>>
     where
         T: 'static,
@@ -83,12 +87,12 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
     }
 }
 
-/// A task queue as a part of a [transaction](atomix_resource::transaction).
+/// A handle for submitting and canceling tasks as part of a [transaction](atomix_resource::transaction).
 #[derive(Debug)]
 pub struct TaskQueueWithin<'a, T>(pub(super) QueueWithin<'a, T>);
 
 impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
-    /// Adds a task. A full queue refuses the transaction.
+    /// Submits a task when the transaction commits. If the queue is full, the whole transaction is rejected.
     pub fn submit<Q>(&self, task: &Q) -> Deferred<Submitted>
     where
         T: Borrow<Q>,
@@ -97,9 +101,14 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.enqueue("submit", task, TaskOptions::new())
     }
 
-    /// Adds a task with options. If another task has the same key, the transaction commits without adding the
-    /// task. A task that this transaction [completes](TakenWithin::done) no longer holds its key, and does
-    /// not count towards the queue's capacity. So a handler can submit its own successor.
+    /// Submits a task with the given options when the transaction commits.
+    ///
+    /// If another task with the same deduplication key is waiting or in progress, the transaction still
+    /// commits, but the task isn't added.
+    ///
+    /// A task that this transaction [completes](TakenWithin::done) no longer holds its key or counts toward
+    /// the queue's capacity. A handler can therefore complete its task and submit a successor with the same
+    /// key, even if the queue is full.
     pub fn submit_with<Q>(&self, task: &Q, options: TaskOptions) -> Deferred<Submitted>
     where
         T: Borrow<Q>,
@@ -108,18 +117,23 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.enqueue("submit_with", task, options)
     }
 
-    /// Removes a task that waits. The result is `false` if it is in progress, dead or gone.
+    /// Cancels the waiting task with the given ID when the transaction commits. The result is `false` if the
+    /// task is in progress, dead or no longer in the queue.
     pub fn cancel(&self, id: Index) -> Deferred<bool> {
         self.0.scope.effect("cancel", &Cancel { task: Selector::Id(id) })
     }
 
-    /// As [`TaskQueueWithin::cancel`], for the task with a key.
+    /// Cancels the waiting task with the given deduplication key when the transaction commits. The result is
+    /// `false` if no task with that key is waiting.
     pub fn cancel_by_key(&self, key: &str) -> Deferred<bool> {
         self.0.scope.effect("cancel_by_key", &Cancel { task: Selector::Key(key.into()) })
     }
 
-    /// As [`TakenWithin::done`], for the task that a gateway's caller has with this fencing token. One transaction
-    /// can't use both methods.
+    /// Completes the task with the given fencing token on behalf of a gateway's caller, when the transaction
+    /// commits.
+    ///
+    /// This is the gateway's equivalent of [`TakenWithin::done`]. You can't use both methods in one
+    /// transaction.
     #[doc(hidden)]
     pub fn done_for_caller(&self, token: Index) {
         const LOST: &str = "no session of the HTTP API has a task with this token";
@@ -139,7 +153,8 @@ impl Completion {
     }
 }
 
-/// The task or item in progress, as a part of a [transaction](atomix_resource::transaction).
+/// A handle for completing a task or item in progress as part of a
+/// [transaction](atomix_resource::transaction).
 pub struct TakenWithin<'a> {
     pub(super) transaction: &'a Transaction,
     /// The queue in the session that has the task, or why that session has ended.
@@ -149,10 +164,12 @@ pub struct TakenWithin<'a> {
 }
 
 impl TakenWithin<'_> {
-    /// Removes the task from its queue. If this client has lost the task, the queue refuses the transaction.
-    /// So the other effects happen exactly once, however often the task is handed out.
+    /// Completes the task or item when the transaction commits, which removes it from its queue.
     ///
-    /// After the commit, the result of the handler does not matter any more.
+    /// If this client has lost the task, the whole transaction is rejected. The transaction's other changes
+    /// therefore happen exactly once, no matter how many times the task is delivered.
+    ///
+    /// Once the transaction has committed, the task is complete even if the handler then returns an error.
     pub fn done(&self) {
         const LOST: &str = "this client does not have the task any more";
         let done = match &self.queue {

@@ -5,20 +5,23 @@ use serde::{Deserialize, Serialize};
 
 use super::{NAME_BYTES, NewTask, Overview, RatedSettings, Rejected};
 
-/// Maximum bytes of the names and values of a task's headers.
+/// The maximum total size of a task's headers, in bytes. Each header counts as the length of its name and
+/// value plus 16 bytes.
 pub const HEADER_BYTES: usize = 16 << 10;
 /// Bytes that a header counts beside its name and its value.
 const BYTES_PER_HEADER: usize = 16;
 
-/// The options of a task that a [`NewTask`] has no room for. They also follow a [`Ticket`](super::Ticket), where
-/// earlier workers ignore them.
+/// The options of a task that aren't part of [`NewTask`]: its group, its headers and whether it is a rerun.
+///
+/// When a task is delivered, its extras are encoded after the [`Ticket`](super::Ticket), where older workers
+/// ignore them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Extras {
-    /// The tasks of a group run one after the other.
+    /// The name of the task's group, if it has one. The tasks in a group run one at a time.
     pub group: Option<String>,
-    /// Names and values.
+    /// The task's headers, as pairs of a name and a value.
     pub headers: Vec<(String, String)>,
-    /// Whether the task is added also while a worker has the task with its key.
+    /// Whether to add the task even if another task with the same key is in progress.
     pub is_rerun: bool,
 }
 
@@ -44,49 +47,51 @@ impl Extras {
     }
 }
 
-/// What a delegated session learns of a task that it holds, beside the value.
+/// The details that a delegated session receives about a task that it holds, in addition to the task's value.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
-    /// Id of the task.
+    /// The task's ID.
     pub id: Index,
-    /// Number of this attempt, from 1.
+    /// The number of this attempt, starting at 1.
     pub attempt: u32,
-    /// Whether the task is dead if this attempt fails.
+    /// Whether this is the last attempt, so that the task becomes dead if it fails.
     pub is_last: bool,
-    /// The task's key.
+    /// The task's deduplication key, if it has one.
     pub key: Option<String>,
-    /// Its group and its headers.
+    /// The task's group and headers.
     pub extras: Extras,
 }
 
-/// The dead tasks that a bulk operation has left.
+/// The range of dead tasks that a bulk operation, such as reviving all dead tasks, still has to process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
-    /// The last task that it has visited.
+    /// The ID of the last task that the operation visited.
     pub after: Index,
-    /// The last task that was dead at its beginning.
+    /// The highest ID of any task that was dead when the operation started. The operation stops after this
+    /// task.
     pub through: Index,
 }
 
-/// The result of one command of a bulk operation.
+/// The result of one command in a bulk operation on dead tasks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BulkProgress {
-    /// Number of tasks that the command has changed.
+    /// The number of tasks that the command revived or discarded.
     pub tasks: u64,
-    /// Where the next command goes on. `None` after the last one.
+    /// The cursor to pass to the next command, or `None` if the operation is finished.
     pub next: Option<Cursor>,
 }
 
-/// The settings of a queue, and how it is doing.
+/// A queue's full status: its settings, its task counts, whether it is paused, and how long tasks are
+/// waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueStatus {
-    /// What earlier versions report.
+    /// The part of the status that servers older than 0.1.3 also report.
     pub overview: Overview,
-    /// All settings.
+    /// All of the queue's settings, including the rate limit.
     pub settings: RatedSettings,
     /// Whether the queue is paused.
     pub is_paused: bool,
-    /// How long the oldest waiting task has been due.
+    /// How long the oldest waiting task has been due, in milliseconds.
     pub longest_wait_ms: u64,
 }

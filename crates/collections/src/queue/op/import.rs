@@ -5,54 +5,59 @@ use serde::{Deserialize, Serialize};
 
 use super::{AttemptEnd, Extras, NewTask, Returned, ScheduleRecord, Span};
 
-/// Identifies the input of an import, usually by a hash.
+/// Identifies the input of an import, usually by its hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportId(pub [u8; 16]);
 
-/// Identifies a task in all exports of its queue.
+/// Identifies an exported task. A task has the same origin in every export of its queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Origin {
     /// A hash that identifies the exported queue and its cluster.
     pub queue: u64,
-    /// Id of the task in that queue.
+    /// The task's ID in the exported queue.
     pub id: Index,
 }
 
-/// A part of a queue's content.
+/// One task or schedule in a queue's export.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueRecord {
-    /// A task or an item.
+    /// A task, or an item of a plain queue.
     Task(TaskRecord),
-    /// A schedule with its name, and the local times that it has covered.
+    /// A schedule's name, its record, and the spans of local time that it has handled.
     Schedule(String, ScheduleRecord, Vec<Span>),
 }
 
-/// A task with its history. Times are relative, because each cluster has a clock of its own.
+/// An exported task, along with its history.
+///
+/// Ages and delays are relative to the time of the export, because each cluster has its own clock.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TaskRecord {
-    /// Its value and options.
+    /// The task's value, remaining delay, priority and key.
     pub task: NewTask,
-    /// Its group and headers. `is_rerun` tells that it waits for an earlier task with its key.
+    /// The task's group and headers. Here, `is_rerun` means that the task is waiting for an earlier task with
+    /// the same key.
     pub extras: Extras,
-    /// Whether it is dead.
+    /// Whether the task is dead.
     pub is_dead: bool,
-    /// How often it was handed out.
+    /// The number of attempts that the task has used.
     pub attempts: u32,
-    /// Why it returned the last time.
+    /// The reason why the task last returned to the queue, or `None` if it never did.
     pub returned: Option<Returned>,
-    /// Time since it was added.
+    /// The time since the task was added, in milliseconds.
     pub age_ms: u64,
-    /// The tick that has made it, in milliseconds since 1970.
+    /// When the task was scheduled to run, in Unix milliseconds. This is `None` unless a schedule submitted
+    /// it.
     pub tick: Option<u64>,
-    /// Its last errors, oldest first, each with its age in milliseconds.
+    /// The task's most recent errors, oldest first, each with its age in milliseconds.
     pub errors: Vec<(u64, AttemptEnd)>,
 }
 
 impl QueueRecord {
-    /// Checks the limits that do not depend on the queue.
+    /// Checks this record against the size limits that apply to every queue.
     ///
     /// # Errors
-    /// If a name or the headers are too long.
+    /// Returns an error if a key, a group name, a schedule's name or description, or a task's headers are too
+    /// long.
     pub fn check(&self) -> Result<(), super::Rejected> {
         match self {
             QueueRecord::Task(record) => record.extras.check(&record.task),

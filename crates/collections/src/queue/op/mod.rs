@@ -1,5 +1,7 @@
-//! The operations and events of a queue. Wire format: a released operation never changes, and a new one gets
-//! the next number.
+//! The operations and events that clients and servers exchange for a queue.
+//!
+//! These types are part of the wire format. A released operation never changes, and each new operation gets
+//! the next unused number.
 
 mod extras;
 mod import;
@@ -19,113 +21,144 @@ use super::settings::QueueSettings;
 pub use super::settings::{AllSettings, RatedSettings};
 
 operations! {
-    /// The operations of a queue.
+    /// The set of commands and queries that a queue supports.
     pub struct QueueOperations;
     commands {
-        /// Adds an item at the end.
+        /// Adds an item to the back of the queue.
         1: Push(value: Bytes) -> Result<(), Full>,
-        /// Adds an item at the end, and waits for its outcome.
+        /// Adds an item to the back of the queue and waits for its outcome.
         2: Submit(value: Bytes) -> Verdict<Given>,
-        /// Removes the first item, and replies with it.
+        /// Removes the first available item and returns it.
         3: Pop() -> Option<Bytes> [frees, in_transactions],
-        /// Hands out the first item, once there is one.
+        /// Delivers the first available item to the caller, waiting for one if `wait` allows it.
         4: Take(wait: Wait) -> Verdict<Given> [frees],
-        /// Removes the item of a [`Take`] made by the same instance. Replies whether it was still handed out.
+        /// Completes the item that was delivered for a [`Take`] or [`Claim`] from the same resource instance,
+        /// which removes the item. Returns whether that request still held the item.
         5: Done(request: Sequence) -> bool [for_readers, frees, in_transactions],
-        /// Ends a [`Take`] or [`Submit`] made by the same instance. An item that was handed out returns to
-        /// its place.
+        /// Withdraws a [`Take`], [`Claim`] or [`Submit`] from the same resource instance. If the request
+        /// holds an item, the item returns to the queue.
         6: Leave(request: Sequence, because: Returned) -> bool [for_readers, frees],
-        /// Removes the first item with this value, unless it is handed out. Replies whether there was one.
+        /// Removes the first waiting item that has the given value. Returns whether there was one.
         7: Remove(value: Bytes) -> bool [frees],
-        /// Removes all items that are neither handed out nor dead.
+        /// Removes all waiting items. Items that are in progress or dead remain.
         8: Clear() -> () [frees],
-        /// Returns a dead item to its place. Replies whether there was one.
+        /// Returns a dead item to its position in the queue. Returns whether the item was revived.
         9: Revive(item: Index) -> bool [without_data],
-        /// Removes a dead item. Replies whether there was one.
+        /// Removes a dead item. Returns whether there was one with the given ID.
         10: Discard(item: Index) -> bool [frees],
-        /// Registers the caller for later changes.
+        /// Subscribes the caller to future changes to the queue.
         11: Watch() -> () [for_readers],
-        /// Ends a [`Watch`] made by the same instance.
+        /// Stops a [`Watch`] from the same resource instance.
         12: Unwatch(watch: Sequence) -> () [for_readers, frees],
-        /// Extends the queue. Sets the backoff and the time limit, if the other settings are the queue's and
-        /// no client has set them. Replies with the queue's settings.
+        /// Enables the queue's task queue features and proposes settings. Returns the settings that the queue
+        /// has afterward.
+        ///
+        /// The queue adopts the proposed backoff and time limit only if the other proposed settings match its
+        /// own and no client has declared a backoff and time limit yet.
         18: Declare(settings: Option<AllSettings>) -> AllSettings [frees],
-        /// Replaces the settings.
+        /// Replaces all of the queue's settings except the rate limit.
         19: Configure(settings: AllSettings) -> (),
-        /// Adds all of the tasks whose keys are free, or none.
+        /// Atomically adds a batch of tasks, skipping those whose deduplication keys are in use. If the
+        /// command is rejected, no tasks are added.
         20: Enqueue(tasks: Vec<NewTask>) -> Result<Vec<Submitted>, Rejected> [in_transactions],
-        /// As [`Take`], for a worker. The value of the item is a [`Ticket`]. [`Done`], [`Fail`] and [`Leave`]
-        /// end the claim.
+        /// Delivers the next task to a worker, waiting for one if `wait` allows it.
+        ///
+        /// Unlike with [`Take`], the value of the delivered item is an encoded [`Ticket`]. The worker ends
+        /// the claim with [`Done`], [`Fail`] or [`Leave`].
         21: Claim(wait: Wait, reader: Reader) -> Verdict<Given> [frees],
-        /// Lets a [`Claim`] keep its task for at least this long. Replies whether it still has the task.
+        /// Lets a [`Claim`] keep its task for at least `by_ms` more milliseconds, within the time limit.
+        /// Returns whether the claim still holds the task.
         22: Extend(request: Sequence, by_ms: u64) -> bool [frees],
-        /// Ends a [`Claim`] with an error. Replies whether it still had the task.
+        /// Reports that the attempt of a [`Claim`] failed. Returns whether the claim still held the task.
         23: Fail(request: Sequence, error: String, retry: Retry) -> bool [for_readers, frees],
-        /// Removes a task that waits. Replies whether there was one.
+        /// Removes a waiting task. Returns whether there was one.
         24: Cancel(task: Selector) -> bool [frees, in_transactions],
-        /// Covers a span of a schedule. Adds the task unless the end of the span, which is its tick, was
-        /// covered before. Without a task, it also sets the schedule's text.
+        /// Marks a span of time as handled for a schedule, and submits the task for the scheduled time at the
+        /// end of that span.
+        ///
+        /// The task isn't added if its scheduled time was already handled. If the command has no task, it
+        /// also updates the schedule's description to `text`.
         25: Tick(name: String, text: String, span: Span, task: Option<NewTask>) -> Result<ScheduleRecord, Rejected>,
-        /// Removes the record of a schedule. Replies whether there was one.
+        /// Deletes the queue's record of a schedule. Returns whether there was one.
         26: Unschedule(name: String) -> bool [frees],
-        /// As [`Declare`], with the rate limit. It also sets the settings of a queue that has the default ones.
+        /// Enables the queue's task queue features and proposes settings, including a rate limit. Returns the
+        /// settings that the queue has afterward.
+        ///
+        /// The queue adopts the settings in the same cases as for [`Declare`], and also if it has the default
+        /// settings and was never configured.
         32: Agree(settings: RatedSettings) -> RatedSettings [frees],
-        /// As [`Configure`], with the rate limit. It passes at the quota, because other settings may drain the
-        /// queue.
+        /// Replaces all of the queue's settings, including the rate limit, which [`Configure`] leaves
+        /// unchanged.
+        ///
+        /// This command is allowed even when the quota is reached, because different settings may help to
+        /// drain the queue.
         33: Reconfigure(settings: RatedSettings) -> () [without_data],
-        /// As [`Enqueue`], for tasks with extras.
+        /// Atomically adds a batch of tasks, each with its [`Extras`]. Keys and rejections are otherwise
+        /// handled as they are for [`Enqueue`].
         34: Add(tasks: Vec<(NewTask, Extras)>) -> Result<Vec<Submitted>, Rejected> [in_transactions],
-        /// As [`Tick`], for a task with extras. `local` is the span in local time. A tick whose local time was
-        /// covered before adds nothing and covers nothing.
+        /// Marks a span of time as handled for a schedule and submits its task, as [`Tick`] does, with
+        /// support for [`Extras`] and time zones.
+        ///
+        /// `local` is the same span in local time. If the scheduled local time was already handled, the
+        /// command neither adds the task nor marks the span as handled.
         35: LocalTick(name: String, text: String, span: Span, local: Option<Span>, task: Option<(NewTask, Extras)>) -> Result<ScheduleRecord, Rejected>,
-        /// Stops handing out tasks, or goes on. Replies whether that is a change.
+        /// Pauses or resumes the delivery of tasks. Returns whether this changed the queue's state.
         36: Pause(is_paused: bool) -> bool [frees],
-        /// Applies [`Revive`] to the next dead tasks.
+        /// Applies [`Revive`] to the next batch of dead tasks, continuing from the given cursor.
         37: ReviveAll(from: Option<Cursor>) -> BulkProgress [without_data],
-        /// Applies [`Discard`] to the next dead tasks.
+        /// Applies [`Discard`] to the next batch of dead tasks, continuing from the given cursor.
         38: DiscardAll(from: Option<Cursor>) -> BulkProgress [frees],
-        /// Reports that the caller's process has outlived the loss of these attempts, each with the id of its
-        /// task. So those tasks have not ended it.
+        /// Reports that the caller's process survived the loss of the given attempts, so that the queue
+        /// doesn't suspect their tasks of crashing it. Each entry is a task ID and an attempt number.
         39: Acquit(attempts: Vec<(Index, u32)>) -> () [frees],
-        /// Adds the records of an import from position `first` on, except those that the queue got before. It adds
-        /// nothing after a gap, and ignores the capacity. Replies how many records the queue has got in total.
+        /// Adds a batch of an import's records, which starts at position `first` of the input. Returns the
+        /// total number of records that the queue has received for this import.
+        ///
+        /// Records that the queue already received are skipped. If any records before `first` are still
+        /// missing, nothing is added. The queue's capacity is ignored.
         43: Import(import: ImportId, first: u64, records: Vec<QueueRecord>) -> Result<u64, Rejected>,
-        /// As [`Import`], but adds the records whose origins are new to the queue.
+        /// Adds imported records, skipping those whose origins the queue has already seen. As with
+        /// [`Import`], the queue's capacity is ignored.
         45: ImportOnce(records: Vec<(Origin, QueueRecord)>) -> Result<(), Rejected>,
-        /// As [`Add`], for one task. The queue keeps its outcome, or that of the task with its key.
+        /// Adds one task, as [`Add`] does, and keeps its outcome for [`Track`]. If the task's key is in use,
+        /// the queue keeps the outcome of the existing task instead.
         47: AddTracked(task: NewTask, extras: Extras) -> Result<Submitted, Rejected>,
     }
     queries {
-        /// Returns the first item.
+        /// Returns the first available item without removing it.
         13: Peek() -> Option<Bytes> [in_transactions],
-        /// Returns whether an item has this value, and is not handed out.
+        /// Returns whether a waiting item has the given value.
         14: Contains(value: Bytes) -> bool,
-        /// Returns the settings, and how many items there are.
+        /// Returns the queue's attempt limit, visibility timeout and capacity, and the number of items in
+        /// each state.
         15: Inspect() -> Inspection [in_transactions],
-        /// Returns dead items behind the given one, as many as one reply holds. An empty list is the last
-        /// one.
+        /// Returns the dead items whose IDs are greater than `after`, as many as fit in one response. An
+        /// empty list means that there are no more.
         16: Dead(after: Index) -> Vec<(Index, Item)>,
-        /// As [`Inspect`], with all settings.
+        /// Returns the number of items in each state and all of the queue's settings except the rate limit.
         27: Survey() -> Overview,
-        /// Counts the tasks by what they wait for.
+        /// Returns the numbers of tasks that are due, delayed, unreadable, in progress and dead.
         28: Count() -> TaskCounts,
-        /// Returns tasks behind the given one, as many as one reply holds. An empty list is the last one.
+        /// Returns the tasks in the given state whose IDs are greater than `after`, as many as fit in one
+        /// response. An empty list means that there are no more.
         29: List(state: TaskState, after: Index) -> Vec<Summary>,
-        /// Returns one task.
+        /// Returns the task with the given ID or key, if there is one.
         30: Find(task: Selector) -> Option<Summary>,
-        /// Returns the schedule with this name, or all.
+        /// Returns the schedule with the given name, or all schedules if `name` is `None`.
         31: Schedules(name: Option<String>) -> Vec<(String, ScheduleRecord)>,
-        /// As [`Survey`], with the rate limit and more.
+        /// Returns the queue's full status, which adds the rate limit, the pause state and the longest wait
+        /// to what [`Survey`] returns.
         40: Status() -> QueueStatus,
-        /// As [`List`], with extras.
+        /// Returns a page of tasks, as [`List`] does, along with each task's [`Extras`].
         41: ListExtras(state: TaskState, after: Index) -> Vec<(Summary, Extras)>,
-        /// As [`Find`], with extras.
+        /// Returns the task with the given ID or key, as [`Find`] does, along with its [`Extras`].
         42: FindExtras(task: Selector) -> Option<(Summary, Extras)>,
-        /// Returns how many records of an import the queue has got.
+        /// Returns how many records of the given import the queue has received.
         44: Imported(import: ImportId) -> u64,
-        /// Returns for each origin whether [`ImportOnce`] would skip it. Answers for at most [`BATCH_TASKS`].
+        /// Returns, for each origin, whether [`ImportOnce`] would skip its record. Only the first
+        /// [`BATCH_TASKS`] origins are checked.
         46: HasOrigins(origins: Vec<Origin>) -> Vec<bool>,
-        /// Returns whether a task of [`AddTracked`] has ended, and how.
+        /// Returns whether a task that was added with [`AddTracked`] has finished, and if so, its outcome.
         48: Track(task: Index) -> Tracking,
     }
     close { 17 }
@@ -137,95 +170,98 @@ impl From<Sequence> for Leave {
     }
 }
 
-/// The queue has as many items as it may have.
+/// The error returned when an item can't be added because the queue has reached its capacity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error("the queue is full")]
 pub struct Full;
 
-/// An item of a queue.
+/// An item in a queue, along with its delivery history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Item {
-    /// Its value.
+    /// The item's encoded value.
     pub value: Bytes,
-    /// How often it was handed out.
+    /// The number of times the item has been delivered, excluding deliveries that didn't count as attempts.
     pub attempts: u32,
-    /// Why it returned the last time.
+    /// The reason why the item last returned to the queue, or `None` if it never did.
     pub returned: Option<Returned>,
 }
 
-/// Why an item that was handed out has returned to its place.
+/// The reason why a delivered item or task returned to the queue instead of being completed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Returned {
-    /// The program has dropped it, or a handler has postponed it.
+    /// The application dropped the item, or a handler postponed the task. This is also the reason if a worker
+    /// was dropped or its client was closed during the attempt.
     GivenBack,
-    /// The worker has returned an error.
+    /// The worker or client reported that processing failed.
     Failed,
-    /// The value does not decode as the type of the client.
+    /// The client couldn't decode the value as its item type.
     Unreadable,
-    /// The session of the client has ended.
+    /// The session of the client that held the item ended.
     SessionEnded,
-    /// The patience or the time limit of the queue was over.
+    /// The queue's visibility timeout or time limit expired.
     TooSlow,
-    /// The program stopped waiting before it saw the item, or a worker has stopped gracefully. That does not
-    /// count as an attempt.
+    /// The application stopped waiting before it received the item, it gave the task back, or a worker
+    /// canceled the handler during a graceful shutdown. This doesn't count as an attempt.
     Cancelled,
 }
 
-/// What a request gets.
+/// The result that the queue delivers for a successful [`Take`], [`Claim`] or [`Submit`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Given {
-    /// A [`Take`]: an item.
+    /// The item that was delivered for a [`Take`] or [`Claim`].
     Item(Item),
-    /// A [`Submit`]: the outcome of the item.
+    /// The outcome of the item that was added with [`Submit`].
     Outcome(Outcome),
 }
 
-/// The outcome of a task.
+/// How a task finished: it was completed, became dead or was removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Outcome {
-    /// A worker has done it.
+    /// A worker completed the task.
     Done,
-    /// It was handed out as often as the queue allows, and never done.
+    /// The task used up its attempts or failed permanently.
     Dead,
-    /// A client has removed it.
+    /// A client removed the task before it was completed.
     Removed,
 }
 
-/// What a queue knows about the end of a task.
+/// What a queue knows about the outcome of a task, as returned by [`Track`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Tracking {
-    /// The task was not added with [`AddTracked`], or left the queue more than ten minutes ago.
+    /// The queue has no outcome for the task. Either the task wasn't added with [`AddTracked`], or its
+    /// outcome has expired. An outcome is kept for at least ten minutes after the task leaves the queue.
     Untracked,
-    /// The task waits or is in progress.
+    /// The task is waiting or in progress.
     Pending,
-    /// The task has ended. A dead one can still be revived or discarded.
+    /// The task finished with the given outcome. A dead task can still be revived or discarded, which changes
+    /// the outcome.
     Ended(Outcome),
 }
 
-/// How many items a queue has.
+/// A queue's settings and the number of items in each state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspection {
-    /// How it was configured.
+    /// The queue's settings.
     pub settings: QueueSettings,
-    /// Number of items that wait. This includes tasks that wait for the end of a delay or a backoff.
+    /// The number of waiting items, including tasks whose delay or backoff hasn't elapsed yet.
     pub ready: u64,
-    /// Number of items that are handed out.
+    /// The number of items in progress, which were delivered to a client and aren't finished yet.
     #[doc(alias("in_flight", "in_progress"))]
     pub in_hand: u64,
-    /// Number of dead items.
+    /// The number of dead items.
     pub dead: u64,
 }
 
-/// The events for the clients of a queue.
+/// An event that a queue sends to its clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum QueueEvent {
-    /// A request that waited was decided.
+    /// The queue made a decision about one of the client's requests, for example by delivering an item.
     Grant(GrantEvent<Given>),
-    /// An item was added.
+    /// An item with this encoded value was added.
     Added(Bytes),
-    /// An item was removed.
+    /// An item with this encoded value was removed.
     Removed(Bytes),
     /// The queue was deleted.
     Deleted,

@@ -7,57 +7,60 @@ use thiserror::Error;
 
 use super::{AllSettings, HEADER_BYTES, Item, Returned};
 
-/// Maximum number of tasks that one command adds.
+/// The maximum number of tasks that one command can add.
 pub const BATCH_TASKS: usize = 1_000;
-/// Maximum bytes of a task's key or group, and of the name or the text of a schedule.
+/// The maximum length, in bytes, of a task's key or group name, and of a schedule's name or description.
 pub const NAME_BYTES: usize = 1_024;
-/// Maximum number of errors that a task keeps.
+/// The maximum number of errors that the queue keeps for each task.
 pub const KEPT_ERRORS: usize = 5;
-/// Maximum bytes that a task keeps of one error.
+/// The maximum length, in bytes, of an error message that the queue keeps for a task.
 pub const ERROR_BYTES: usize = 1_024;
-/// Maximum number of schedules of a queue.
+/// The maximum number of schedules that one queue can have.
 pub const SCHEDULES: usize = 1_000;
 
-/// A task that a client adds.
+/// A task that a client asks the queue to add.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewTask {
-    /// Its value.
+    /// The task's encoded value.
     pub value: Bytes,
-    /// Time before a worker can get it.
+    /// How long the task must wait before a worker can receive it, in milliseconds.
     pub delay_ms: u64,
-    /// Tasks with a higher priority are handed out first.
+    /// The task's priority. Tasks with a higher priority are delivered first.
     pub priority: i8,
-    /// No two tasks that wait or are in progress have the same key.
+    /// The task's deduplication key. Unless it is a rerun, the task isn't added while another task with this
+    /// key is waiting or in progress.
     pub key: Option<String>,
 }
 
-/// The result of submitting a task.
+/// The result of submitting a task: its ID, and whether it was added or was a duplicate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Submitted {
-    /// Id of the new task, or of the task that has its key.
+    /// The ID of the new task. If the task was a duplicate, this is the ID of the existing task with the same
+    /// key.
     pub id: Index,
-    /// Whether the task was added. It is not if a task with its key waits or is in progress.
+    /// Whether a new task was added. This is `false` if the task was a duplicate of one that is waiting or in
+    /// progress with the same key.
     pub is_new: bool,
 }
 
-/// Why a queue has added nothing.
+/// The reason why a queue rejected a command without adding anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Rejected {
-    /// The tasks exceed the capacity.
+    /// Adding the tasks would exceed the queue's capacity.
     #[error("not done: the queue is full")]
     Full,
-    /// The command has more than [`BATCH_TASKS`].
+    /// The command contains more than [`BATCH_TASKS`] tasks.
     #[error("not done: one command adds at most {BATCH_TASKS} tasks")]
     TooManyTasks,
-    /// A text has more than [`NAME_BYTES`].
+    /// A key, a group name, or a schedule's name or description is longer than [`NAME_BYTES`].
     #[error("not done: a key, a group, or the name or text of a schedule, has more than {NAME_BYTES} bytes")]
     NameTooLong,
-    /// The queue has [`SCHEDULES`] already.
+    /// The queue already has the maximum number of schedules, which is [`SCHEDULES`].
     #[error("not done: the queue has {SCHEDULES} schedules; remove those that no program runs any more")]
     TooManySchedules,
-    /// The headers of a task exceed [`HEADER_BYTES`].
+    /// A task's headers are larger than [`HEADER_BYTES`].
     #[error(
         "not done: the headers of a task have more than {HEADER_BYTES} bytes; put large data into the task"
     )]
@@ -70,152 +73,165 @@ impl HasEffect for Rejected {
     }
 }
 
-/// Stands for the type as which a worker decodes tasks. Workers that can't decode the same tasks should have
-/// the same.
+/// Identifies the type into which a worker decodes tasks, so that the queue can offer an unreadable task to
+/// workers with a different type.
+///
+/// Workers that fail to decode the same tasks should have the same `Reader`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reader(pub u32);
 
 impl Reader {
-    /// A worker that has decoded all tasks so far.
+    /// The value for a worker that hasn't failed to decode any task so far.
     pub const ANY: Reader = Reader(0);
 }
 
-/// What a [`Claim`](super::Claim) gets. It is encoded as the value of an [`Item`], so that all handles of a
-/// client can decode the event.
+/// The task and attempt details that a worker receives for a [`Claim`](super::Claim).
+///
+/// A ticket is encoded as the value of an [`Item`], so that all of a client's handles can decode the event
+/// that carries it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ticket {
-    /// Id of the task.
+    /// The task's ID.
     pub id: Index,
-    /// Fencing token of this attempt.
+    /// The fencing token of this attempt.
     pub token: Index,
-    /// Whether the task is dead if this attempt fails.
+    /// Whether this is the last attempt, so that the task becomes dead if it fails.
     pub is_last: bool,
-    /// Whether a further task was due.
+    /// Whether another task was available for this worker when this one was delivered.
     pub has_more: bool,
-    /// Whether the sessions of the last two attempts have expired. The task may have ended their processes.
+    /// Whether the task is suspected of crashing its workers, because its last two attempts ended in session
+    /// expiry and those workers haven't reported that they survived.
     pub is_suspect: bool,
-    /// The task's key.
+    /// The task's deduplication key, if it has one.
     pub key: Option<String>,
-    /// The tick that has made the task, in milliseconds since 1970.
+    /// When the task was scheduled to run, in Unix milliseconds. This is `None` unless a schedule submitted
+    /// it.
     pub tick: Option<u64>,
-    /// The task's value.
+    /// The task's encoded value.
     pub value: Bytes,
 }
 
-/// What follows an attempt that has not done its task.
+/// What the queue should do with a task after an attempt that didn't complete it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Retry {
-    /// The next attempt, after the backoff of the queue.
+    /// Use up the attempt, and retry the task after the queue's backoff.
     AfterBackoff,
-    /// The next attempt, after this many milliseconds.
+    /// Use up the attempt, and retry the task after this many milliseconds.
     After(u64),
-    /// The task is dead.
+    /// Make the task dead immediately.
     Never,
-    /// The same attempt again, after this many milliseconds.
+    /// Run the task again after this many milliseconds, without using up the attempt.
     Postponed(u64),
-    /// The same attempt again, by a worker that can decode the task.
+    /// Leave the task for a worker that can decode it, without using up the attempt.
     Unreadable(Reader),
 }
 
-/// Names a task.
+/// Identifies a task by its ID or by its deduplication key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Selector {
-    /// The task with this id.
+    /// The task with this ID.
     Id(Index),
-    /// The task with this key that waits or is in progress.
+    /// The waiting or in-progress task that has this key.
     Key(String),
 }
 
-/// Where a task is.
+/// The state of a task in a queue: waiting, in progress or dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TaskState {
-    /// It waits for a worker, or for its time.
+    /// The task is waiting for a worker, or for its delay or backoff to elapse.
     Waiting,
-    /// A worker has it.
+    /// The task is in progress: it was delivered to a worker and hasn't finished yet.
     #[doc(alias("InFlight", "InProgress"))]
     InHand,
-    /// It is put aside until a client revives or discards it.
+    /// The task used up its attempts or failed permanently. It remains in the queue until a client revives or
+    /// discards it.
     Dead,
 }
 
-/// The settings of a queue, and how many tasks it has.
+/// A queue's settings and the number of tasks in each state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overview {
-    /// All settings.
+    /// All of the queue's settings except the rate limit.
     pub settings: AllSettings,
-    /// Whether the queue has applied an operation of task queues.
+    /// Whether the queue's task queue features are enabled, which happens when it first applies a command
+    /// that is specific to task queues.
     pub is_extended: bool,
     /// Whether a client has declared the backoff and the time limit.
     pub is_timing_declared: bool,
-    /// Whether [`Configure`](super::Configure) has set the settings.
+    /// Whether the settings were set by [`Configure`](super::Configure) or
+    /// [`Reconfigure`](super::Reconfigure).
     pub is_configured: bool,
-    /// Numbers of the tasks that wait, are in progress, and are dead.
+    /// The numbers of tasks that are waiting, in progress and dead, in that order.
     pub tasks: [u64; 3],
 }
 
-/// How many tasks a queue has. Each task counts once.
+/// The number of tasks in a queue, broken down by state. Each task is counted in exactly one field.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct TaskCounts {
-    /// Tasks that wait only for a worker, or for the earlier tasks of their group.
+    /// The number of tasks that are due. This includes tasks that are waiting for earlier tasks in their
+    /// group.
     pub due: u64,
-    /// Tasks that wait for the end of their delay or backoff.
+    /// The number of tasks whose delay or backoff hasn't elapsed yet.
     pub delayed: u64,
-    /// Tasks that wait because a worker could not decode them.
+    /// The number of tasks that are waiting because a worker couldn't decode them.
     pub unreadable: u64,
-    /// Tasks that workers have.
+    /// The number of tasks that are in progress.
     #[doc(alias("in_flight", "in_progress"))]
     pub in_hand: u64,
-    /// Dead tasks.
+    /// The number of dead tasks.
     pub dead: u64,
 }
 
-/// A task in a list.
+/// The description of a task that the servers return when a client lists or looks up tasks.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Summary {
-    /// Its id.
+    /// The task's ID.
     pub id: Index,
-    /// Where it is.
+    /// Whether the task is waiting, in progress or dead.
     pub state: TaskState,
-    /// Its value and attempts.
+    /// The task's encoded value and delivery history.
     pub item: Item,
-    /// Time since it was added. `None` if it was added before the queue was extended.
+    /// The time since the task was added, in milliseconds. This is `None` if the task was added before the
+    /// queue's task queue features were enabled.
     pub age_ms: Option<u64>,
-    /// Time until a waiting task is due.
+    /// The time remaining until a waiting task is due, in milliseconds.
     pub delay_ms: u64,
-    /// Time since a worker has claimed it, if the worker still has it.
+    /// The time since a worker claimed the task, in milliseconds, or `None` if no worker has it.
     pub running_ms: Option<u64>,
-    /// Its priority.
+    /// The task's priority.
     pub priority: i8,
-    /// Its key.
+    /// The task's deduplication key, if it has one.
     pub key: Option<String>,
-    /// The tick that has made it, in milliseconds since 1970.
+    /// When the task was scheduled to run, in Unix milliseconds. This is `None` unless a schedule submitted
+    /// it.
     pub tick: Option<u64>,
-    /// Whether it waits for a worker that can decode it.
+    /// Whether the task is waiting because a worker couldn't decode it.
     pub is_unreadable: bool,
-    /// Its last errors, oldest first, each with its age in milliseconds.
+    /// The task's most recent errors, oldest first, each with its age in milliseconds.
     pub errors: Vec<(u64, AttemptEnd)>,
 }
 
-/// Why an attempt has not done its task.
+/// The queue's record of an attempt that didn't complete its task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttemptEnd {
-    /// Number of the attempt.
+    /// The number of the attempt, starting at 1.
     pub attempt: u32,
-    /// The kind of the end.
+    /// How the attempt ended.
     pub reason: Returned,
-    /// The worker's error. Empty if the worker has reported nothing.
+    /// The error message that the worker reported, or an empty string if it reported none.
     pub text: String,
 }
 
-/// The time after `from` up to and including `to`, in milliseconds since 1970 on the clocks of clients.
+/// A span of time that starts after `from` and includes `to`. Both are in Unix milliseconds, as measured by
+/// the clients' clocks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Span {
-    /// The excluded beginning.
+    /// The start of the span (exclusive).
     pub from: u64,
-    /// The included end.
+    /// The end of the span (inclusive).
     pub to: u64,
 }
 
@@ -245,13 +261,15 @@ impl Span {
     }
 }
 
-/// What a queue knows of a schedule.
+/// A queue's record of a schedule, which it uses to add only one task for each scheduled time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleRecord {
-    /// The schedule as the client that began it last has described it.
+    /// The description of the schedule's times, as provided by the client that most recently started or
+    /// changed the schedule.
     pub text: String,
-    /// The times whose ticks get no further task. Invariant: ascending, with gaps between them.
+    /// The spans of time that have been handled, so that scheduled times within them get no more tasks. The
+    /// spans are in ascending order, and never touch or overlap.
     pub covered: Vec<Span>,
-    /// The tick of the last task that was added.
+    /// The scheduled time of the last task that was added, in Unix milliseconds.
     pub last_tick: Option<u64>,
 }

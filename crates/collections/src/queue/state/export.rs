@@ -19,16 +19,17 @@ type Read<T> = Result<T, RestoreError>;
 type Record = (Option<Index>, QueueRecord);
 type Items = Box<dyn Iterator<Item = Read<(Index, Item)>>>;
 
-/// A queue in a snapshot.
+/// The contents of a queue, as read from a snapshot for an export.
 #[derive(Debug)]
 pub struct StoredQueue<I> {
-    /// Its settings.
+    /// The queue's settings.
     pub settings: QueueSettings,
-    /// Whether a call has set them, so that the openings of clients do not replace them.
+    /// Whether the settings were set with `configure`, in which case opening the queue doesn't replace them.
     pub is_configured: bool,
-    /// Whether it is paused.
+    /// Whether the queue is paused.
     pub is_paused: bool,
-    /// Its tasks in the order of their ids, and then its schedules. Tasks in progress count as waiting.
+    /// An iterator over the queue's tasks, ordered by ID, followed by its schedules. Tasks that were in
+    /// progress are reported as waiting.
     pub records: I,
 }
 
@@ -71,10 +72,12 @@ impl Tasks {
     }
 }
 
-/// Reads a queue whose snapshot has the time `now`.
+/// Reads a queue's settings, tasks and schedules from a snapshot.
+///
+/// `now` is the cluster time of the snapshot, from which the tasks' ages and remaining delays are calculated.
 ///
 /// # Errors
-/// If the bytes hold no queue.
+/// Returns an error if the stored bytes aren't a valid queue.
 pub fn stored_queue(
     queue: Stored,
     now: ClusterTime,
@@ -84,10 +87,12 @@ pub fn stored_queue(
     Ok(StoredQueue { settings, is_configured, is_paused, records })
 }
 
-/// As [`stored_queue`], with the id of each task.
+/// Reads a queue's settings, tasks and schedules from a snapshot, along with the ID of each task.
+///
+/// The records are those of [`stored_queue`], each paired with its task ID, or with `None` for a schedule.
 ///
 /// # Errors
-/// If the bytes hold no queue.
+/// Returns an error if the stored bytes aren't a valid queue.
 pub fn stored_queue_with_ids(
     mut queue: Stored,
     now: ClusterTime,

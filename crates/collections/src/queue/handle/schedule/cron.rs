@@ -11,23 +11,23 @@ use crate::queue::op::Span;
 
 const HOUR_MS: i64 = 3_600_000;
 
-/// Why a text is no schedule.
+/// An error returned when a cron schedule has an invalid expression or time zone.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ScheduleError {
-    /// The expression is invalid.
+    /// The cron expression is malformed, or no date matches it.
     #[error(
         "{:?} is no cron expression: {}; write minute, hour, day, month and weekday, such as \"30 2 * * MON-FRI\"",
         brief(expression),
         brief(reason)
     )]
     Expression {
-        /// The expression.
+        /// The expression that was rejected.
         expression: String,
-        /// What is wrong with it.
+        /// A description of what is wrong with the expression.
         reason: String,
     },
-    /// The database of time zones lacks the name.
+    /// The time zone database has no zone with this name.
     #[error("there is no time zone {:?}; write a name such as \"Europe/Berlin\" or \"UTC\"", brief(.0))]
     TimeZone(String),
 }

@@ -26,7 +26,8 @@ use crate::queue::state::Queue;
 /// Maximum sleep between two readings of the wall clock, which may jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
-/// The times at which [`DistributedTaskQueue::schedule`](crate::DistributedTaskQueue::schedule) adds a task.
+/// A rule that determines when [`DistributedTaskQueue::schedule`](crate::DistributedTaskQueue::schedule)
+/// submits a task, based on either a fixed interval or a cron expression.
 ///
 /// ```
 /// use std::time::{Duration, UNIX_EPOCH};
@@ -52,29 +53,35 @@ enum Times {
     Cron(std::sync::Arc<cron::Cron>),
 }
 
-/// What a schedule does about ticks that were missed, because no program ran it or the cluster was away.
+/// The policy for scheduled times that were missed because no client was running the schedule or the cluster
+/// was unavailable.
+///
+/// A scheduled time counts as missed once it is overdue by more than the schedule's
+/// [tolerance](Schedule::tolerance).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Missed {
-    /// Adds one task, for the latest missed tick. After three nights of downtime, a nightly job runs once,
-    /// not three times. If a later tick is due, only that tick gets a task.
+    /// Submits one task, for the most recent missed time. For example, after three nights of downtime, a
+    /// nightly job runs once instead of three times.
+    ///
+    /// If a newer scheduled time is due and hasn't been missed, the missed times get no task at all.
     #[default]
     Latest,
-    /// Adds a task for each tick.
+    /// Submits a task for every missed time.
     All,
-    /// Adds no task, and waits for the next tick.
+    /// Submits no tasks for the missed times, and continues with the next scheduled time.
     Skip,
 }
 
-/// What a queue knows about one of its schedules.
+/// A queue's record of one of its schedules.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ScheduleInfo {
-    /// Its name.
+    /// The name under which clients run the schedule.
     pub name: String,
-    /// Its times, as a [`Schedule`] displays them.
+    /// A description of when the schedule runs, in the `Display` format of [`Schedule`].
     pub times: String,
-    /// The tick of the last task that it has added.
+    /// The scheduled time of the last task that the schedule added, or `None` if it hasn't added any.
     pub last_tick: Option<WallTime>,
 }
 
@@ -83,24 +90,20 @@ impl Schedule {
         Schedule { times, missed: Missed::default(), tolerance_ms: 60_000, options: TaskOptions::new() }
     }
 
-    /// Ticks at each multiple of an interval since 1970, so that restarts don't shift it. An hour ticks at
-    /// each full hour of UTC. The shortest interval is a millisecond.
+    /// Creates a schedule that runs at a fixed interval.
+    ///
+    /// The scheduled times are the multiples of `interval` since the Unix epoch, so restarting your
+    /// application doesn't shift them. For example, an interval of one hour runs at the start of every hour
+    /// in UTC. An interval shorter than one millisecond is treated as one millisecond.
     pub fn every(interval: Duration) -> Self {
         Schedule::new(Times::Every(milliseconds(interval).max(1)))
     }
 
-    /// Ticks when a cron expression matches the local time in a zone of the IANA database. This needs the
-    /// feature `cron`.
+    /// Creates a schedule that runs whenever a cron expression matches the local time in the given IANA time
+    /// zone. This function requires the `cron` feature.
     ///
-    /// An expression has the five fields of crontab, or six with the seconds first, or is a name such as
-    /// `@daily`.
-    ///
-    /// When the clocks change, a fixed time ticks once: at the end of the gap that has skipped it, or at its
-    /// first occurrence. An expression with `*` or a step in its time follows the clock: it has no tick in
-    /// the gap, and ticks in both repeated hours.
-    ///
-    /// The host's database of time zones comes first, and then the one in the program. If hosts disagree about a
-    /// zone, a tick still gets one task, from the host that reaches its local time first.
+    /// The expression can have the five fields of a crontab entry, or six fields with the seconds first. It
+    /// can also be a name such as `@daily`.
     ///
     /// ```
     /// let nightly = atomix_collections::queue::Schedule::cron("30 2 * * *", "Europe/Berlin")?;
@@ -108,32 +111,52 @@ impl Schedule {
     /// # Ok::<(), atomix_collections::queue::ScheduleError>(())
     /// ```
     ///
+    /// # Daylight saving time
+    ///
+    /// An expression with a fixed time of day runs exactly once on a day when the clocks change. If the
+    /// clocks skip that time, the schedule runs at the end of the skipped period. If the clocks repeat that
+    /// time, the schedule runs at its first occurrence.
+    ///
+    /// An expression with `*` or a step in its time fields follows the clock instead. It doesn't run for
+    /// times that are skipped, and it runs in both occurrences of a repeated hour.
+    ///
+    /// # Time zone data
+    ///
+    /// The time zone is looked up in the host's database first, and then in the database that is bundled with
+    /// your application. If hosts have different data for a zone, each scheduled time still produces only one
+    /// task, which comes from the first host to reach that local time.
+    ///
     /// # Errors
-    /// [`ScheduleError`] if the expression or the time zone is invalid.
+    /// Returns a [`ScheduleError`] if the expression or the time zone is invalid.
     #[cfg(feature = "cron")]
     pub fn cron(expression: &str, time_zone: &str) -> Result<Self, ScheduleError> {
         Ok(Schedule::new(Times::Cron(cron::Cron::parse(expression, time_zone)?.into())))
     }
 
-    /// Sets the policy for missed ticks. The default is [`Missed::Latest`].
+    /// Sets the policy for scheduled times that were missed. The default is [`Missed::Latest`].
     pub fn missed(self, missed: Missed) -> Self {
         Schedule { missed, ..self }
     }
 
-    /// Sets how late a tick may be before it counts as missed. The default is a minute, which covers a change
-    /// of leader, a restart, and clocks that differ by less. The least is a second, because no tick is
+    /// Sets how overdue a scheduled time can be before it counts as missed.
+    ///
+    /// The default is one minute, which allows for a leader change, a restart, or clocks that differ by less
+    /// than a minute. The tolerance is raised to at least one second, because a task is never submitted
     /// exactly on time.
     pub fn tolerance(self, tolerance: Duration) -> Self {
         Schedule { tolerance_ms: milliseconds(tolerance).max(1_000), ..self }
     }
 
-    /// Sets the options of the tasks. With a [key](TaskOptions::key), a tick adds no task while the last one
-    /// waits or is in progress. With a [group](TaskOptions::group), its task waits for the last one.
+    /// Sets the options with which the schedule submits its tasks.
+    ///
+    /// You can use the options to keep runs from overlapping. With a [key](TaskOptions::key), a run is
+    /// skipped if the previous task is still waiting or in progress. With a [group](TaskOptions::group), the
+    /// new task is added but waits for the previous one.
     pub fn options(self, options: TaskOptions) -> Self {
         Schedule { options, ..self }
     }
 
-    /// Returns the first tick after a time.
+    /// Returns the first scheduled time after `time`, or `None` if there are no more scheduled times.
     #[must_use]
     pub fn next_after(&self, time: WallTime) -> Option<WallTime> {
         self.tick_after(to_millis(time)).map(from_millis)
@@ -159,7 +182,8 @@ impl Schedule {
     }
 }
 
-/// Describes the times. A queue recognises a changed schedule by this text.
+/// Describes when the schedule runs, for example as `every 600s`. A schedule counts as changed when this
+/// description differs from the one that the queue has recorded.
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.times {

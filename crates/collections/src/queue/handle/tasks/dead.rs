@@ -10,24 +10,28 @@ use crate::queue::handle::read;
 use crate::queue::op::{BulkProgress, Cursor, Dead, Discard, DiscardAll, Returned, Revive, ReviveAll};
 use crate::queue::state::Queue;
 
-/// A task that was handed out as often as the queue allows, and never done. [`TaskInfo`](super::TaskInfo) also has its errors.
+/// A task that used up its attempts or failed permanently, as returned by [`DistributedTaskQueue::dead`].
+///
+/// To see a dead task's errors as well, get its [`TaskInfo`](super::TaskInfo).
 #[derive(Debug)]
 pub struct DeadTask<T> {
-    /// Names the task.
+    /// The task's ID, which you can use to revive or discard it.
     pub id: Index,
-    /// The task, unless it does not decode.
+    /// The task's value, or an error if the value can't be decoded as a `T`.
     pub task: Result<T, QueueError>,
-    /// How often it was handed out.
+    /// The number of attempts that the task used.
     pub attempts: u32,
-    /// Why the task last returned to the queue.
+    /// The reason why the task's last attempt ended.
     pub returned: Option<Returned>,
 }
 
 /// # Dead tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Retries a dead task, for example after you have fixed its handler. The task returns to its place, and
-    /// gets all its attempts again. Returns `false` if there is no dead task with this id, or if another task
-    /// with its key waits or is in progress.
+    /// Queues a dead task again, for example after you have fixed its handler.
+    ///
+    /// The task returns to its position in the queue with a fresh set of attempts. Returns `false` if there
+    /// is no dead task with this ID, or if another task with the same deduplication key is waiting or in
+    /// progress.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -35,10 +39,13 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Revive { item: id }).reply()
     }
 
-    /// [Revives](DistributedTaskQueue::revive) all dead tasks whose keys are free, and returns their number. A
-    /// task that dies again meanwhile stays dead.
+    /// [Revives](DistributedTaskQueue::revive) all dead tasks, and returns how many were revived.
     ///
-    /// One command handles up to 1,000 tasks. If the future is dropped, no further command follows.
+    /// A dead task is skipped if another task with the same deduplication key is waiting or in progress. Each
+    /// task is revived at most once per call, so a task that becomes dead again during the call remains dead.
+    ///
+    /// The tasks are revived in batches of up to 1,000, with one command per batch. If you drop the future,
+    /// no more batches are sent.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -56,8 +63,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// [`ResourceError::PartlyDone`] if a command after the first fails. Another call handles the remaining
-    /// tasks.
+    /// Returns [`ResourceError::PartlyDone`] if a batch other than the first fails. Call the method again to
+    /// handle the remaining tasks.
     ///
     #[doc = atomix_resource::errors_doc!(effect)]
     #[doc(alias = "redrive")]
@@ -65,7 +72,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.in_bulk(|from| ReviveAll { from })
     }
 
-    /// Removes a dead task. Returns whether there was one with this id.
+    /// Permanently removes a dead task. Returns `false` if there is no dead task with this ID.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -73,16 +80,21 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Discard { item: id }).reply()
     }
 
-    /// Removes all dead tasks, and returns their number. Otherwise as [`DistributedTaskQueue::revive_all`].
+    /// Permanently removes all dead tasks, and returns how many were removed.
+    ///
+    /// The tasks are removed in batches, in the same way as [`DistributedTaskQueue::revive_all`] revives
+    /// them. If you drop the future, no more batches are sent.
     ///
     /// # Errors
-    /// The same as for [`DistributedTaskQueue::revive_all`].
+    /// This method fails in the same cases as [`DistributedTaskQueue::revive_all`].
     pub fn discard_all(&self) -> impl Future<Output = Result<u64, QueueError>> + Send + use<T> {
         self.in_bulk(|from| DiscardAll { from })
     }
 
-    /// Prefer this to [`list`](DistributedTaskQueue::list) to get all dead tasks in one call, if you don't
-    /// need their errors.
+    /// Returns all dead tasks, ordered by ID.
+    ///
+    /// The result doesn't include the tasks' errors. To see those, or to read the dead tasks one page at a
+    /// time, use [`list`](DistributedTaskQueue::list).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]

@@ -18,53 +18,61 @@ use crate::queue::op::{
     TaskState,
 };
 
-/// A task, and what has happened to it.
+/// A task in a queue, along with its current state, options and recent errors.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct TaskInfo<T> {
-    /// Names the task. Later tasks have greater ids.
+    /// The task's ID. Tasks that were submitted later have higher IDs.
     pub id: Index,
-    /// Whether the task waits, is in progress, or is dead.
+    /// Whether the task is waiting, in progress or dead.
     pub state: TaskState,
-    /// The task, unless it does not decode.
+    /// The task's value, or an error if the value can't be decoded as a `T`.
     pub task: Result<T, QueueError>,
-    /// Time since it was submitted. `None` if no client of this version had opened the task queue by then.
+    /// The time since the task was submitted.
+    ///
+    /// This is `None` if the task was added before any client used the queue as a task queue. Clients from
+    /// version 0.1.1 or older don't count for this purpose.
     pub age: Option<Duration>,
-    /// Time until a waiting task is due.
+    /// The time remaining until the task is due. This is zero if the task is already due or isn't waiting.
     pub delay: Duration,
-    /// How long its worker has had it. A waiting task has such a time while its late worker goes on.
+    /// How long the task's current worker has had it, or `None` if no worker has it.
+    ///
+    /// A waiting task can have a value here too, if its visibility timeout expired but the handler is still
+    /// running.
     pub running_for: Option<Duration>,
-    /// Attempts so far, including one that is in progress.
+    /// The number of attempts so far, including one that is in progress.
     pub attempts: u32,
-    /// Why the task last returned to the queue.
+    /// The reason why the task last returned to the queue, or `None` if it never did.
     pub returned: Option<Returned>,
-    /// Its last five errors, oldest first.
+    /// The task's most recent errors, oldest first. The queue keeps up to five.
     pub errors: Vec<AttemptError>,
-    /// Whether it waits because a worker could not decode it. The last error has the reason.
+    /// Whether the task is waiting because a worker couldn't decode it. If so, the last entry in `errors`
+    /// explains why.
     pub is_unreadable: bool,
-    /// Its priority.
+    /// The task's priority.
     pub priority: i8,
-    /// Its key.
+    /// The task's deduplication key, if it has one.
     pub key: Option<String>,
-    /// The tick of the schedule that has made it.
+    /// The time at which the task was scheduled to run, or `None` if it wasn't submitted by a schedule.
     pub tick: Option<WallTime>,
-    /// Its group.
+    /// The name of the task's group, if it has one.
     pub group: Option<String>,
-    /// Its headers.
+    /// The task's headers, by name.
     pub headers: BTreeMap<String, String>,
 }
 
-/// Why an attempt has not done its task. It displays as its text.
+/// A record of why an attempt didn't complete its task. Its `Display` output is the `text` field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct AttemptError {
-    /// Number of the attempt, from 1.
+    /// The number of the attempt, starting at 1.
     pub attempt: u32,
-    /// Time since the attempt has ended.
+    /// The time since the attempt ended.
     pub age: Duration,
-    /// How the attempt has ended.
+    /// How the attempt ended.
     pub reason: Returned,
-    /// The handler's error, or a description of the reason. Above 1,024 bytes, its middle is left out.
+    /// The handler's error message, or a description of `reason` if the handler didn't report an error. A
+    /// message longer than 1,024 bytes is shortened by removing its middle.
     pub text: String,
 }
 
@@ -114,8 +122,10 @@ impl<T: DeserializeOwned> TaskInfo<T> {
 
 /// # Listing and counting tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Returns one page of the tasks in a state, by their ids. For the next page, pass the last id as
-    /// `after`. An empty page is the last.
+    /// Returns one page of the tasks that are in the given state, ordered by ID.
+    ///
+    /// Pass `None` as `after` to get the first page. To get the next page, pass the ID of the last task that
+    /// you received. An empty page means that there are no more tasks.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -154,7 +164,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Returns the task with an id. `None` after it was done or removed.
+    /// Returns the task with the given ID, or `None` if it isn't in the queue, for example because it was
+    /// completed or removed.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -165,7 +176,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.find(Selector::Id(id))
     }
 
-    /// Returns the task with a key that waits or is in progress.
+    /// Returns the waiting or in-progress task that has the given deduplication key, or `None` if there is no
+    /// such task.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -176,8 +188,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.find(Selector::Key(key.into()))
     }
 
-    /// Counts the tasks by what they wait for. The cost grows with the number of delayed and unreadable
-    /// tasks.
+    /// Returns the numbers of tasks that are due, delayed, unreadable, in progress and dead.
+    ///
+    /// If you poll a large queue often and don't need the waiting tasks broken down,
+    /// [`inspect`](DistributedTaskQueue::inspect) is cheaper.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -185,8 +199,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().query(&Count {}, Consistency::Linearizable).reply()
     }
 
-    /// Returns how long the oldest waiting task has been due. Zero if none is due, or while a server has an earlier
-    /// version.
+    /// Returns how long the oldest waiting task has been due.
+    ///
+    /// The result is zero if no task is due. It is also zero while any server runs a version older than
+    /// 0.1.3.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -195,8 +211,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(Duration::from_millis(status.await?.longest_wait_ms)) }
     }
 
-    /// Prefer this to [`counts`](DistributedTaskQueue::counts) to read the settings, or to poll a large queue
-    /// often. Returns the settings, and the numbers of waiting, running and dead tasks, at a constant cost.
+    /// Returns the queue's settings and the numbers of tasks that are waiting, in progress and dead.
+    ///
+    /// The cost of this call doesn't depend on the size of the queue, so it is suitable for frequent polling.
+    /// To find out why tasks are waiting, use [`counts`](DistributedTaskQueue::counts).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]

@@ -36,23 +36,23 @@ use crate::queue::op::{Cancel, Pause, Reader, Reconfigure, Selector};
 use crate::queue::settings::QueueSettings;
 use crate::queue::state::Queue;
 
-/// A queue of tasks of the type `T`, with retries, delays and schedules.
+/// A handle to a replicated queue of background tasks of type `T`, with retries, delays and schedules.
 ///
-/// Producers [`submit`](DistributedTaskQueue::submit) tasks, and each instance of a service runs a
-/// [`worker`](DistributedTaskQueue::worker).
+/// Producers [`submit`](DistributedTaskQueue::submit) tasks, and each instance of your service runs a
+/// [`worker`](DistributedTaskQueue::worker) to process them.
 ///
-/// `atomix.task_queue(path, settings)` returns this handle. The [module](crate::queue) has the guarantees and
-/// an example.
+/// Call `atomix.task_queue(path, settings)` to get this handle. The [module documentation](crate::queue)
+/// describes the guarantees and has an example.
 ///
-/// | to | call |
+/// | To do this | Use |
 /// |---|---|
-/// | add a task with options, or in a transaction | [`submit_with`](Self::submit_with), [`within`](Self::within) |
-/// | add tasks on a schedule, as with cron | [`schedule`](Self::schedule) |
-/// | see waiting or dead tasks | [`counts`](Self::counts), [`list`](Self::list) |
-/// | retry or remove a dead task | [`revive`](Self::revive), [`discard`](Self::discard) |
-/// | operate the queue | [`pause`](Self::pause), [`resume`](Self::resume), [`configure`](Self::configure) |
+/// | Submit a task with options, or in a transaction | [`submit_with`](Self::submit_with), [`within`](Self::within) |
+/// | Submit tasks on a schedule, as cron does | [`schedule`](Self::schedule) |
+/// | Inspect waiting or dead tasks | [`counts`](Self::counts), [`list`](Self::list) |
+/// | Retry or remove a dead task | [`revive`](Self::revive), [`discard`](Self::discard) |
+/// | Pause the queue or change its settings | [`pause`](Self::pause), [`resume`](Self::resume), [`configure`](Self::configure) |
 ///
-/// Clones are cheap and share the open queue.
+/// The handle is cheap to clone, and all clones share the same open queue.
 pub struct DistributedTaskQueue<T> {
     pub(super) queue: DistributedQueue<T>,
     /// Set once this handle could not decode a task.
@@ -63,17 +63,20 @@ pub struct DistributedTaskQueue<T> {
 
 /// # Transactions
 impl<T> DistributedTaskQueue<T> {
-    /// Returns this queue as a part of a [transaction](atomix_resource::transaction). So a service can store
-    /// an order together with its task.
+    /// Returns a handle for submitting and canceling tasks as part of a
+    /// [transaction](atomix_resource::transaction).
+    ///
+    /// For example, you can store an order and submit the task that processes it in one atomic step.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TaskQueueWithin<'a, T> {
         TaskQueueWithin(self.queue.within(transaction))
     }
 }
 
-/// # Cancelling tasks
+/// # Canceling tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Removes a waiting task. Returns `false` if the task is in progress, dead or gone.
+    /// Cancels the waiting task with the given ID, which removes it from the queue. Returns `false` if the
+    /// task is in progress, dead or no longer in the queue.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -81,8 +84,11 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Cancel { task: Selector::Id(id) }).reply()
     }
 
-    /// Prefer this to [`cancel`](DistributedTaskQueue::cancel) if you know the [key](TaskOptions::key) of the
-    /// task, but not its id.
+    /// Cancels the waiting task with the given [deduplication key](TaskOptions::key), which removes it from
+    /// the queue. Returns `false` if no task with that key is waiting.
+    ///
+    /// A waiting [rerun](TaskOptions::rerun) with this key is canceled too, but a task in progress is never
+    /// canceled. To cancel a task by its ID, use [`cancel`](DistributedTaskQueue::cancel).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -93,8 +99,11 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
 /// # Pausing and configuring
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Hands out no further task until [`DistributedTaskQueue::resume`]. Attempts that are in progress go on, and
-    /// clients can still submit. Returns `false` if the queue was paused already.
+    /// Pauses the queue, so that workers receive no tasks until you call [`DistributedTaskQueue::resume`].
+    /// Returns `false` if the queue was already paused.
+    ///
+    /// Attempts that are in progress continue, and producers can still submit tasks. Pausing is useful while
+    /// a dependency of all workers is down, because it keeps tasks from using up their attempts.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -118,7 +127,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Pause { is_paused: true }).reply()
     }
 
-    /// Ends a [pause](DistributedTaskQueue::pause). Returns `false` if the queue was not paused.
+    /// Resumes delivering tasks after a [pause](DistributedTaskQueue::pause). Returns `false` if the queue
+    /// wasn't paused.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -126,7 +136,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().command(&Pause { is_paused: false }).reply()
     }
 
-    /// Returns whether the queue is [paused](DistributedTaskQueue::pause).
+    /// Returns `true` if the queue is [paused](DistributedTaskQueue::pause).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -135,12 +145,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(status.await?.is_paused) }
     }
 
-    /// Replaces the settings while the queue is in use. Handles that were opened with other settings go on,
-    /// and later openings with other settings succeed with a warning in the log. An attempt that is in
-    /// progress keeps its patience and its time limit, and a waiting task stays due at the same time.
+    /// Replaces all of the queue's settings. You can call this method while the queue is in use.
     ///
-    /// To deploy a release with other settings, open the queue with `atomix.get(path)`, which accepts any
-    /// settings, and then call this method.
+    /// Handles that were opened with other settings keep working under the new ones. From then on, opening
+    /// the queue with different settings succeeds and logs a warning instead of failing. Attempts that are in
+    /// progress keep their visibility timeout and time limit, and waiting tasks keep their due times.
+    ///
+    /// To deploy a version of your application that needs different settings, open the queue with
+    /// `atomix.get(path)`, which accepts any settings, and then call this method.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -156,13 +168,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// [`ResourceError::NotUnderstood`] for a rate limit, while a server has a release before 0.1.3.
+    /// Returns [`ResourceError::NotUnderstood`] if the settings include a rate limit and any server runs a
+    /// version older than 0.1.3.
     ///
     #[doc = atomix_resource::errors_doc!(effect)]
     ///
     /// # Cancel safety
-    /// If the future is dropped, the settings may or may not be replaced, because servers before 0.1.3 need a
-    /// second command. A retry is safe.
+    /// If you drop the future, the settings may or may not be replaced, because servers older than 0.1.3 need
+    /// a second command. You can safely retry the call.
     pub fn configure(
         &self,
         settings: QueueSettings,
@@ -180,7 +193,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 }
 
-/// # Path and opening
+/// # Opening a queue and getting its path
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns the path of the queue.
     #[must_use]
@@ -188,18 +201,21 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.queue.path()
     }
 
-    /// Prefer `atomix.task_queue(path, settings)`, unless you have only a [`Session`], as in a test without a
-    /// cluster.
+    /// Opens the task queue at `path`, creating it with the given settings if it doesn't exist.
     ///
-    /// Opens the task queue at a path, and creates it with these settings if there is none. An existing queue
-    /// adopts these settings if it has the default ones, or if it is empty, unused, and was never configured.
+    /// Most applications should call `atomix.task_queue(path, settings)` instead. This function is for code
+    /// that has only a [`Session`], such as a test that runs without a cluster.
     ///
-    /// Opening with the default settings changes nothing. For example, a producer that starts while all
-    /// workers are down does not reset their settings.
+    /// An existing queue adopts the given settings if it has the default settings, or if it is empty and no
+    /// client has it open. However, a queue never adopts settings once [`DistributedTaskQueue::configure`]
+    /// has been called on it. See [`QueueSettings`] for all of the cases.
+    ///
+    /// Opening a queue with the default settings never changes it. For example, a producer that starts while
+    /// all workers are down doesn't reset the workers' settings.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if the queue has other settings.
-    /// [`DistributedTaskQueue::configure`] changes them.
+    /// Returns [`ResourceError::OtherConfiguration`] if the queue has conflicting settings. Use
+    /// [`DistributedTaskQueue::configure`] to change them.
     ///
     #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(

@@ -15,13 +15,18 @@ use crate::queue::op::{ScheduleRecord, Schedules, Unschedule};
 
 /// # Schedules
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Adds `task` at each tick of a schedule, until this future is dropped. The first tick is the next one
-    /// after the schedule was first run.
+    /// Submits `task` at each of a schedule's times, for as long as the returned future runs.
     ///
-    /// Run the schedule in every instance of a service, with the same `name`. Each tick gets exactly one
-    /// task, from the first client whose wall clock reaches it. The queue remembers the ticks while no client
-    /// runs the schedule: see [`Missed`](crate::queue::Missed). A full queue, quota or disk delays a tick.
-    /// The future goes on through the recoveries of its client.
+    /// A new schedule submits its first task at the next scheduled time, not immediately.
+    ///
+    /// Schedules are run by clients, not by the servers, so you should run the schedule under the same `name`
+    /// in every instance of your service. Each scheduled time still produces exactly one task, which is
+    /// submitted by the first client whose wall clock reaches that time.
+    ///
+    /// The queue remembers which times it has handled, even while no client runs the schedule.
+    /// [`Missed`](crate::queue::Missed) determines what happens to the times that passed in the meantime. If
+    /// the queue, a quota or a disk is full, the submission is delayed. If the client recovers from a lost
+    /// session, the schedule continues in the new session.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -33,9 +38,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// The future ends only with an error: the queue was deleted or has 1,000 other schedules, the session
-    /// has ended and the client does not recover, or a server has an earlier version. It also fails for a
-    /// task that [`DistributedTaskQueue::submit`] could never add, such as one that is too large.
+    /// The future resolves only with an error, which happens in these cases:
+    ///
+    /// - The queue was deleted.
+    /// - The queue already has 1,000 other schedules.
+    /// - The session ended and the client doesn't recover.
+    /// - A server runs an older version that doesn't support the schedule.
+    /// - The task is one that [`DistributedTaskQueue::submit`] could never add, for example because it is too
+    ///   large.
     #[doc(alias = "cron", alias = "periodic")]
     pub fn schedule<Q>(
         &self,
@@ -53,7 +63,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { run(&queue, &name, &schedule, &task?).await }
     }
 
-    /// Returns the schedules that clients have run on this queue, by their names.
+    /// Returns the schedules that clients have run on this queue, ordered by name.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -67,10 +77,12 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(schedules.await?.1.into_iter().map(info).collect()) }
     }
 
-    /// Forgets the ticks of a schedule that no program runs any more. Returns whether the queue knew it.
+    /// Deletes the queue's record of a schedule, including which scheduled times it has handled. Returns
+    /// `false` if the queue has no schedule with this name.
     ///
-    /// This stops no [`DistributedTaskQueue::schedule`] future. A future that still runs brings the schedule
-    /// back with its next tick.
+    /// Use this method to clean up a schedule that your application no longer runs. It doesn't stop any
+    /// [`DistributedTaskQueue::schedule`] future, and a future that is still running recreates the record at
+    /// its next scheduled time.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]

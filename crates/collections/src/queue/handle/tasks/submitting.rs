@@ -20,7 +20,9 @@ use crate::queue::op::{
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
-/// How a task is submitted. By default it is due at once, has the priority 0, and has no key and no group.
+/// Options for submitting a task, such as a delay, a priority, a deduplication key or a task group.
+///
+/// By default, a task is due immediately, has priority 0, and has no key, group or headers.
 ///
 /// ```
 /// use std::time::Duration;
@@ -44,55 +46,73 @@ pub struct TaskOptions {
 pub(in crate::queue::handle) type FullTask = (NewTask, Extras);
 
 impl TaskOptions {
-    /// Returns the default options.
+    /// Creates the default options.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// No worker gets the task before this much time has passed. The time does not pass while the cluster has
-    /// no leader.
+    /// Delays the task, so that no worker receives it until `delay` has elapsed.
     ///
-    /// The later tasks of its [group](TaskOptions::group) wait too, and count as due meanwhile. So give a
-    /// reminder no group, or one of its own.
+    /// The delay is measured in cluster time, which doesn't advance while the cluster has no leader.
+    ///
+    /// A delayed task also holds up the later tasks in its [group](TaskOptions::group), although the queue
+    /// counts those tasks as due. You should therefore submit a task with a long delay, such as a reminder,
+    /// without a group or in a separate one.
     pub fn delay(self, delay: Duration) -> Self {
         TaskOptions { delay, ..self }
     }
 
-    /// Of the tasks that are due, workers get those with the highest priority first. Among these, they get
-    /// the one that was due first.
+    /// Sets the task's priority. The default is 0.
+    ///
+    /// Among the tasks that are due, workers receive those with the highest priority first. Tasks with the
+    /// same priority are delivered in the order in which they became due.
     pub fn priority(self, priority: i8) -> Self {
         TaskOptions { priority, ..self }
     }
 
-    /// The task is not added while another one with this key waits or is in progress. A key has at most 1,024
-    /// bytes.
+    /// Sets a deduplication key, so that the task isn't added if another task with the same key is waiting or
+    /// in progress.
+    ///
+    /// The key becomes available again once its task is complete, dead or canceled. A key can be up to 1,024
+    /// bytes long.
     pub fn key(self, key: impl Into<String>) -> Self {
         TaskOptions { key: Some(key.into()), ..self }
     }
 
-    /// If a worker has the task with this [key](TaskOptions::key), this task is added all the same, and runs after
-    /// that one has ended. Use it if a task reads data that has just changed: the run in progress may have missed
-    /// the change.
+    /// Makes the task run again even if a task with the same [key](TaskOptions::key) is already in progress.
     ///
-    /// If a task with the key waits, none is added. That task gets the new value, so the last run has the last
-    /// data. It keeps its id, its options and its attempts.
+    /// Use this option when the task processes data that just changed, because the run in progress may have
+    /// missed the change. The new task is added despite the duplicate key, and starts after the current task
+    /// is finished.
+    ///
+    /// If a task with the same key is already waiting, no new task is added. Instead, the waiting task's
+    /// value is replaced with the new one, so that the last run uses the latest data. The waiting task keeps
+    /// its ID, options and attempt count.
+    ///
+    /// This option has no effect on a task without a key.
     pub fn rerun(self) -> Self {
         TaskOptions { is_rerun: true, ..self }
     }
 
-    /// The tasks of a group run one at a time, in the order of their submission. Groups take turns, so a large
-    /// one does not starve the others. A name has at most 1,024 bytes.
+    /// Puts the task in a task group. The tasks in a group run one at a time, in the order in which they were
+    /// submitted.
     ///
-    /// A task holds up its group until it is done, dead or cancelled, also during its delay and its backoff. A
-    /// priority only orders it among other groups. A revived task runs before the later ones that have not had
-    /// their turn.
+    /// Groups take turns, so a large group doesn't starve the others. A group name can be up to 1,024 bytes
+    /// long.
+    ///
+    /// A task holds up the rest of its group until it is complete, dead or canceled, even while it is waiting
+    /// out a delay or backoff. A priority orders the task only relative to tasks outside its group. If you
+    /// revive a dead task, it runs before the later tasks in its group that haven't started yet.
     #[doc(alias = "fifo", alias = "partition")]
     pub fn group(self, group: impl Into<String>) -> Self {
         TaskOptions { group: Some(group.into()), ..self }
     }
 
-    /// Sets a header, such as a trace context. The handler finds it in its
-    /// [attempt](crate::queue::Attempt::header). The headers of a task have at most 16 KiB.
+    /// Attaches a header, such as a trace context, to the task. The handler can read it with
+    /// [`Attempt::header`](crate::queue::Attempt::header).
+    ///
+    /// Setting the same name again replaces the value. The headers of one task are limited to 16 KiB in
+    /// total.
     pub fn header(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.headers.insert(name.into(), value.into());
         self
@@ -112,13 +132,15 @@ type EnqueueCall = Call<Result<Vec<Submitted>, Rejected>>;
 
 /// # Submitting tasks
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Adds a task. Workers retry the task until one succeeds or no attempts are left, even if this client
-    /// has exited. After its last attempt, a failed task stays in the queue as
-    /// [dead](DistributedTaskQueue::revive).
+    /// Submits a task for a worker to run.
+    ///
+    /// Workers retry the task until it succeeds or has no attempts left, even if this client exits. If its
+    /// last attempt fails, the task remains in the queue as a dead task, which you can
+    /// [revive](DistributedTaskQueue::revive).
     ///
     /// # Errors
-    /// - [`QueueError::Full`] if the queue has reached its capacity.
-    /// - [`ResourceError::Refused`] if a `T` can't be read back from its encoding.
+    /// - Returns [`QueueError::Full`] if the queue has reached its capacity.
+    /// - Returns [`ResourceError::Refused`] if the encoded task can't be decoded again as a `T`.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn submit<Q>(&self, task: &Q) -> impl Future<Output = Result<(), QueueError>> + Send + use<T, Q>
@@ -129,8 +151,11 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.queue.push(task)
     }
 
-    /// Prefer this to [`submit`](DistributedTaskQueue::submit) if the task needs options, such as a delay, a
-    /// key or a group, or if you need its id.
+    /// Submits a task with options, such as a delay, a deduplication key or a task group, and returns its ID.
+    ///
+    /// If another task with the same key is waiting or in progress, nothing is added (unless you use
+    /// [`TaskOptions::rerun`]). The result then has the existing task's ID, and its `is_new` field is
+    /// `false`.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -148,7 +173,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// The same as for [`DistributedTaskQueue::submit`].
+    /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. It also fails if the key, the
+    /// group name or the headers exceed their size limits.
     pub fn submit_with<Q>(
         &self,
         task: &Q,
@@ -163,15 +189,15 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(enqueuing?.await?.1?.pop().ok_or(ResourceError::Undecodable)?) }
     }
 
-    /// Prefer this to [`submit`](DistributedTaskQueue::submit) for a batch of tasks. Adds the tasks in their
-    /// order, and returns their ids.
+    /// Submits a batch of tasks, and returns their IDs. The tasks are added in the order in which you pass
+    /// them.
     ///
-    /// Up to 1,000 tasks with up to 512 KiB in all are one command, so the queue adds all of them or none. A
-    /// larger batch takes several commands.
+    /// A batch of up to 1,000 tasks and 512 KiB is sent as one command, so the queue adds either all of its
+    /// tasks or none. A larger batch is split into several commands, and isn't atomic.
     ///
     /// # Errors
-    /// The same as for [`DistributedTaskQueue::submit`]. [`ResourceError::PartlyDone`] if only some of
-    /// several commands have failed.
+    /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. It returns
+    /// [`ResourceError::PartlyDone`] if the batch was split and only some of the commands failed.
     pub fn submit_all<I>(
         &self,
         tasks: I,
@@ -184,10 +210,14 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         )
     }
 
-    /// Prefer this to [`submit_all`](DistributedTaskQueue::submit_all) if the tasks of a batch need options.
+    /// Submits a batch of tasks, each with its own options, and returns their IDs.
+    ///
+    /// A large batch is split into several commands, as described for
+    /// [`submit_all`](DistributedTaskQueue::submit_all).
     ///
     /// # Errors
-    /// The same as for [`DistributedTaskQueue::submit_all`].
+    /// This method fails in the same cases as [`DistributedTaskQueue::submit_all`]. It also fails if a task's
+    /// key, group name or headers exceed their size limits.
     pub fn submit_all_with<I, B>(
         &self,
         tasks: I,
@@ -201,13 +231,16 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         )
     }
 
-    /// Prefer this to [`submit`](DistributedTaskQueue::submit) if the caller must wait for the outcome of the
-    /// task. If the future is dropped, the task stays in the queue.
+    /// Submits a task, waits until it is complete, dead or removed, and returns that outcome.
+    ///
+    /// If you drop the future, the task remains in the queue.
     ///
     /// # Errors
-    /// The same as for [`DistributedTaskQueue::submit`]. If the session ends during the wait, the error's
-    /// `is_unknown()` is true, and the task stays in the queue. The outcome is also unknown if the queue is
-    /// deleted, because a worker may have done the task.
+    /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. In addition, it returns an
+    /// error whose `is_unknown()` is true in these cases:
+    ///
+    /// - The session ended during the wait. The task remains in the queue.
+    /// - The queue was deleted during the wait. A worker may already have run the task.
     pub fn submit_and_wait<Q>(
         &self,
         task: &Q,
@@ -232,7 +265,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Adds a task whose outcome the queue keeps, for a gateway's caller.
+    /// Submits a task on behalf of a gateway's caller, and has the queue keep its outcome so that `track` can
+    /// look it up later.
     #[doc(hidden)]
     pub fn submit_tracked(
         &self,
@@ -244,7 +278,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(adding?.await?.1?) }
     }
 
-    /// Returns whether a task of `submit_tracked` has ended, and how.
+    /// Returns whether a task that was submitted with `submit_tracked` has finished, and if so, its outcome.
     #[doc(hidden)]
     pub fn track(&self, id: Index) -> impl Future<Output = Result<Tracking, QueueError>> + Send + use<T> {
         self.handle().query(&Track { task: id }, Consistency::Linearizable).reply()

@@ -12,32 +12,39 @@ use crate::queue::handle::worker::{self, Worker};
 
 /// # Running a worker
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Returns a [`Worker`], which runs a handler for each task. Set its [concurrency](Worker::concurrency),
-    /// and start it with [`Worker::run_spawned_until`].
+    /// Creates a [`Worker`], which runs your handler for each task that it takes from this queue.
+    ///
+    /// The worker does nothing until you start it. Set its [concurrency](Worker::concurrency), and then call
+    /// [`Worker::run_spawned_until`].
     #[track_caller]
     pub fn worker(&self) -> Worker<T> {
         Worker::new(self.clone(), Location::caller())
     }
 
-    /// Prefer this to [`worker`](DistributedTaskQueue::worker) only if the handler must mutate what it
-    /// borrows, such as one database connection.
+    /// Runs the handler `worker` for one task at a time, until the returned future is dropped.
     ///
-    /// Runs one task at a time, until this future is dropped. There is no graceful stop, and the handler does
-    /// not learn about its attempt.
+    /// Use this method only if your handler needs to mutate something that it borrows, such as a single
+    /// database connection. Otherwise, use [`DistributedTaskQueue::worker`], which also supports graceful
+    /// shutdown and tells the handler about its attempt.
     ///
-    /// A task is done when `worker` has returned `Ok`. After an error or a panic, the task waits for its next
-    /// attempt, and this worker goes on. The handler is dropped when its task is lost. If this future is
-    /// dropped, the task returns: see [the module](crate::queue). A client that recovers goes on with the
-    /// next task. Under backpressure from the client or the servers, the worker waits.
+    /// A task is complete when the handler returns `Ok`. If the handler returns an error or panics, the
+    /// attempt fails and the loop continues with the next task. If this client loses a task, the handler's
+    /// future is dropped. If you drop the returned future, the task in progress returns to the queue, as
+    /// described in the [module documentation](crate::queue).
     ///
-    /// The error may have any type. The task keeps the text of a [`Failure`](crate::queue::Failure), a
-    /// string, an `io::Error`, a `Box<dyn Error>` or an error of Atomix. For any other error, the task keeps
-    /// only the name of the type, and the attempt counts even if the cause is a full quota, disk or queue. So
-    /// convert such errors to a `Failure`.
+    /// If the client recovers from a lost session, the loop continues with the next task. If the client or
+    /// the servers are applying backpressure, the loop waits.
+    ///
+    /// The handler can return any error type, but the queue can only record the message of a
+    /// [`Failure`](crate::queue::Failure), a string, an `io::Error`, a `Box<dyn Error>` or an Atomix error.
+    /// For any other type, the queue records just the name of the type, and the attempt counts even if it
+    /// failed because a quota, disk or queue was full. You should therefore convert other errors to a
+    /// `Failure`.
     ///
     /// # Errors
-    /// - [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
-    /// - [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session has ended, and the client does not recover.
+    /// - Returns [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
+    /// - Returns [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session ended and the
+    ///   client doesn't recover.
     #[track_caller]
     pub fn work<E>(
         &self,

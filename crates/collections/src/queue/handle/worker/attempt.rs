@@ -17,11 +17,15 @@ use crate::queue::op::{Extend, Extras, Ticket};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
-/// One attempt at a task. Clones are cheap, and do not keep the task.
+/// A handle to one run of a task, through which a handler can get information about the task, ask for more
+/// time, and fence its writes.
 ///
-/// An attempt has a fencing token ([`Fencing`]). Writes through `map.fenced(&attempt)` are refused as soon as
-/// the attempt has ended or has lost its task. Each later attempt at the task has a greater token, which a
-/// store outside Atomix can compare.
+/// An `Attempt` is cheap to clone. Keeping a clone doesn't keep the task assigned to this worker.
+///
+/// Every attempt has a fencing token (see [`Fencing`]). The cluster rejects writes made through
+/// `map.fenced(&attempt)` once the attempt has ended or lost its task. Each new attempt at a task has a
+/// higher token. To protect a store outside Atomix, you must have that store compare the tokens and reject
+/// outdated ones.
 ///
 /// ```
 /// # use std::time::Duration;
@@ -62,66 +66,73 @@ pub(super) enum Phase {
 }
 
 impl Attempt {
-    /// Returns the id of the task. It is the same in all attempts, so it can serve as a key for idempotence.
+    /// Returns the task's ID. The ID is the same in every attempt, so you can use it as an idempotency key.
     #[must_use]
     pub fn id(&self) -> Index {
         self.0.ticket.id
     }
 
-    /// Returns the number of this attempt, from 1. An attempt that was given back or postponed leaves its
-    /// number to the next one.
+    /// Returns the number of this attempt, starting at 1.
+    ///
+    /// A run that is given back or postponed doesn't use up an attempt, so the next run has the same number.
     #[must_use]
     pub fn number(&self) -> u32 {
         self.0.number
     }
 
-    /// Returns whether the task is dead if this attempt fails.
+    /// Returns `true` if this is the task's last attempt, which means that the task becomes dead if the
+    /// attempt fails.
     #[must_use]
     pub fn is_last(&self) -> bool {
         self.0.ticket.is_last
     }
 
-    /// Returns whether the sessions of the last two attempts have expired, and their processes have not come
-    /// back, so that the task may have ended them. A program with a loop of its own should begin no other task for a while, as a
-    /// [`Worker`](super::Worker) does.
+    /// Returns `true` if the task is suspected of crashing the processes that ran it.
+    ///
+    /// A task is suspect if its last two attempts both ended because the worker's session expired, and those
+    /// workers haven't reported that their processes survived. If you take tasks in your own loop, you should
+    /// avoid starting other tasks for a while after you receive a suspect one. A [`Worker`](super::Worker)
+    /// does this automatically.
     #[must_use]
     pub fn is_suspect(&self) -> bool {
         self.0.ticket.is_suspect
     }
 
-    /// Returns the key with which the task was submitted.
+    /// Returns the task's deduplication key, if it was submitted with one.
     #[must_use]
     pub fn key(&self) -> Option<&str> {
         self.0.ticket.key.as_deref()
     }
 
-    /// Returns the [group](crate::queue::TaskOptions::group) of the task.
+    /// Returns the name of the task's [group](crate::queue::TaskOptions::group), if it has one.
     #[must_use]
     pub fn group(&self) -> Option<&str> {
         self.0.extras.group.as_deref()
     }
 
-    /// Returns the value of a [header](crate::queue::TaskOptions::header) of the task.
+    /// Returns the value of the task's [header](crate::queue::TaskOptions::header) with the given name, or
+    /// `None` if there is no such header.
     #[must_use]
     pub fn header(&self, name: &str) -> Option<&str> {
         self.headers().find(|(own, _)| *own == name).map(|(_, value)| value)
     }
 
-    /// Returns the names and values of all headers.
+    /// Returns an iterator over the names and values of the task's headers.
     pub fn headers(&self) -> impl Iterator<Item = (&str, &str)> {
         self.0.extras.headers.iter().map(|(name, value)| (&name[..], &value[..]))
     }
 
-    /// Returns the time of the tick, if a [schedule](crate::queue::Schedule) has made the task.
+    /// Returns the time at which the task was scheduled to run, or `None` if it wasn't submitted by a
+    /// [schedule](crate::queue::Schedule).
     #[must_use]
     pub fn tick(&self) -> Option<WallTime> {
         self.0.ticket.tick.map(from_millis)
     }
 
-    /// Keeps the task for at least this long from now, beyond the
-    /// [patience](crate::queue::QueueSettings::patience) of the queue. The [time
-    /// limit](crate::queue::QueueSettings::time_limit) still holds. Returns `false` if the attempt has ended
-    /// or has lost its task.
+    /// Extends the [visibility timeout](crate::queue::QueueSettings::patience) so that this attempt keeps its
+    /// task for at least `by` from now. Returns `false` if the attempt has already ended or lost its task.
+    ///
+    /// You can't extend an attempt beyond the queue's [time limit](crate::queue::QueueSettings::time_limit).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -129,8 +140,10 @@ impl Attempt {
         self.0.queue.reserved().command(&Extend { request: self.0.request, by_ms: milliseconds(by) }).reply()
     }
 
-    /// Returns this attempt as a part of a [transaction](atomix_resource::transaction), which can complete
-    /// the task. So a handler records its result exactly once.
+    /// Returns a handle for completing the task as part of a [transaction](atomix_resource::transaction).
+    ///
+    /// A handler that stores its result and completes its task in one transaction stores the result exactly
+    /// once, even if the task runs more than once.
     ///
     /// ```
     /// # use atomix_collections::queue::{Attempt, Failure};
@@ -150,14 +163,18 @@ impl Attempt {
         TakenWithin { transaction, queue: Ok(queue.clone()), request: *request, completion }
     }
 
-    /// Returns whether the worker was asked to [stop](crate::queue::Worker::run_until).
+    /// Returns `true` if the worker that is running this attempt has started to
+    /// [shut down](crate::queue::Worker::run_until).
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         self.0.phase.as_ref().is_some_and(|phase| *phase.borrow() >= Phase::Stopping)
     }
 
-    /// Resolves when the worker is asked to stop. A long handler can then save its progress, and
-    /// [postpone](crate::queue::Failure::postpone) its task.
+    /// Returns a future that resolves when the worker starts to shut down.
+    ///
+    /// A long-running handler can use this signal to save its progress and
+    /// [postpone](crate::queue::Failure::postpone) its task. If you took the task without a worker, the
+    /// future never resolves.
     pub fn stopping(&self) -> Joinable<impl Future<Output = ()> + Send + use<>> {
         Joinable::new(self.reaches(Phase::Stopping))
     }

@@ -25,14 +25,12 @@ type Cast = fn(*const ()) -> *const (dyn Error + 'static);
 /// The error types of the crates that this one can't name: see [`Failure::recognize`].
 static FURTHER_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new());
 
-/// Why a handler has not done its task, and when the task should run again.
+/// The error type of a task handler, which says why the attempt failed and when the task should run again.
 ///
-/// `?` converts errors and texts to a `Failure`, with the texts of their sources. The task then runs again
-/// after the [backoff](crate::queue::QueueSettings::backoff) of its queue, if it has attempts left.
-///
-/// A full quota, disk or queue of Atomix is no fault of the task. `?` [postpones](Failure::postpone) the task for
-/// such an error, and for any error that has it as a source. While the shortage lasts, that delay grows from 1 s to
-/// 30 s. Other tasks go on. In a queue with a single attempt, the task is dead instead.
+/// The `?` operator converts errors and strings into a `Failure`, whose message includes the messages of the
+/// error's sources. If the task has attempts left, it is then retried after the queue's
+/// [backoff](crate::queue::QueueSettings::backoff). To choose a different behavior, use
+/// [`Failure::permanent`], [`Failure::retry_after`] or [`Failure::postpone`].
 ///
 /// ```
 /// use std::time::Duration;
@@ -47,6 +45,13 @@ static FURTHER_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new()
 /// }
 /// assert_eq!(check("503").unwrap_err().to_string(), "status 503");
 /// ```
+///
+/// # When Atomix is out of space
+///
+/// A full Atomix quota, disk or queue isn't the task's fault. If you use `?` on such an error, or on any
+/// error that has it as a source, the task is [postponed](Failure::postpone) without using up an attempt. The
+/// delay grows from 1 second to 30 seconds while the shortage lasts, and other tasks keep running. In a queue
+/// that allows only one attempt, the task becomes dead instead.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub(super) text: String,
@@ -56,22 +61,27 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Creates a failure from anything that has a text. Above 1,024 bytes, the queue keeps its beginning and
-    /// its end, because a traceback has its cause in the last line.
+    /// Creates a failure from any value that implements `Display`. The task is retried after its backoff if
+    /// it has attempts left.
     ///
-    /// This finds a shortage in Atomix's errors, also in boxed ones. For `anyhow` or a type of your own, use `?`
-    /// or `Failure::from`, which can follow its sources.
+    /// A message longer than 1,024 bytes is shortened by removing its middle. The end is kept because a
+    /// traceback has its cause on the last line.
+    ///
+    /// This function recognizes a full quota, disk or queue in Atomix's own errors, even if they are boxed.
+    /// For an `anyhow::Error` or a custom error type, you should use `?` or `Failure::from` instead, because
+    /// they also examine the error's sources.
     #[must_use]
     pub fn new(error: impl Display) -> Self {
         let is_shortage = Failure::of_known(&error).is_some_and(|known| known.is_shortage);
         Failure { is_shortage, ..Failure::of_text(error.to_string()) }
     }
 
-    /// Lets [`Failure::new`] and `work` read the errors of a type.
+    /// Registers the error type `E`, so that [`Failure::new`] and `work` can examine errors of that type and
+    /// their sources.
     ///
     /// # Safety
-    /// The type must contain no lifetime, not even `'static`. Types are compared without their lifetimes, so an
-    /// `E<'a>` would be read as an `E<'static>`, whose methods could keep the borrowed data.
+    /// `E` must not contain any lifetime, not even `'static`. Types are compared without their lifetimes, so
+    /// an `E<'a>` would be treated as an `E<'static>`, whose methods could hold on to the borrowed data.
     #[doc(hidden)]
     #[expect(unsafe_code, reason = "no bound can say that a type has no lifetime")]
     pub unsafe fn recognize<E: Error + 'static>() {
@@ -96,20 +106,24 @@ impl Failure {
         Failure { retry, is_shortage: false, ..self }
     }
 
-    /// The task never runs again: it is dead at once.
+    /// Creates a failure that makes the task dead immediately, even if it has attempts left. The task doesn't
+    /// run again unless you revive it.
     #[must_use]
     pub fn permanent(error: impl Into<Failure>) -> Self {
         error.into().with_retry(Retry::Never)
     }
 
-    /// The task runs again after this time, in place of the backoff. The attempt counts.
+    /// Creates a failure that retries the task after `delay` instead of the queue's backoff.
+    ///
+    /// This failure uses up an attempt, so the task becomes dead if it has none left.
     #[must_use]
     pub fn retry_after(delay: Duration, error: impl Into<Failure>) -> Self {
         error.into().with_retry(Retry::After(milliseconds(delay)))
     }
 
-    /// The task runs again after this time, and the attempt does not count. Use it if the task is fine, but
-    /// has come too early.
+    /// Creates a failure that runs the task again after `delay`, without using up an attempt.
+    ///
+    /// Use this when nothing is wrong with the task, but it is too early to run it.
     #[must_use]
     pub fn postpone(delay: Duration, reason: impl Into<Failure>) -> Self {
         reason.into().with_retry(Retry::Postponed(milliseconds(delay)))

@@ -11,7 +11,8 @@ use crate::queue::op::{Acquit, BATCH_TASKS};
 use crate::queue::state::Queue;
 
 impl<T> DistributedTaskQueue<T> {
-    /// Notes attempts that this process has lost through another handle, each with the id of its task.
+    /// Records attempts that this process lost through another handle without crashing, so that the queue
+    /// won't suspect their tasks of causing a crash. Each entry is a task ID and an attempt number.
     #[doc(hidden)]
     pub fn note_outlived(&self, attempts: Vec<(Index, u32)>) {
         self.lost.add(attempts);

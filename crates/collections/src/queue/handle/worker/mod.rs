@@ -72,22 +72,39 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
     }
 }
 
-/// Runs a handler for the tasks of a queue, several at a time. [`DistributedTaskQueue::worker`] creates it.
+/// A worker that takes tasks from a task queue and runs your handler for each one, optionally several at a
+/// time.
 ///
-/// A task is done when the handler returns `Ok`. A [`Failure`] or a panic is a failed attempt. The worker
-/// drops a handler as soon as it has lost the task: see [the module](crate::queue). If the client recovers,
-/// the worker continues in the new session.
+/// Create a worker with [`DistributedTaskQueue::worker`]. In most cases, you should start it with
+/// [`Worker::run_spawned_until`], which supports graceful shutdown and runs each attempt in a separate tokio
+/// task.
 ///
-/// Start a worker with [`Worker::run_spawned_until`]. That method stops gracefully, and a busy handler delays
-/// no other handler.
+/// A task is complete when the handler returns `Ok`. If the handler returns a [`Failure`] or panics, the
+/// attempt fails. If the worker loses a task, it cancels the handler as soon as it finds out, as described in
+/// the [module documentation](crate::queue). If the client recovers from a lost session, the worker continues
+/// in the new session.
 ///
-/// If a worker keeps failing tasks that other workers then do, it pauses between tasks for up to 5 s, until it
-/// succeeds. So one broken instance does not use up the attempts of a backlog, provided that a task's backoffs
-/// together outlast several runs of the handler.
+/// # When a worker is broken
 ///
-/// If a task was in progress at two crashes in a row, it may have caused them. Its worker then begins no
-/// other task until this one has ended, for 30 s at most. So a task that ends its process does not use up all
-/// attempts of the tasks beside it.
+/// A broken worker, such as one with a wrong password, can fail tasks much faster than other workers complete
+/// them. The queue limits the damage in two separate ways.
+///
+/// First, if a worker keeps failing, the queue saves each task's last attempt for a worker that doesn't, even
+/// if that worker is busy. However, the wait for that worker is bounded, and the queue needs a few failures
+/// to recognize a broken worker, so some tasks can still become dead. See
+/// [`QueueSettings::attempts`](crate::queue::QueueSettings::attempts) for the full rule and for how many
+/// tasks can be affected.
+///
+/// Second, if other workers go on to complete the tasks that a worker failed, and that worker continues to
+/// fail, the queue marks it as unhealthy. An unhealthy worker has to wait up to 5 seconds between tasks,
+/// which leaves more of the backlog to the other workers. One success clears this status.
+///
+/// # When a task crashes its process
+///
+/// A task that crashes its process also fails every other task that was running there. If a task was in
+/// progress during two crashes in a row, the queue suspects it of causing them. A worker that receives a
+/// suspect task takes no new tasks until its running handlers have finished, or for at most 30 seconds. This
+/// keeps the suspect task from using up all the attempts of the tasks that ran alongside it.
 #[must_use = "a worker does nothing until it runs"]
 pub struct Worker<T> {
     tasks: DistributedTaskQueue<T>,
@@ -98,15 +115,18 @@ pub struct Worker<T> {
 
 /// # Settings
 impl<T: Serialize + DeserializeOwned> Worker<T> {
-    /// Runs at most this many handlers at a time. The default is 1, which is also the minimum.
+    /// Sets the maximum number of handlers that the worker runs at the same time. The default is 1, and a
+    /// value of 0 is treated as 1.
     pub fn concurrency(self, handlers: usize) -> Self {
         Worker { concurrency: handlers.max(1), ..self }
     }
 
-    /// Sets how long a stopping worker waits for its handlers. By default, it waits until all have returned.
+    /// Sets the grace period, which is how long the worker waits for running handlers when it shuts down. By
+    /// default, the worker waits until all of them have returned.
     ///
-    /// After this time, the worker cancels the handlers and gives their tasks back. That uses up no attempt,
-    /// unless a task has only one.
+    /// When the grace period is over, the worker cancels the remaining handlers and returns their tasks to
+    /// the queue without using up an attempt. The exception is a queue that allows only one attempt, in which
+    /// those tasks become dead.
     pub fn grace(self, grace: Duration) -> Self {
         Worker { grace: Some(grace), ..self }
     }
@@ -114,14 +134,17 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 
 /// # Running handlers that borrow
 impl<T: Serialize + DeserializeOwned> Worker<T> {
-    /// Prefer this to [`run_spawned_until`](Self::run_spawned_until) if the handler must borrow, or is not
-    /// `Send`.
+    /// Runs `handler` for each task until `stop` resolves, and then shuts down gracefully, without spawning
+    /// any tokio tasks.
     ///
-    /// All handlers run within this future, as with `join!`. So they share one core, and a handler that
-    /// blocks delays all others.
+    /// Use this method if your handler borrows data or isn't `Send`. Otherwise, use
+    /// [`run_spawned_until`](Self::run_spawned_until), whose documentation also describes the shutdown.
+    ///
+    /// All handlers run concurrently within the returned future, as they would with `join!`. They therefore
+    /// share one CPU core, and a handler that blocks delays all the others.
     ///
     /// # Errors
-    /// The same as for [`Worker::run_spawned_until`].
+    /// This method fails in the same cases as [`Worker::run_spawned_until`].
     pub async fn run_until(
         self,
         stop: impl Future,
@@ -165,11 +188,15 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         end.and(has_reported)
     }
 
-    /// Prefer this to [`run_until`](Self::run_until) if the worker needs no graceful stop. When this future
-    /// is dropped, the tasks in progress return to the queue: see [the module](crate::queue).
+    /// Runs `handler` for each task until the returned future is dropped or an error occurs, without spawning
+    /// any tokio tasks.
+    ///
+    /// Dropping the future cancels the running handlers and returns their tasks to the queue, as described in
+    /// the [module documentation](crate::queue). For a graceful shutdown, use [`run_until`](Self::run_until)
+    /// instead.
     ///
     /// # Errors
-    /// The same as for [`Worker::run_spawned_until`].
+    /// This method fails in the same cases as [`Worker::run_spawned_until`].
     pub async fn run(
         self,
         handler: impl AsyncFn(T, Attempt) -> Result<(), Failure>,

@@ -15,23 +15,12 @@ use tracing::Instrument;
 use super::{Attempt, Failure, Worker};
 use crate::queue::error::QueueError;
 
-/// # Running
+/// # Running a worker
 impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
-    /// Runs `handler` for each task until `stop` resolves, and then stops gracefully.
+    /// Runs `handler` for each task until `stop` resolves, and then shuts down gracefully.
     ///
-    /// Each attempt runs a clone of `handler` as a tokio task. So a handler that computes or blocks delays no
-    /// other handler while the runtime has a free thread.
-    ///
-    /// After `stop`, the worker takes no new task, and finishes the tasks that it has begun. When the call
-    /// returns `Ok`, the cluster has their results. The worker waits for the cluster until a second after the
-    /// [grace period](Worker::grace). Without a grace period, an outage delays the stop by about a session
-    /// timeout at most.
-    ///
-    /// The tokio task checks its grant before each poll of the handler. So a handler that has lost its task
-    /// is dropped, even while the worker's own future is blocked. Only that future reports results.
-    ///
-    /// A handler can be dropped only at an await point. Until then it counts for the concurrency, but a worker
-    /// that stops does not wait for it beyond the grace period.
+    /// Each attempt runs a clone of `handler` in a separate tokio task. A handler that is CPU-heavy or blocks
+    /// therefore doesn't delay the others, as long as the runtime has a free thread.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -41,7 +30,7 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     /// # let session = atomix_testkit::loopback::Loopback::new(register(atomix_resource::Registry::new())).session();
     /// # let mails: DistributedTaskQueue<String> = DistributedTaskQueue::open(&session, "/mails", QueueSettings::default()).await?;
     /// let sender = std::sync::Arc::new("noreply@example.org");
-    /// let stop = mails.submit_and_wait("ada@example.org"); // in a service: `tokio::signal::ctrl_c()`
+    /// let stop = mails.submit_and_wait("ada@example.org"); // A service would use `tokio::signal::ctrl_c()`.
     /// mails.worker().concurrency(16).run_spawned_until(stop, async move |address, _attempt| {
     ///     println!("a mail from {sender} to {address}");
     ///     Ok(())
@@ -50,16 +39,34 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     /// # }
     /// ```
     ///
-    /// # Errors
-    /// - [`ResourceError::Unknown`](crate::ResourceError::Unknown) if the result of a last task may not have
-    ///   reached the cluster.
-    /// - [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
-    /// - [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session has ended, and the client
-    ///   does not recover.
-    /// - [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood) while a server has an earlier
-    ///   version.
+    /// # Graceful shutdown
     ///
-    /// The worker stops gracefully before it returns an error.
+    /// Once `stop` resolves, the worker stops taking tasks and waits for its running handlers to finish. If
+    /// this method returns `Ok`, the cluster has received their results.
+    ///
+    /// If the cluster is unreachable, the worker stops waiting for it one second after the
+    /// [grace period](Worker::grace) ends. Without a grace period, an outage delays the shutdown by at most
+    /// about one session timeout.
+    ///
+    /// # Handler cancellation
+    ///
+    /// Before each poll of a handler, the spawned future checks that the worker still owns the task. A
+    /// handler that lost its task is therefore canceled even while the future returned by this method is
+    /// blocked. However, only that future reports results to the cluster, so you must keep polling it.
+    ///
+    /// A handler can be canceled only at an await point. Until it reaches one, it still counts toward the
+    /// worker's concurrency, but a worker that is shutting down doesn't wait for it beyond the grace period.
+    ///
+    /// # Errors
+    /// - Returns [`ResourceError::Unknown`](crate::ResourceError::Unknown) if the result of one of the final
+    ///   tasks may not have reached the cluster.
+    /// - Returns [`ResourceError::Deleted`](crate::ResourceError::Deleted) if the queue was deleted.
+    /// - Returns [`ResourceError::NotDone`](crate::ResourceError::NotDone) if the session ended and the
+    ///   client doesn't recover.
+    /// - Returns [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood) if a server runs an
+    ///   older version that doesn't support this type of worker.
+    ///
+    /// The worker shuts down gracefully before it returns an error.
     pub async fn run_spawned_until<H, F>(self, stop: impl Future, handler: H) -> Result<(), QueueError>
     where
         H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,
@@ -77,11 +84,14 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
         self.run_until(stop, spawning).await
     }
 
-    /// Prefer this to [`run_spawned_until`](Self::run_spawned_until) if the worker needs no graceful stop.
-    /// When this future is dropped, the tasks in progress return to the queue.
+    /// Runs `handler` for each task, with each attempt in a separate tokio task, until the returned future is
+    /// dropped or an error occurs.
+    ///
+    /// Dropping the future cancels the running handlers and returns their tasks to the queue. For a graceful
+    /// shutdown, use [`run_spawned_until`](Self::run_spawned_until) instead.
     ///
     /// # Errors
-    /// The same as for [`Worker::run_spawned_until`].
+    /// This method fails in the same cases as [`Worker::run_spawned_until`].
     pub async fn run_spawned<H, F>(self, handler: H) -> Result<Infallible, QueueError>
     where
         H: FnOnce(T, Attempt) -> F + Clone + Send + Sync + 'static,

@@ -19,9 +19,12 @@ use crate::queue::handle::tasks::DistributedTaskQueue;
 use crate::queue::handle::within::TakenWithin;
 use crate::queue::settings::milliseconds;
 
-/// A task that this program has [taken](DistributedTaskQueue::take). It dereferences to the task.
+/// A task that you [took](DistributedTaskQueue::take) from a task queue to process without a worker. It
+/// dereferences to the task's value.
 ///
-/// Dropping it, as `?` or a panic does, is a failed attempt.
+/// You should report the result by calling [`TakenTask::done`], [`TakenTask::fail`] or
+/// [`TakenTask::give_back`]. Dropping a `TakenTask`, for example through `?` or a panic, counts as a failed
+/// attempt.
 #[must_use = "dropping it is a failed attempt"]
 pub struct TakenTask<T> {
     task: T,
@@ -56,11 +59,12 @@ impl Drop for ClaimGuard {
 
 /// # Taking tasks without a worker
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Prefer this to [`worker`](DistributedTaskQueue::worker) only if the program needs a loop of its own,
-    /// for example to collect tasks into batches. Waits for a task, and takes it.
+    /// Waits until a task is available and takes it, so that you can process it in your own loop.
     ///
-    /// A task that does not decode stays for another client, and this call goes on waiting. If the future is
-    /// dropped, no attempt is used up.
+    /// Use this method only if you need a custom loop, for example to collect tasks into batches. Otherwise,
+    /// use a [`worker`](DistributedTaskQueue::worker).
+    ///
+    /// If a task can't be decoded, this method leaves it for another client and keeps waiting.
     ///
     /// ```
     /// # use atomix_collections::{DistributedTaskQueue, register};
@@ -78,20 +82,24 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// [`QueueError::TooManyWait`] if too many clients wait already.
+    /// Returns [`QueueError::TooManyWait`] if too many requests are already waiting for a task.
     ///
-    /// A retry is safe after any error. If the servers had already handed out a task, it returns to the
+    /// You can safely retry after any error. If the servers had already delivered a task, it returns to the
     /// queue.
+    ///
+    /// # Cancel safety
+    /// Dropping the future doesn't use up an attempt.
     #[track_caller]
     pub fn take(&self) -> impl Future<Output = Result<TakenTask<T>, QueueError>> + Send + use<T> {
         let take = self.take_until(Location::caller(), None);
         async move { Ok(take.await?) }
     }
 
-    /// As [`DistributedTaskQueue::take`], but waits at most this long. `None` if no task was due.
+    /// Waits up to `limit` for a task and takes it, so that you can process it in your own loop. Returns
+    /// `None` if no task became available in that time.
     ///
     /// # Errors
-    /// The same as for [`DistributedTaskQueue::take`].
+    /// This method fails in the same cases as [`DistributedTaskQueue::take`].
     #[track_caller]
     pub fn take_for(
         &self,
@@ -137,34 +145,40 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 }
 
 impl<T> TakenTask<T> {
-    /// Returns the id of the task, the number of the attempt, and the means to extend it.
+    /// Returns the current [`Attempt`], which provides the task's ID and the attempt number, and lets you
+    /// extend the visibility timeout.
     #[must_use]
     pub fn attempt(&self) -> &Attempt {
         &self.claim.get().attempt
     }
 
-    /// Returns this task as a part of a [transaction](atomix_resource::transaction), which can complete it.
-    /// Keep the task until the commit has returned.
+    /// Returns a handle for completing this task as part of a [transaction](atomix_resource::transaction).
+    ///
+    /// You must keep the `TakenTask` until the commit returns, because dropping it earlier fails the attempt.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TakenWithin<'a> {
         self.attempt().within(transaction)
     }
 
-    /// Removes the task from the queue. Returns `false` if this client had lost it. The report takes effect
-    /// even if the future is dropped.
+    /// Marks the task as complete, which removes it from the queue. Returns `false` if this client had
+    /// already lost the task.
+    ///
+    /// The call takes effect even if you drop the future.
     ///
     /// # Errors
     /// If the error's `is_not_done()` is true, the task returns to the queue. If `is_unknown()` is true, the
-    /// task was either removed, or returns.
+    /// task may have been removed, and otherwise returns to the queue.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.claim.take().report(Ok(()))
     }
 
-    /// Ends the attempt with an error. Returns `false` if this client had lost the task.
+    /// Reports that the attempt failed. Returns `false` if this client had already lost the task.
+    ///
+    /// The [`Failure`] determines whether and when the task is retried.
     ///
     /// # Errors
-    /// The call fails if the cluster has not confirmed the report, for example because the session has ended.
-    /// The task returns to the queue all the same.
+    /// Returns an error if the cluster didn't confirm the report, for example because the session ended. The
+    /// task returns to the queue anyway.
     pub fn fail<F: Into<Failure>>(
         self,
         failure: F,
@@ -172,32 +186,37 @@ impl<T> TakenTask<T> {
         self.claim.take().report(Err(failure.into()))
     }
 
-    /// Returns the task to its place. The attempt does not count. Returns `false` if this client had lost the
-    /// task.
+    /// Returns the task to its position in the queue without using up an attempt. The result is `false` if
+    /// this client had already lost the task.
     ///
     /// # Errors
-    /// The same as for [`TakenTask::fail`].
+    /// This method fails in the same cases as [`TakenTask::fail`].
     pub fn give_back(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.claim.take().give_back()
     }
 
-    /// Returns how much longer the session surely keeps the task, if nothing more is heard from the cluster.
-    /// The patience and the time limit of the queue do not count. Zero after the task is lost.
+    /// Returns how much longer this client's session is guaranteed to keep the task, even if the client hears
+    /// nothing more from the cluster. The result is zero once the task is lost.
+    ///
+    /// The result doesn't take the queue's visibility timeout or time limit into account, either of which may
+    /// expire sooner.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         self.claim.get().hold.valid_for()
     }
 
-    /// Resolves when the task is lost: another worker has got it, it is dead or removed, its time limit has
-    /// passed, or the session may have ended.
+    /// Returns a future that resolves when this client loses the task.
+    ///
+    /// The task is lost when it is delivered again, becomes dead, is removed or exceeds its time limit. It is
+    /// also lost when the session ended or may have ended.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         self.claim.get().hold.lost()
     }
 
-    /// Runs a future until the task is [lost](TakenTask::lost). Then the future is dropped.
+    /// Runs `work` and returns its output, but drops `work` if the task is [lost](TakenTask::lost) first.
     ///
     /// # Errors
-    /// [`Lost`] if this client has lost the task.
+    /// Returns [`Lost`] if this client lost the task before `work` finished.
     pub fn run<F: Future>(&self, work: F) -> impl Future<Output = Result<F::Output, Lost>> {
         self.claim.get().hold.run(work)
     }
