@@ -113,23 +113,23 @@ impl QueueSettings {
     /// attempt to a healthy worker. This rule applies when `attempts` is 2 or more, and only once the cluster
     /// has finished upgrading to version 0.1.6.
     ///
-    /// A worker *keeps failing* once it has failed three different tasks with no success in between. For this
-    /// rule, every other worker is *healthy*, and a single success makes a worker healthy again. Errors,
+    /// A worker *keeps failing* once it has failed three different tasks with no success in between. Errors,
     /// panics, [`Failure::retry_after`](super::Failure::retry_after), and exceeding the
     /// [visibility timeout](Self::patience) or the [time limit](Self::time_limit) all count as failures.
-    /// Permanent failures, postponements and tasks that the worker can't decode don't count.
+    /// Permanent failures, postponements and tasks that the worker can't decode don't count. A worker that
+    /// the queue marked as [unhealthy](super::Worker) is treated as one that keeps failing, too. Every other
+    /// worker is *healthy*, and one success makes a worker healthy again.
     ///
     /// A worker that keeps failing doesn't get any task's last attempt while there is a healthy worker that
-    /// can decode the task. The last attempt waits even if that healthy worker is busy, while the failing
-    /// worker still gets earlier attempts. The queue counts on a healthy worker while it is asking for a task
-    /// or running one, and for one session timeout afterward.
+    /// can decode the task, even if that worker is busy. The failing worker still gets earlier attempts. The
+    /// queue waits for a healthy worker only while that worker is asking for a task or running one, and for
+    /// one session timeout afterward. A handler that exceeded a timeout no longer counts as running.
     ///
-    /// The wait for a healthy worker is bounded. Whenever five minutes pass in which no healthy worker that
-    /// can decode the task takes or finishes any task, the queue gives the oldest waiting last attempt to the
-    /// failing worker, and the five minutes start again. A worker that hangs or is shutting down therefore
-    /// can't block the queue forever, and neither can a handler that is waiting for a subtask. If a last
-    /// attempt has waited for as long as the `--long-wait` option of `atomix doctor`, that command reports a
-    /// `long-wait` finding.
+    /// The wait for a healthy worker is limited. If five minutes pass in which none of those healthy workers
+    /// asks for, receives or finishes a task, the queue gives the oldest waiting last attempt to a failing
+    /// worker, and the five minutes start again. A worker that hangs or is shutting down therefore can't
+    /// block the queue forever, and neither can a handler that is waiting for a subtask. `atomix doctor`
+    /// reports a `long-wait` finding once a last attempt has waited for the time set with `--long-wait`.
     ///
     /// In all other cases, a last attempt doesn't wait for a particular worker. If a task has failed on only
     /// one worker, its last attempt goes to a different worker only when both of these conditions hold:
@@ -140,22 +140,23 @@ impl QueueSettings {
     ///
     /// Otherwise, the worker that failed the task also gets its last attempt.
     ///
-    /// Separately from this rule, the queue slows down a worker whose failed tasks are then completed by
-    /// other workers. See [`Worker`](super::Worker) for details.
+    /// The queue also slows down a worker whose failed tasks are then completed by other workers. See
+    /// [`Worker`](super::Worker) for details.
     ///
-    /// # How many tasks a broken worker can make dead
+    /// # How much damage a broken worker can do
     ///
     /// The rule for last attempts doesn't save every task, so you should watch for dead tasks and revive them
     /// once you have fixed the cause.
     ///
-    /// - Before the queue recognizes that a worker keeps failing, that worker can use up the last attempts of
-    ///   at most two tasks that failed only there. It can also use up the last attempts of tasks that had
-    ///   already failed elsewhere, at most one for each handler that it can run
-    ///   [concurrently](super::Worker::concurrency).
+    /// - The queue needs three failed tasks to recognize a broken worker, and by then the worker may have
+    ///   started more. Up to [`concurrency`](super::Worker::concurrency) + 2 tasks can therefore become dead
+    ///   first. At most two of them are tasks that failed on no other worker.
     /// - After the queue has recognized a broken worker, that worker can still make one task dead every five
     ///   minutes while the healthy workers are occupied with long tasks, such as ones that take an hour.
     /// - The queue identifies a worker by its session. A restarted worker has a new session, so its count of
-    ///   failures starts again from zero.
+    ///   failures starts again from zero. Workers that share a client count as one worker.
+    /// - If you lower `attempts`, a retry that was already waiting can become the task's last attempt. Any
+    ///   worker may receive that attempt.
     /// - If every worker keeps failing, for example because a shared dependency is down, the queue holds
     ///   nothing back. You should [pause](super::DistributedTaskQueue::pause) the queue until the dependency
     ///   recovers.

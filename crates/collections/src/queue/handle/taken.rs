@@ -95,7 +95,7 @@ impl<T> Taken<T> {
     ///
     /// # Errors
     /// If the error's `is_not_done()` is true, the item returns to the queue. If `is_unknown()` is true, the
-    /// item may have been removed, and otherwise returns to the queue.
+    /// item was either removed or will return to the queue.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.lease.done()
     }

@@ -201,8 +201,9 @@ pub enum Returned {
     SessionEnded,
     /// The queue's visibility timeout or time limit expired.
     TooSlow,
-    /// The application stopped waiting before it received the item, it gave the task back, or a worker
-    /// canceled the handler during a graceful shutdown. This doesn't count as an attempt.
+    /// The delivery was canceled, which doesn't count as an attempt. This happens if the application stops
+    /// waiting before it receives the item, if it calls `give_back`, or if a worker cancels the handler
+    /// during a graceful shutdown.
     Cancelled,
 }
 

@@ -61,7 +61,11 @@ const PER_SLICE: usize = 128;
 /// Lowest integer that a float of 64 bits can't tell from the next one.
 const FIRST_ROUNDED: u64 = 1 << f64::MANTISSA_DIGITS;
 
-/// The items of a queue, and the clients that wait for them.
+/// The replicated state machine that servers run for both plain queues and task queues.
+///
+/// It holds a queue's items, settings and schedules, and tracks the clients that are waiting for an item or
+/// processing one. Applications use it through a [`DistributedQueue`](crate::DistributedQueue) or
+/// [`DistributedTaskQueue`](crate::DistributedTaskQueue) handle.
 #[derive(Clone, Debug, Default)]
 pub struct Queue {
     settings: QueueSettings,

@@ -177,7 +177,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     }
 
     /// Returns the waiting or in-progress task that has the given deduplication key, or `None` if there is no
-    /// such task.
+    /// such task. This method doesn't find dead tasks, because a dead task gives up its key.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]

@@ -79,7 +79,7 @@ impl TaskOptions {
         TaskOptions { key: Some(key.into()), ..self }
     }
 
-    /// Makes the task run again even if a task with the same [key](TaskOptions::key) is already in progress.
+    /// Queues the task even if another task with the same [key](TaskOptions::key) is already in progress.
     ///
     /// Use this option when the task processes data that just changed, because the run in progress may have
     /// missed the change. The new task is added despite the duplicate key, and starts after the current task

@@ -87,7 +87,7 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// # When a worker is broken
 ///
 /// A broken worker, such as one with a wrong password, can fail tasks much faster than other workers complete
-/// them. The queue limits the damage in two separate ways.
+/// them. The queue limits the damage in two ways.
 ///
 /// First, if a worker keeps failing, the queue saves each task's last attempt for a worker that doesn't, even
 /// if that worker is busy. However, the wait for that worker is bounded, and the queue needs a few failures

@@ -167,7 +167,7 @@ impl<T> TakenTask<T> {
     ///
     /// # Errors
     /// If the error's `is_not_done()` is true, the task returns to the queue. If `is_unknown()` is true, the
-    /// task may have been removed, and otherwise returns to the queue.
+    /// task was either removed or will return to the queue.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.claim.take().report(Ok(()))
     }
