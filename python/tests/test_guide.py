@@ -13,7 +13,7 @@ import pytest
 from atomix_client import Client
 from tests.support.servers import ROOT, WAIT, Dev, read_line, running, until
 
-FILES = ["docs/guide/python.md", "docs/guide/python-projects.md", "README.md", "python/README.md"]
+FILES = ["docs/guide/python.md", "README.md", "python/README.md"]
 PAGES = "".join((ROOT / file).read_text() for file in FILES)
 PROGRAMS = dict(re.findall(r"<!-- program: (\w+) -->\n```python\n(.*?)```", PAGES, re.DOTALL))
 WHEELS = os.getenv("WHEELS", "")

@@ -1,4 +1,5 @@
-//! `cargo xtask javascript`: checks the types, the lints and the format of the dashboard, and of BullMQ's benchmark.
+//! `cargo xtask javascript`: checks the types, the lints and the format of the dashboard, of BullMQ's
+//! benchmark, and of the example in the HTTP guide.
 //!
 //! The tools run on a copy in the target folder, so they leave nothing in the tree.
 
@@ -11,7 +12,10 @@ use crate::copy;
 use crate::metadata::Metadata;
 use crate::task::{End, Result, root};
 
-const PACKAGES: [&str; 2] = ["crates/http/dashboard", "xtask/bullmq"];
+/// The package that has the types of Node.js. The guide's example is checked as one of its sources.
+const NODE_PACKAGE: &str = "xtask/bullmq";
+const PACKAGES: [&str; 2] = ["crates/http/dashboard", NODE_PACKAGE];
+const GUIDE: &str = "docs/guide/http.md";
 const SETTINGS: [&str; 4] = ["package.json", "package-lock.json", "tsconfig.json", "biome.json"];
 
 pub(crate) fn run() -> Result<End> {
@@ -27,7 +31,12 @@ pub(crate) fn run() -> Result<End> {
 }
 
 fn check(source: &Path, folder: &Path) -> Result<bool> {
-    copy::write(&folder.join("src"), &copy::read(&source.join("src"))?)?;
+    let mut files = copy::read(&source.join("src"))?;
+    if source.ends_with(NODE_PACKAGE) {
+        // The name must end in `.js`, because `biome.json` skips other files.
+        files.insert(format!("{GUIDE}.js"), guide_example()?.into_bytes());
+    }
+    copy::write(&folder.join("src"), &files)?;
     for name in SETTINGS {
         fs::copy(source.join(name), folder.join(name))?;
     }
@@ -38,4 +47,13 @@ fn check(source: &Path, folder: &Path) -> Result<bool> {
         println!("javascript: to fix the format, run `npm ci && npm run fix` in {}", source.display());
     }
     Ok(has_passed)
+}
+
+/// Returns the `js` blocks of the HTTP guide, joined into one program.
+fn guide_example() -> Result<String> {
+    let page = fs::read_to_string(root().join(GUIDE))?;
+    let blocks: Vec<&str> =
+        page.split("```js\n").skip(1).filter_map(|rest| rest.split("```").next()).collect();
+    ensure!(!blocks.is_empty(), "{GUIDE} has no `js` block");
+    Ok(blocks.join("\n"))
 }

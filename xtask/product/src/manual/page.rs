@@ -28,7 +28,7 @@ pub(super) enum Language {
     Rust,
     /// Rust that doc tests do not compile.
     IgnoredRust,
-    /// Settings, output or a drawing.
+    /// Settings, output, a drawing, or a program in another language.
     Data,
 }
 
@@ -104,10 +104,10 @@ impl Block {
             "sh" => Language::Shell,
             "rust" if tags.contains(&"ignore") => Language::IgnoredRust,
             "rust" => Language::Rust,
-            "text" | "toml" | "yaml" | "json" | "nginx" | "python" | "sql" => Language::Data,
+            "text" | "toml" | "yaml" | "json" | "js" | "nginx" | "python" | "sql" => Language::Data,
             // Commands under another name, such as `bash`, would never run.
             _ => bail!(
-                "the language of a block must be sh, rust, python, text, toml, yaml, json, sql or nginx"
+                "the language of a block must be sh, rust, python, js, text, toml, yaml, json, sql or nginx"
             ),
         };
         match (language, &treatment) {
