@@ -6,39 +6,43 @@ use thiserror::Error;
 
 use crate::election::DATA_BYTES;
 
-/// Error of a lock, an election, or another resource of this crate.
+/// An error returned by a lock, read-write lock, election, semaphore, barrier or latch.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum LockError {
-    /// Too many requests wait ([`LOCK_WAITERS`](atomix_resource::limits::LOCK_WAITERS)).
+    /// The request was rejected because too many requests are already waiting. The limit is
+    /// [`LOCK_WAITERS`](atomix_resource::limits::LOCK_WAITERS).
     #[error("not done: too many requests wait")]
     QueueFull,
-    /// The lock was deleted, or is being deleted.
+    /// The resource was deleted, or is being deleted.
     #[error("not done: the resource was deleted")]
     Deleted,
-    /// The request wants more permits than the semaphore has.
+    /// The request asked for more permits than the semaphore has in total.
     #[error("not done: the semaphore has fewer permits in all: ask for fewer")]
     TooMany,
-    /// Another party left before all parties of a barrier had arrived.
+    /// The barrier's current round failed because another party left before all parties arrived.
     #[error("another party has left the barrier: all parties must arrive again")]
     Broken,
-    /// The data of a candidate exceeds [`DATA_BYTES`].
+    /// The data attached to an election candidate is larger than [`DATA_BYTES`] when encoded.
     #[error("not done: the data of a candidate may have {DATA_BYTES} bytes")]
     DataTooLarge,
-    /// The operation was not done, or its outcome is unknown.
+    /// A general failure that any resource can report, such as a lost session. Use `is_not_done()` and
+    /// `is_unknown()` to find out whether the operation may have taken effect.
     #[error(transparent)]
     Resource(ResourceError),
 }
 
 impl LockError {
-    /// Returns whether the operation was certainly not done, and never will be. A request for the lock is
-    /// then neither granted nor queued.
+    /// Returns `true` if the operation did not take effect and cannot take effect later.
+    ///
+    /// If the operation was a request for a lock, the request neither acquired the lock nor is waiting for
+    /// it.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether the outcome is unknown. The operation may have been done, or may still be done.
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -1,24 +1,29 @@
-//! Coordination of clients: locks, leader elections, shards, groups, semaphores, barriers and latches.
+//! Distributed locks, leader elections, shards, groups, semaphores, barriers and latches for Atomix.
 //!
-//! The servers keep the state of each resource and replicate it. A client uses it through a handle, over any
-//! [`Session`](atomix_resource::Session). A test can use a loop-back session, without a cluster.
+//! Each of these resources has two parts. The servers store and replicate its state, and a client uses it
+//! through a handle. A handle works with any [`Session`](atomix_resource::Session), so a test can use a
+//! loopback session instead of a cluster. To host the resources on a server, call [`register()`].
 //!
-//! This crate does not control what a lock protects. A holder passes its [`Token`] along, and the protected
-//! resource checks it: with a [`Fence`], or as maps do with [`fencing`](atomix_resource::fencing).
-//!
-//! | resource | what it is | guarantees |
+//! | Handle | Purpose | Guarantees and example |
 //! |---|---|---|
-//! | [`DistributedLock`] | one holder at a time | [`lock`] |
-//! | [`DistributedReadWriteLock`] | many readers or one writer | [`read_write_lock`] |
-//! | [`DistributedSemaphore`] | a number of permits | [`semaphore`] |
-//! | [`DistributedBarrier`] | a number of parties wait for each other | [`barrier`] |
-//! | [`DistributedCountDownLatch`] | opens when it was counted down | [`latch`] |
-//! | [`DistributedLeaderElection`] | one leader among the candidates | [`election`] |
-//! | [`DistributedShards`] | shards of work, spread over members | [`shards`] |
-//! | [`DistributedMembershipGroup`] | clients that know of each other, and run tasks for each other | [`group`] |
+//! | [`DistributedLock`] | Allows one holder at a time. | [`lock`] |
+//! | [`DistributedReadWriteLock`] | Allows many readers or one writer. | [`read_write_lock`] |
+//! | [`DistributedSemaphore`] | Limits concurrency to a number of permits. | [`semaphore`] |
+//! | [`DistributedBarrier`] | Makes a fixed number of parties wait for each other. | [`barrier`] |
+//! | [`DistributedCountDownLatch`] | Makes clients wait until a count reaches zero. | [`latch`] |
+//! | [`DistributedLeaderElection`] | Picks one leader among several candidates. | [`election`] |
+//! | [`DistributedShards`] | Divides long-running work among the instances of a service. | [`shards`] |
+//! | [`DistributedMembershipGroup`] | Lists instances and lets them run tasks for each other. | [`group`] |
 //!
-//! A client holds a grant through a guard: [`LockGuard`], [`ReadGuard`], [`Permit`] or [`Leadership`].
-//! [`register()`] adds these resources to a server.
+//! # Guards and fencing
+//!
+//! When you acquire a lock, a permit or a leadership, you get a guard: a [`LockGuard`], [`ReadGuard`],
+//! [`Permit`] or [`Leadership`]. Dropping the guard releases what it holds.
+//!
+//! A lock doesn't control access to the data that it is meant to protect. To keep a previous holder from
+//! changing that data, you must send the holder's fencing [`Token`] with each request, and the receiver must
+//! check it. An external store can do that with a [`Fence`]. Atomix resources such as maps check tokens as
+//! described in the [`fencing`](atomix_resource::fencing) module.
 
 // Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
 // servers, and `handle` on clients. `guard` runs on clients too, and `fence` in the program that a holder

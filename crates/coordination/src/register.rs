@@ -11,7 +11,7 @@ use crate::lock::Lock;
 use crate::semaphore::Semaphore;
 use crate::shards::Shards;
 
-/// Adds the kinds of this crate to those that a server hosts.
+/// Adds this crate's resource types to `registry`, so that a server can host them.
 ///
 /// ```
 /// use atomix_resource::{Registry, StateMachine};

@@ -5,12 +5,14 @@ use std::fmt;
 use atomix_resource::{Index, SessionId};
 use serde::{Deserialize, Serialize};
 
-/// Fencing token: the index of the log entry that granted a lock or a leadership. A later grant has a greater
-/// token.
+/// A fencing token: a number that increases with each new holder of a lock or leadership.
 ///
-/// [`LockGuard::token`](crate::LockGuard::token) and [`Leadership::epoch`](crate::Leadership::epoch) return a
-/// token. A holder passes its token along with each read and each write. So the receiver can refuse requests
-/// of former holders: see [`Fence`](crate::Fence).
+/// A holder should send its token with every read and write of the protected data. The receiver can then
+/// reject late requests from previous holders, for example with a [`Fence`](crate::Fence).
+///
+/// You get a token from [`LockGuard::token`](crate::LockGuard::token) or
+/// [`Leadership::epoch`](crate::Leadership::epoch). Its value is the index of the log entry in which the lock
+/// or leadership was acquired.
 ///
 /// ```
 /// # use atomix_coordination::Token;
@@ -59,11 +61,11 @@ impl fmt::Display for Token {
     }
 }
 
-/// The session that holds a lock.
+/// The current holder of a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// The session.
+    /// The session that holds the lock.
     pub session: SessionId,
-    /// The token of its grant.
+    /// The fencing token that the session received when it acquired the lock.
     pub token: Token,
 }

@@ -14,48 +14,54 @@ use crate::error::LockError;
 use crate::guard::contender::Contender;
 use crate::guard::wait_limit::{WaitLimit, attempt};
 
-/// A barrier: a number of parties wait for each other, round after round.
+/// A handle to a reusable barrier, at which a fixed number of parties wait for each other.
 ///
-/// `atomix.barrier(path, parties)` returns this handle. The [module](crate::barrier) has the guarantees and
-/// an example.
+/// You get this handle from `atomix.barrier(path, parties)`. See the [module documentation](crate::barrier)
+/// for the guarantees and an example.
 ///
-/// Clones are cheap and share the open barrier. A party arrives when it calls a method, not when the future
-/// is polled.
+/// A party arrives when you call `wait` or `wait_for`, not when you first poll the future. The handle is
+/// cheap to clone, and all clones refer to the same barrier.
 #[derive(Clone, Debug)]
 pub struct DistributedBarrier(Arc<Contender<Barrier>>);
 
-/// All parties have arrived.
+/// The result of waiting at a barrier, which each party receives once all parties have arrived.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passage {
-    /// The round. It is the same for all its parties, and greater than those before.
+    /// Identifies the round. All parties in a round get the same value, and later rounds get higher values.
     pub round: Index,
-    /// Whether this party was the last one. It is true for exactly one party, which can then do a step for
-    /// all, such as merging their results.
+    /// Whether this party was the last to arrive.
+    ///
+    /// This is `true` for exactly one party per round. You can use it to pick one party to do a step on
+    /// behalf of all, such as merging their results.
     pub is_last: bool,
 }
 
 /// # Waiting for the other parties
 impl DistributedBarrier {
-    /// Arrives, and waits for the other parties. Dropping the future breaks the round, unless all parties
-    /// have arrived.
+    /// Arrives at the barrier and waits until all other parties have arrived too.
+    ///
+    /// Dropping the future breaks the round for the other parties, unless all of them have already arrived.
     ///
     /// # Errors
-    /// - [`LockError::Broken`] if another party has left the round.
+    /// - [`LockError::Broken`] if another party left the round.
     /// - [`LockError::Deleted`] if the barrier was deleted.
-    /// - [`LockError::Resource`] if the request fails, for example because the session ends during the wait.
-    ///   If `is_unknown()` is true, the other parties may have passed.
+    /// - [`LockError::Resource`] if the request fails, for example because the session ends while waiting. If
+    ///   the error's `is_unknown()` is true, the other parties may have passed the barrier.
     pub fn wait(&self) -> impl Future<Output = Result<Passage, LockError>> + Send + use<> {
         let arrival = self.arrive(WaitLimit::FOREVER);
         async move { Ok(arrival.await?) }
     }
 
-    /// As [`DistributedBarrier::wait`], for at most this long. Then this returns `None`, and the round is
-    /// broken. Only if the last party arrives at that moment can the others pass without this one. With a
-    /// limit of zero, this party arrives only if it is the last one, and the call waits for the cluster's
-    /// answer.
+    /// Arrives at the barrier and waits at most `limit` for the other parties. Returns `None` on timeout.
+    ///
+    /// A timeout breaks the round for the other parties. However, if the last party arrives just as the time
+    /// runs out, the others may pass the barrier even though this call returns `None`.
+    ///
+    /// With a `limit` of zero, this party arrives only if it is the last one, and the call waits for the
+    /// cluster's response.
     ///
     /// # Errors
-    /// The same as for [`DistributedBarrier::wait`].
+    /// Fails for the same reasons as [`DistributedBarrier::wait`].
     pub fn wait_for(
         &self,
         limit: Duration,
@@ -63,7 +69,8 @@ impl DistributedBarrier {
         attempt(self.arrive(WaitLimit::of(limit, &**self.0.handle().session())))
     }
 
-    /// Returns how many parties there are, and how many have arrived. Linearizable.
+    /// Returns the number of parties that the barrier needs and how many have arrived. The read is
+    /// linearizable.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -80,14 +87,14 @@ impl DistributedBarrier {
         self.0.handle().path()
     }
 
-    /// Prefer `atomix.barrier(path, parties)`, unless you have only a [`Session`], as in a test without a
-    /// cluster.
+    /// Opens the barrier at `path`, creating it for the given number of parties if it doesn't exist.
     ///
-    /// Opens the barrier at a path, and creates it for this number of parties if there is none.
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.barrier(path, parties)` instead.
     ///
     /// # Errors
-    /// - [`ResourceError::OtherConfiguration`] if the barrier has another number of parties.
-    /// - [`ResourceError::BadConfiguration`] for zero parties, or more than 1,024.
+    /// - [`ResourceError::OtherConfiguration`] if the barrier exists with a different number of parties.
+    /// - [`ResourceError::BadConfiguration`] if `parties` is zero or greater than 1,024.
     ///
     #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(

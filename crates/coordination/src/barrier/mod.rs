@@ -1,15 +1,24 @@
-//! A barrier: a number of parties wait for each other, round after round.
+//! A reusable barrier, at which a fixed number of parties wait for each other.
 //!
-//! **A round** ends when the last party has arrived. All parties go on then, and the next arrival begins the
-//! next round.
+//! # Rounds
 //!
-//! **A party that leaves breaks the round.** If a party gives up, because its time is up, its future is
-//! dropped or its session has ended, all others that wait get
-//! [`LockError::Broken`](crate::LockError::Broken). So no party waits for an absent one. A party whose
-//! machine fails is counted until its session has ended.
+//! Each party calls [`DistributedBarrier::wait`]. When the last party arrives, the round is complete and all
+//! parties continue. The next party to arrive starts a new round.
 //!
-//! **The number of parties** is set when the barrier is created, at most 1,024. Each client names it when it
-//! opens the barrier, and gets an error if the numbers differ. A barrier that no client has open is removed.
+//! # When a party leaves
+//!
+//! A waiting party leaves if its timeout expires, its future is dropped or its session ends. This breaks the
+//! round: all other waiting parties fail with [`LockError::Broken`](crate::LockError::Broken) instead of
+//! waiting for a party that is gone. If a party's machine fails, the party still counts as present until its
+//! session expires.
+//!
+//! # The number of parties
+//!
+//! The number of parties is set when the barrier is created, and can be at most 1,024. Every client passes
+//! the number when it opens the barrier, and gets an error if it doesn't match. The cluster removes a barrier
+//! automatically when no client has it open.
+//!
+//! # Example
 #![doc = example!(r#"
 let barrier = DistributedBarrier::open(&session, "/phases", 2).await?;
 let (one, other) = (barrier.wait(), barrier.wait());

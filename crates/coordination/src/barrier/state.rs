@@ -31,7 +31,7 @@ impl Capacity for ReleasedParties {
     fn give_back(&mut self, (): &()) {}
 }
 
-/// The parties that wait at a barrier.
+/// The server-side state of a barrier: the number of parties that it needs, and those that are waiting.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Barrier {
     parties: u32,

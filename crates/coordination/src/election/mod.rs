@@ -1,22 +1,32 @@
-//! A leader election: one leader among the candidates, in the whole cluster.
+//! A leader election, which picks one of several candidates as the leader.
 //!
-//! **Candidates lead in the order of their registration.** [`DistributedLeaderElection::on_election`]
-//! registers a client. When it completes, the client can be elected. If the leader resigns, closes its
-//! session, or is silent for the session's timeout, the next candidate is elected in the same entry of the
-//! log.
+//! The elected leader is an instance of your application. It is unrelated to the cluster's Raft leader.
 //!
-//! **The epoch is the leader's fencing token.** [`Leadership::epoch`] is unique, and greater than the epochs
-//! of all earlier leaders of the cluster.
+//! # Candidates
 //!
-//! **A candidate can carry data**, such as its address: see [`DistributedLeaderElection::on_election_with`].
-//! Any client can read and follow the leader with its data.
+//! A client becomes a candidate by calling [`DistributedLeaderElection::on_election`], and can be elected
+//! once that call completes. Candidates are elected in the order in which they registered. When the leader
+//! resigns, closes its session or lets its session expire, the next candidate is elected in the same log
+//! entry.
 //!
-//! **A client can believe that it leads after it was replaced**, for example if it was paused.
-//! [`Leadership::run`] drops the leader's work as soon as the client can know of the loss.
-//! [`DistributedLeaderElection::is_leader`] checks with the cluster. But a write can arrive after any such
-//! check, so only [`fencing`](atomix_resource::fencing) is safe. Write to a map through
-//! `map.fenced(&leadership)`. Send the epoch to an external store, and check it there, as a
-//! [`Fence`](crate::Fence) does.
+//! A candidate can attach data, such as its address, with [`DistributedLeaderElection::on_election_with`].
+//! Any client can then read or watch the leader together with its data.
+//!
+//! # Epochs and fencing
+//!
+//! Each leadership has a unique [`Leadership::epoch`], which is higher than the epochs of all earlier leaders
+//! in the cluster. The epoch is the leader's fencing token.
+//!
+//! A client can still believe that it is the leader after it was replaced, for example because it was paused.
+//! [`Leadership::run`] cancels the leader's work as soon as the client can detect the loss, and
+//! [`DistributedLeaderElection::is_leader`] asks the cluster. However, a write can arrive late even after
+//! such a check, so only [`fencing`](atomix_resource::fencing) keeps your data safe:
+//!
+//! - For a map in Atomix, you should write through `map.fenced(&leadership)`.
+//! - For an external store, you should send the epoch with each request. The store must check it, as a
+//!   [`Fence`](crate::Fence) does.
+//!
+//! # Example
 #![doc = example!(r#"
 let mut elections = election.on_election().await?; // registered: this client can be elected from here on
 let leadership = elections.next().await?;          // this client leads
@@ -39,5 +49,5 @@ pub use self::op::{Inspection, Leader};
 pub use self::state::Election;
 pub use crate::guard::Leadership;
 
-/// Maximum size of the encoded data of a candidate, in bytes.
+/// The maximum size of a candidate's encoded data, in bytes.
 pub const DATA_BYTES: usize = 16 << 10;

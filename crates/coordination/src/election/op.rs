@@ -1,5 +1,7 @@
-//! The operations and events of an election. Wire format: a released operation never changes, and a new one
-//! gets the next number.
+//! The operations that clients send to an election, and the events that they receive from it.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation gets
+//! the next unused number.
 
 use atomix_resource::grant::{GrantEvent, Verdict};
 use atomix_resource::{Bytes, Sequence, SessionId, operations};
@@ -8,62 +10,64 @@ use serde::{Deserialize, Serialize};
 use crate::token::Token;
 
 operations! {
-    /// The operations of an election.
+    /// The commands and queries that an election supports.
     pub struct ElectionOperations;
     commands {
-        /// Registers a candidate. It waits until it is elected.
+        /// Registers a candidate, which waits until it is elected.
         1: Stand() -> Verdict<()> [without_data],
-        /// Ends a candidacy or a leadership: the [`Stand`] made by the same instance. Replies whether there
-        /// was one.
+        /// Ends the candidacy or leadership that the same resource instance started with a [`Stand`]. Returns
+        /// whether it existed.
         2: Leave(candidate: Sequence) -> bool [for_readers, frees],
-        /// Takes the leadership from the present leader. Replies whether it led with this epoch.
+        /// Evicts the current leader if it has the given epoch. Returns whether it did.
         3: Evict(epoch: Token) -> bool [frees],
-        /// Moves the first candidate of a session to the head of the queue. Replies whether there is one.
+        /// Moves a session's first candidate to the front of the queue. Returns whether the session has a
+        /// waiting candidate.
         4: Promote(session: SessionId) -> bool [without_data],
-        /// Registers the caller for changes of the leader. Replies the present one.
+        /// Subscribes the caller to leader changes, and returns the current leader.
         5: Watch() -> Option<Leader> [for_readers],
-        /// Ends a [`Watch`] made by the same instance.
+        /// Cancels a [`Watch`] that the same resource instance sent.
         6: Unwatch(watch: Sequence) -> () [for_readers, frees],
-        /// As [`Stand`], with the encoded data of the candidate. Too much data is refused as `TooMany`.
+        /// Registers a candidate with encoded data, and otherwise works like [`Stand`]. Data that is too
+        /// large is rejected with `TooMany`.
         10: StandWith(data: Bytes) -> Verdict<()> [without_data],
     }
     queries {
-        /// Returns whether the calling session leads with this epoch.
+        /// Returns whether the calling session is the leader and has the given epoch.
         7: IsLeader(epoch: Token) -> bool,
-        /// Returns the leader and the candidates.
+        /// Returns the leader and the waiting candidates.
         8: Inspect() -> Inspection,
-        /// Returns the leader, with its data if it has some.
+        /// Returns the leader, together with its data if it has any.
         11: ReadLeader() -> Option<(Leader, Option<Bytes>)>,
     }
     close { 9 }
 }
 
-/// The client that leads.
+/// The elected leader of an election, identified by its session and epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Leader {
-    /// Its session.
+    /// The leader's session.
     pub session: SessionId,
-    /// The epoch of its leadership, which is its fencing token. A later leader has a greater one.
+    /// The leader's epoch, which is its fencing token. Every later leader gets a higher epoch.
     pub epoch: Token,
 }
 
-/// The leader of an election, and the candidates that wait.
+/// The leader of an election and the candidates that are waiting.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspection {
-    /// The leader. `None` if there is none.
+    /// The current leader, or `None` if there is no leader.
     pub leader: Option<Leader>,
-    /// Sessions of the candidates, in the order in which they will lead.
+    /// The sessions of the waiting candidates, in the order in which they will be elected.
     pub candidates: Vec<SessionId>,
 }
 
-/// The events for the clients of an election.
+/// An event that an election sends to its clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ElectionEvent {
-    /// About the receiver's own candidacy or leadership.
+    /// Reports a change to the receiver's own candidacy or leadership.
     Grant(GrantEvent<()>),
-    /// To watchers: the present leader. `None` if there is none.
+    /// Tells watchers who the leader is now. `None` means that there is no leader.
     Leader(Option<Leader>),
-    /// To watchers: the election is being deleted.
+    /// Tells watchers that the election is being deleted.
     Deleted,
 }
 

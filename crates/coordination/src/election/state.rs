@@ -21,7 +21,7 @@ use super::op::{
 /// The leadership is granted to one candidate at a time.
 type Candidates = Grants<Exclusive, ElectionEvent>;
 
-/// The leader of an election, the candidates, and the clients that watch.
+/// The server-side state of an election: its leader, its candidates and the clients that are watching it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Election {
     candidates: Candidates,

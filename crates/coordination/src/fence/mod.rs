@@ -13,18 +13,25 @@ use thiserror::Error;
 use self::file::{FILE_BYTES, Step};
 use crate::token::Token;
 
-/// Remembers the greatest token of one lock, and refuses smaller ones.
+/// A check that protects data outside Atomix by rejecting requests from previous holders of a lock.
 ///
-/// A request of a former holder can arrive after the next holder has begun. The receiver checks the token of
-/// each request. So it refuses the former holder as soon as it has had a request of the next one.
+/// A request from a previous holder can arrive after the next holder has started its work. To guard against
+/// this, your store passes the fencing token of each request to [`Fence::check`]. The fence remembers the
+/// highest token it has seen and rejects lower ones, so the previous holder is shut out as soon as the first
+/// request from the new holder arrives.
 ///
-/// **Reads must pass the fence too.** Otherwise the next holder can read, the former holder's late write can
-/// then pass, and the next holder overwrites it. A fence can't ask the lock, so it also accepts a number that
-/// the lock never granted. For data in the cluster, use the `fenced` handles instead, which ask the lock.
+/// For this to be safe, you must follow three rules:
 ///
-/// No other request may come between the check and the effect. So keep the fence with the data that it
-/// protects, behind the same mutex or in the same task. Use one fence for each lock, because tokens of
-/// different locks can't be compared.
+/// - **Check reads as well as writes.** Otherwise, the new holder could read the data, a late write from the
+///   previous holder could still be accepted, and the new holder would then overwrite that write without
+///   having seen it.
+/// - **Make the check and the operation atomic.** No other request may run between the two. Keep the fence
+///   behind the same mutex as the data that it protects, or in the same task.
+/// - **Use a separate fence for each lock.** Comparing the tokens of different locks says nothing about who
+///   holds either one.
+///
+/// A fence never contacts the cluster, so it also accepts a number that the lock never issued. For data
+/// stored in Atomix, use a handle's `fenced` method instead, which checks the token against the lock itself.
 #[doc = example!(r#"
 let mut fence = Fence::in_memory();
 let paused = lock.lock().await?.token(); // dropped at once
@@ -41,51 +48,53 @@ pub struct Fence {
     file: Option<FenceFile>,
 }
 
-/// Why a request must be refused.
+/// An error returned by a [`Fence`]. You must reject the request that you were checking.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum FenceError {
-    /// A later holder of the lock has been here.
+    /// The token belongs to a previous holder, because the fence has already seen a higher one.
     #[error("token {token} is out of date: a holder with token {greatest} has been here")]
     Stale {
-        /// The token.
+        /// The token that was rejected.
         token: Token,
-        /// The greatest seen.
+        /// The highest token that the fence has seen.
         greatest: Token,
     },
-    /// Another `Fence` has this file open.
+    /// Another `Fence` already has this file open.
     #[error("the fence in {0} is in use")]
     InUse(PathBuf),
-    /// The file was not written by a fence, or is corrupt. It is left unchanged.
+    /// The file is corrupt, or is not a fence file. The file was left unchanged.
     #[error("{0} is not the file of a fence, or was corrupted")]
     #[doc(alias = "Corrupt")]
     Damaged(PathBuf),
-    /// The file can't be read or written. After a failed write, the fence refuses all tokens until it is
-    /// opened again, because it is unknown what the disk holds.
+    /// The fence's file can't be read or written.
+    ///
+    /// After a failed write, the fence can't tell which token is on disk. It therefore rejects all tokens
+    /// until you open it again.
     #[error("the fence in {path} can't be used: {reason}")]
     Unusable {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// The error of the operating system.
+        /// The error reported by the operating system.
         reason: String,
     },
 }
 
 impl FenceError {
-    /// Returns whether the operation certainly was not done, and never will be.
+    /// Returns `true` if the operation did not take effect and cannot take effect later.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the operation was done, or may yet be.
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
     }
 }
 
-/// The receiver refuses the request after each of these errors.
+/// Every `FenceError` counts as not done, because the receiver must reject the request after any of them.
 impl HasEffect for FenceError {
     fn effect(&self) -> Effect {
         match self {
@@ -109,20 +118,25 @@ struct FenceFile {
 }
 
 impl Fence {
-    /// Creates a fence that forgets its token when the process ends. Use it for data in memory.
+    /// Creates a fence that keeps its token in memory.
+    ///
+    /// The token is forgotten when the process exits, so use this fence only for data that is also kept in
+    /// memory.
     #[must_use]
     pub fn in_memory() -> Self {
         Fence { greatest: Token::NONE, file: None }
     }
 
-    /// Opens the fence in a file, and creates the file if there is none. A token that was accepted is durable
-    /// before [`Fence::check`] returns. If the file is removed, the fence forgets its token.
+    /// Opens a fence that stores its token in the file at `path`, so that the token survives restarts.
     ///
-    /// Only one `Fence` can have the file open at a time. A second file, with `.lock` appended to its name,
-    /// ensures this. It is not removed.
+    /// The file is created if it doesn't exist. [`Fence::check`] writes each new token durably before it
+    /// returns. If you delete the file, the fence forgets its token.
     ///
-    /// Only the owner can read a new file. An existing one keeps its owner, group and mode. A symbolic link
-    /// stays, and the fence is in the file to which it leads.
+    /// Only one `Fence` can have the file open at a time. This is enforced with a second file, which has
+    /// `.lock` appended to its name and is never removed.
+    ///
+    /// A new file is readable only by its owner. An existing file keeps its owner, group and mode. If `path`
+    /// is a symbolic link, the link is preserved and the token is stored in the file that it points to.
     #[doc = example!(r#"
 # let directory = std::env::temp_dir().join(format!("atomix-fence-example-{}", std::process::id()));
 # std::fs::create_dir_all(&directory)?;
@@ -163,16 +177,17 @@ assert!(reopened.check(Token::from(11)).is_err());
         Ok(Fence { greatest, file: Some(file) })
     }
 
-    /// Accepts a token, unless it is smaller than an earlier one. The same token is accepted any number of
-    /// times.
+    /// Checks a request's fencing token, and accepts it if it is at least as high as every token seen so far.
+    ///
+    /// The same token can be accepted any number of times, since a holder usually sends many requests.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let mut fence = Fence::in_memory();
 fence.check(guard.token())?; // and now do what the holder has asked for
 "#)]
     /// # Errors
-    /// [`FenceError::Stale`] if the fence has seen a greater token, and [`FenceError::Unusable`] if it can't
-    /// write its file. Refuse the request in both cases.
+    /// Returns [`FenceError::Stale`] if the fence has seen a higher token, and [`FenceError::Unusable`] if it
+    /// can't write its file. You must reject the request in both cases.
     pub fn check(&mut self, token: Token) -> Result<(), FenceError> {
         if let Some(file) = &self.file
             && let Some(reason) = &file.failed
@@ -191,7 +206,7 @@ fence.check(guard.token())?; // and now do what the holder has asked for
         Ok(())
     }
 
-    /// Returns the greatest accepted token. `None` if there was none.
+    /// Returns the highest token that the fence has accepted, or `None` if it hasn't accepted any.
     #[must_use]
     pub fn greatest(&self) -> Option<Token> {
         (self.greatest > Token::NONE).then_some(self.greatest)

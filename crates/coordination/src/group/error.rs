@@ -9,48 +9,49 @@ use thiserror::Error;
 
 use super::op::{JoinRefusal, TaskEnd, TaskRefusal};
 
-/// Error of a group, or of a task that a member should run.
+/// An error returned by a group, or by a request to run a task on one of its members.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum GroupError {
-    /// The client has not joined, or the group is too full for its new data.
+    /// The group rejected the client's attempt to join, or is too full to store the member's new data.
     #[error("not done: {0}")]
     NotJoined(JoinRefusal),
-    /// The client is no member.
+    /// This client is not a member of the group.
     #[error("not done: this client is no member")]
     NoMember,
-    /// No member has run the task, and none will.
+    /// The task was rejected. It didn't run and won't run later.
     #[error("not done: {0}")]
     NotRun(TaskRefusal),
-    /// The member has gone before it answered, or its handler has panicked.
+    /// The task produced no result, because the member went away before it responded or the handler panicked.
     #[error("the member has gone{}", if *.may_have_run {
         ", or its handler has panicked; the task may have run"
     } else {
         "; the task has not run"
     })]
     Lost {
-        /// Whether it may have begun to run the task.
+        /// Whether the member may have started running the task.
         may_have_run: bool,
     },
-    /// The member has run the task, but its output can't be sent.
+    /// The member ran the task, but its output couldn't be delivered. The string gives the reason.
     #[error("done, but the output can't be sent: {0}")]
     NoOutput(String),
-    /// This client runs tasks already, through another call.
+    /// This client is already serving the group's tasks through another call to `serve`.
     #[error("not done: this client serves tasks of the group already")]
     IsServing,
-    /// The operation was not done, or its outcome is unknown.
+    /// A general failure that any resource can report, such as a lost session. Use `is_not_done()` and
+    /// `is_unknown()` to find out whether the operation may have taken effect.
     #[error(transparent)]
     Resource(#[from] ResourceError),
 }
 
 impl GroupError {
-    /// Returns whether the operation was certainly not done, and never will be.
+    /// Returns `true` if the operation did not take effect and cannot take effect later.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether the outcome is unknown. The operation may have been done, or may still be done.
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -1,24 +1,37 @@
-//! A membership group: a list of clients that run tasks for each other.
+//! A membership group, which lists the clients that joined it and lets them run tasks for each other.
 //!
-//! **A member** stays until it leaves, or its session ends. [`DistributedMembershipGroup::join_as`] makes a
-//! persistent one, which is [dead](Status::Dead) until a client joins as it again. Each has data of the
-//! program's type.
+//! # Members
 //!
-//! **When `join` completes, the others know.** Each live client that follows the members has the new one in
-//! its view by then. A client follows the members while it holds a [`Members`] or a [`MemberStream`]. If such
-//! a client does not answer, it delays the join by its session timeout at most. A client that has only opened
-//! the group, or listed its members, delays nothing.
+//! A client that joins a group remains a member until it leaves or its session ends. Each member has data of
+//! a type that your application chooses, such as its address.
 //!
-//! **All handles of one client agree.** The client is one member at most, whichever handle joins, leaves,
-//! sets data or serves. A handle with an instance of its own is a member of its own.
+//! [`DistributedMembershipGroup::join_as`] creates a persistent member instead. When its session ends, a
+//! persistent member is listed as [dead](Status::Dead) until a client joins with the same ID.
 //!
-//! **Members run tasks for each other.** Code can't travel, so a [`Task`] is a type that both programs
-//! contain. One member gets it, once. The caller gets the output, or an error that distinguishes whether the
-//! task may have run. For work that must be done in any case, use a task queue.
+//! A client is at most one member of a group, no matter which of its handles you use to join, leave, set data
+//! or serve tasks. The exception is a handle with a separate resource instance, such as one from
+//! `Atomix::create`, which acts as a separate member.
 //!
-//! **A handler harms only its own task**, whether it panics, hangs or blocks its thread. A task that no
-//! caller waits for any more goes on until a wanted task needs its place.
-//! [`DistributedMembershipGroup::serve`] has the rules.
+//! # Watching the members
+//!
+//! A client watches the group for as long as it holds a [`Members`] view or a [`MemberStream`]. By the time
+//! `join` completes, every live client that is watching already knows about the new member.
+//!
+//! An unresponsive watcher can therefore delay a join, by at most its session timeout. A client that only
+//! opened the group or listed its members never delays a join.
+//!
+//! # Running tasks on a member
+//!
+//! A client can ask a member to run a [`Task`]. No code is sent, so the caller and the member must both be
+//! compiled with the task's type. The task is delivered to that one member, at most once. The caller receives
+//! either the output or an error that says whether the task may have run. For work that must complete despite
+//! failures, use a task queue instead.
+//!
+//! A handler that panics, hangs or blocks its thread affects only its own task. If a caller stops waiting,
+//! its task keeps running until the member needs the capacity for a task whose caller is still waiting. See
+//! [`DistributedMembershipGroup::serve`] for the details.
+//!
+//! # Example
 #![doc = example!(r#"
 #[derive(serde::Serialize, serde::Deserialize)]
 struct Greet { name: String }

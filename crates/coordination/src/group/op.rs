@@ -1,5 +1,7 @@
-//! The operations and events of a group. Wire format: a released operation never changes, and a new one gets
-//! the next number.
+//! The operations that clients send to a group, and the events that they receive from it.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation gets
+//! the next unused number.
 
 use std::collections::BTreeSet;
 
@@ -9,188 +11,198 @@ use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 operations! {
-    /// The operations of a group.
+    /// The commands and queries that a group supports.
     pub struct GroupOperations;
     commands {
-        /// Makes the caller a member. Replies the id. An instance is one member at most.
+        /// Adds the caller as a member and returns its ID. A resource instance can be at most one member.
         1: Join(how: How, data: Bytes) -> Result<String, JoinRefusal> [without_data],
-        /// Replaces the data of the caller. Replies whether it is a member, and there is room.
+        /// Replaces the caller's member data. Returns `false` if the caller isn't a member or the group is
+        /// too full for the data.
         2: SetData(data: Bytes) -> bool,
-        /// Ends the caller's membership. Replies whether it was a member.
+        /// Ends the caller's membership. Returns whether the caller was a member.
         3: Leave(how: Leaving) -> bool [for_readers, frees],
-        /// Removes a member. Replies whether it was there.
+        /// Removes the member with the given ID. Returns whether it existed.
         4: Remove(id: String) -> bool [frees],
-        /// Registers the caller for changes of the members.
+        /// Subscribes the caller to changes in the group's members.
         5: Watch() -> () [for_readers],
-        /// Ends a [`Watch`] made by the same instance.
+        /// Cancels a [`Watch`] that the same resource instance sent.
         6: Unwatch(watch: Sequence) -> () [for_readers, frees],
-        /// The caller runs tasks with these names from now on. Replies whether it did not do so before.
+        /// Announces that the caller now runs tasks with the given names. Returns `false` if the caller was
+        /// already serving tasks.
         7: Serve(names: Vec<String>) -> bool [frees],
-        /// Ends a [`Serve`] made by the same instance. Its unfinished tasks are lost.
+        /// Cancels a [`Serve`] that the same resource instance sent. Its unfinished tasks are lost.
         8: StopServing(serve: Sequence) -> () [for_readers, frees],
-        /// Has a member run a task, after a delay.
+        /// Asks a member to run a task after the given delay.
         9: Execute(to: String, name: String, body: Bytes, after_ms: u64) -> Verdict<TaskEnd>,
-        /// Reports the end of a task that the caller had. Replies whether the caller had it.
+        /// Reports the result of a task. Returns whether the task was assigned to the caller.
         10: Finish(task: Index, end: TaskEnd) -> bool [for_readers, frees],
-        /// Cancels an [`Execute`] made by the same instance. Replies whether no member had the task yet.
+        /// Cancels an [`Execute`] that the same resource instance sent. Returns `true` if the task was
+        /// canceled before it reached the member.
         11: Cancel(task: Sequence) -> bool [for_readers, frees],
-        /// Replaces the stalls of a [`Serve`] made by the same instance.
+        /// Reports which work is stalled for a [`Serve`] that the same resource instance sent, replacing any
+        /// earlier report.
         ///
-        /// From the first report on, the member learns of abandoned tasks, and its large outputs wait for a
-        /// slow caller.
+        /// Once a member has sent its first report, the group notifies it of abandoned tasks, and makes its
+        /// large outputs wait when the caller is slow.
         14: Report(serve: Sequence, stalls: Stalls) -> () [frees],
     }
     queries {
-        /// Returns the members in the order of their ids, a page at a time.
+        /// Returns one page of members, sorted by ID.
         12: Members(after: Option<String>) -> Vec<(String, Listed)>,
     }
     close { 13 }
 }
 
-/// How a client becomes a member.
+/// The way in which a client joins a group.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum How {
-    /// Until its session ends. The group chooses the id.
+    /// Join until the session ends, with an ID that the group chooses.
     Temporary,
-    /// With this id. After the end of its session, the member is dead until a client joins as it again.
+    /// Join with a fixed ID. When the session ends, the member is listed as dead until a client joins with
+    /// that ID again.
     Persistent {
-        /// The id.
+        /// The member's ID.
         id: String,
-        /// Time after which a dead member is removed.
+        /// How long the member can be dead before it is removed, in milliseconds. `None` keeps it
+        /// indefinitely.
         forget_after_ms: Option<u64>,
     },
-    /// As before, by a client that has recovered.
+    /// Rejoin as the same member after the client recovered from a lost session.
     Again {
-        /// The id that it had.
+        /// The ID that the member had before.
         id: String,
-        /// Whether the member is persistent, and when it is removed.
+        /// `None` for a temporary member. For a persistent member, `Some` with its `forget_after_ms` setting.
         persistence: Option<Option<u64>>,
-        /// The client's instance in its last session.
+        /// The resource instance that the client used in its previous session.
         before: InstanceId,
     },
 }
 
-/// What remains of a member that leaves.
+/// What happens to a member's entry in the group when the member leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Leaving {
-    /// Nothing.
+    /// The member is removed.
     Gone,
-    /// A persistent member is dead, as after the end of its session.
+    /// A persistent member is listed as dead, as if its session had ended. A temporary member is removed.
     Stays,
-    /// What was there before the client has joined.
+    /// The join is undone. A persistent member that existed before the client joined is listed as dead, and
+    /// any other member is removed.
     TakenBack,
 }
 
-/// Why a client can't join.
+/// The reason why a group rejected a client's attempt to join.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum JoinRefusal {
-    /// The client is a member with this id already.
+    /// The client is already a member under a different ID, which this variant contains.
     #[error("this client is already the member {0}: leave first, or join through another client")]
     IsMember(String),
-    /// Another client has taken the id since.
+    /// The client tried to rejoin after recovering, but another client had taken over its ID.
     #[error("another client has joined with the same id since")]
     Moved,
-    /// The id is empty or too long.
+    /// The ID is empty or longer than 256 bytes.
     #[error("the id of a member has 1 to 256 bytes")]
     BadId,
-    /// All members together have too much data.
+    /// The members' combined size, including their data, would exceed the group's limit of 1 MiB.
     #[error("the group is full: its members may have 1 MiB in all")]
     Full,
 }
 
-/// A member, as it is listed.
+/// A member's data and status, as the group lists them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// Its data, as the program has encoded it.
+    /// The member's data, as encoded by the application.
     pub data: Bytes,
-    /// Whether it is alive.
+    /// Whether the member is alive or dead.
     pub status: Status,
 }
 
-/// State of a member.
+/// Whether a group member is alive or dead.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Status {
-    /// Its session goes on.
+    /// The member's session is still open.
     Alive,
-    /// It is persistent, and its session has ended.
+    /// The member is persistent and its session has ended. It becomes alive again when a client joins with
+    /// its ID.
     Dead,
 }
 
-/// The work that makes no progress at a member. It does not count towards the tasks that the member may have
-/// at the same time.
+/// The work that is making no progress on a member.
+///
+/// Stalled work doesn't count toward the limit on how many tasks the member can have at the same time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Stalls {
-    /// Names of the tasks whose handler is stuck. The member gets no further task with such a name.
+    /// The names of the task types whose handlers are stuck. The group sends the member no more tasks of
+    /// these types.
     pub handlers: BTreeSet<String>,
-    /// Single tasks that the member has had for long.
+    /// Individual tasks that the member has had for a long time.
     pub tasks: BTreeSet<Index>,
 }
 
-/// How a task ended.
+/// The outcome of a task that a member was asked to run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TaskEnd {
-    /// The member has run it. This is the encoded output.
+    /// The member ran the task, and this is its encoded output.
     Done(Bytes),
-    /// No member has run it, and none will.
+    /// The task was rejected. It didn't run and won't run later.
     Refused(TaskRefusal),
-    /// The member has gone, or has given the task up.
+    /// The member went away or gave up on the task.
     Lost {
-        /// Whether it may have begun to run the task.
+        /// Whether the member may have started running the task.
         may_have_run: bool,
     },
-    /// The member has run it, but can't send its output.
+    /// The member ran the task but couldn't send its output. The string gives the reason.
     NoOutput(String),
 }
 
-/// Why no member has run a task.
+/// The reason why a task was rejected without being run.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TaskRefusal {
-    /// The group has no such member.
+    /// The group has no member with the requested ID.
     #[error("the group has no such member")]
     NoMember,
-    /// The member is dead.
+    /// The member is persistent and currently dead.
     #[error("the member is dead")]
     Dead,
-    /// The member does not run tasks with this name.
+    /// The member isn't serving tasks with this name.
     #[error("the member serves no such task")]
     NotServed,
-    /// Too many tasks wait for the member.
+    /// Too many tasks are already waiting in the group.
     #[error("too many tasks wait for the member")]
     Busy,
-    /// The member can't decode the task, for the given reason.
+    /// The member couldn't decode the task. The string gives the reason.
     #[error("the member can't read the task: {}", atomix_resource::text::brief(.0))]
     Unreadable(String),
 }
 
-/// The events for the clients of a group.
+/// An event that a group sends to its clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GroupEvent {
-    /// To watchers: a member has joined or changed.
+    /// Tells watchers that the member with this ID joined or changed.
     Member(String, Listed),
-    /// To watchers: a member has gone.
+    /// Tells watchers that the member with this ID is no longer in the group.
     Left(String),
-    /// To a member: a task for it.
+    /// Delivers a task to the member that should run it.
     Task {
-        /// The [`Serve`] that it is for.
+        /// The sequence number of the [`Serve`] command that the task is for.
         serve: Sequence,
-        /// Names the task.
+        /// The log index that identifies the task.
         task: Index,
-        /// Name of the task's type.
+        /// The name of the task's type.
         name: String,
         /// The encoded task.
         body: Bytes,
     },
-    /// To a client: it is no longer a member. Another client has joined with the same id, or the member was
-    /// removed.
+    /// Tells a client that it is no longer a member, because it was removed or because another client joined
+    /// with the same ID.
     Dismissed,
-    /// To the caller of [`Execute`]: how its task ended.
+    /// Tells the caller of [`Execute`] the outcome of its task.
     ///
-    /// To a member that has sent a [`Report`]: [`GrantEvent::Revoked`] names one task that no caller waits
-    /// for any more.
+    /// A member that has sent a [`Report`] also receives this event. In that case, [`GrantEvent::Revoked`]
+    /// identifies a single task whose caller is no longer waiting.
     Ended(GrantEvent<TaskEnd>),
-    /// To all: the group was deleted.
+    /// Tells all clients that the group was deleted.
     Deleted,
 }

@@ -17,24 +17,31 @@ use self::inner::GuardInner;
 use crate::error::LockError;
 use crate::token::Token;
 
-/// Guard of a held lock. Dropping the guard releases the lock, also outside a runtime.
+/// A guard that represents a held lock. Dropping the guard releases the lock, even outside an async runtime.
 ///
-/// A lost lock stays lost: once [`LockGuard::valid_for`] has returned zero, or [`LockGuard::lost`] has
-/// resolved, both stay so, even if the session recovers and no other client had the lock meanwhile.
+/// Holding a guard doesn't stop your code when the lock is lost. You should run the protected work inside
+/// [`LockGuard::run`], which cancels it for you.
 ///
-/// If the session has survived, the cluster counts a lost guard until it is dropped. A task may still write
-/// `guard = lock.lock().await?`: see [`DistributedLock::lock`](crate::DistributedLock::lock).
+/// # Losing the lock
 ///
-/// When the lock is deleted by force, the guard is lost at once. The server deletes the lock only after the
-/// guard was dropped, or its session has ended. So the holder has the time to stop.
+/// A lost guard never becomes valid again. Once [`LockGuard::valid_for`] returns zero or [`LockGuard::lost`]
+/// resolves, the guard remains lost, even if the session recovers and no other client acquired the lock in
+/// the meantime.
 ///
-/// When an operator [revokes](atomix_resource::revocation) the lock, the guard is lost at once too. If the
-/// program keeps it beyond a grace period, the cluster ends the session.
+/// You should drop a lost guard promptly. If the session is still alive, the cluster considers the lock held
+/// until you do. A task can also reacquire the lock with `guard = lock.lock().await?`, under the conditions
+/// described for [`DistributedLock::lock`](crate::DistributedLock::lock).
+///
+/// If someone force-deletes the lock, the guard is lost immediately. The cluster gives you time to stop your
+/// work: it deletes the lock only after you drop the guard or your session ends.
+///
+/// If an operator [revokes](atomix_resource::revocation) the lock, the guard is also lost immediately. If you
+/// then keep the guard beyond a grace period, the cluster ends your session.
 #[must_use = "dropping it gives the lock back"]
 pub struct LockGuard(pub(crate) GuardInner);
 
 impl LockGuard {
-    /// Returns the fencing token. Every later holder of the same lock has a greater token.
+    /// Returns this holder's fencing token. Every later holder of the same lock gets a higher token.
     #[doc = example!(r#"
 let first = lock.lock().await?;
 let token = first.token();
@@ -47,87 +54,91 @@ assert!(lock.lock().await?.token() > token);
         self.0.used().index().into()
     }
 
-    /// Gives the lock back, and returns when the cluster has it. The guard is no longer valid from this call
-    /// on. Dropping the future gives the lock back all the same.
+    /// Releases the lock and waits for the cluster to confirm the release.
+    ///
+    /// The guard stops being valid as soon as you call this method. The lock is released even if you drop the
+    /// returned future.
     #[doc = example!(r#"
 lock.lock().await?.unlock().await?;
 assert_eq!(lock.holder().await?, None);
 "#)]
     /// # Errors
-    /// The call fails if the cluster has not confirmed the release, for example because the session has
-    /// ended. No retry is needed: the lock is released as soon as the cluster can be reached, or when the
-    /// session ends.
+    /// Fails if the cluster didn't confirm the release, for example because the session ended. You don't need
+    /// to retry: the lock is released as soon as the cluster is reachable, or when the session ends.
     pub fn unlock(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
     }
 }
 
-/// Guard of an elected leader. Its [`epoch`](Leadership::epoch) is the leader's fencing token.
+/// A guard that represents this client's period as the leader of an election.
 ///
-/// Dropping the guard resigns, also outside a runtime.
+/// Dropping the guard resigns the leadership, even outside an async runtime. The guard's
+/// [`epoch`](Leadership::epoch) is the leader's fencing token.
 ///
-/// A lost leadership stays lost. After an eviction, the next candidate leads only when this guard was
-/// dropped, or the session has ended. Asking for the [next](crate::Elections::next) leadership after the loss
-/// counts as dropping this one.
+/// A lost leadership never becomes valid again. If the leader is evicted, the next candidate is elected only
+/// after this guard is dropped or its session ends. Asking for the [next](crate::Elections::next) leadership
+/// after the loss has the same effect as dropping the guard.
 #[must_use = "dropping it resigns"]
 pub struct Leadership(pub(crate) GuardInner);
 
 impl Leadership {
-    /// Returns the epoch, which is the leader's fencing token. Every later leader has a greater epoch.
+    /// Returns the epoch, which is the leader's fencing token. Every later leader gets a higher epoch.
     ///
-    /// A leader that was paused may not know that it has been replaced. So send the epoch with each request
-    /// to an external store, and let the store refuse an epoch below the greatest that it has seen, as a
-    /// [`Fence`](crate::Fence) does. For data in Atomix, write through `map.fenced(&leadership)`.
+    /// A leader that was paused may not know that it has been replaced. You should therefore send the epoch
+    /// with each request to an external store. The store must reject any epoch lower than the highest it has
+    /// seen, as a [`Fence`](crate::Fence) does. For data in Atomix, write through `map.fenced(&leadership)`.
     #[must_use]
     #[doc(alias = "token", alias = "fencing_token", alias = "term")]
     pub fn epoch(&self) -> Token {
         self.0.used().index().into()
     }
 
-    /// Resigns, and returns when the cluster knows it.
+    /// Gives up the leadership and waits for the cluster to confirm the resignation.
     ///
     /// # Errors
-    /// The call fails if the cluster has not confirmed the resignation, for example because the session has
-    /// ended. No retry is needed: the leadership ends as soon as the cluster can be reached, or when the
-    /// session ends.
+    /// Fails if the cluster didn't confirm the resignation, for example because the session ended. You don't
+    /// need to retry: the leadership ends as soon as the cluster is reachable, or when the session ends.
     pub fn resign(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
     }
 }
 
-/// Guard of a lock that is held for reading, as one share of the lock. Dropping the guard gives the share
-/// back, also outside a runtime.
+/// A guard that represents shared read access to a read-write lock. Dropping the guard releases that access,
+/// even outside an async runtime.
 ///
-/// It has no fencing token. Several clients hold shares at once, so a fence would refuse all but the last of
-/// them.
+/// A read guard has no fencing token. Several readers can hold the lock at the same time, and a fence would
+/// reject all but the most recent one.
 #[must_use = "dropping it gives the share back"]
 pub struct ReadGuard(pub(crate) GuardInner);
 
 impl ReadGuard {
-    /// Gives the share back, and returns when the cluster has it.
+    /// Releases this reader's hold on the lock and waits for the cluster to confirm the release.
     ///
     /// # Errors
-    /// The same as for [`LockGuard::unlock`].
+    /// Fails if the cluster didn't confirm the release. As with [`LockGuard::unlock`], you don't need to
+    /// retry.
     pub fn unlock(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
     }
 }
 
-/// Guard of acquired permits. Dropping the guard returns the permits to the semaphore, also outside a
-/// runtime.
+/// A guard that represents one or more permits acquired from a semaphore. Dropping the guard releases the
+/// permits, even outside an async runtime.
 ///
-/// It has no fencing token, for the reason given at [`ReadGuard`].
+/// Like a [`ReadGuard`], a permit has no fencing token. Several clients can hold permits at the same time,
+/// and a fence would reject all but the most recent one.
 #[must_use = "dropping it gives the permits back"]
 pub struct Permit(pub(crate) GuardInner);
 
 impl Permit {
-    /// Gives the permits back, and returns when the cluster has them.
+    /// Releases the permits and waits for the cluster to confirm the release.
     ///
     /// # Errors
-    /// The same as for [`LockGuard::unlock`].
+    /// Fails if the cluster didn't confirm the release. As with [`LockGuard::unlock`], you don't need to
+    /// retry.
     pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let release = self.0.release();
         async move { Ok(release.await?) }
@@ -138,9 +149,11 @@ impl Permit {
 macro_rules! guard {
     ($guard:ident) => {
         impl $guard {
-            /// Returns how much longer the guard is certainly valid, on the session's clock, if the cluster
-            /// sends nothing more. Returns zero after the guard is lost or given back.
-            /// [The lock's page](crate::lock) describes what this assumes of clocks.
+            /// Returns how much longer the guard is guaranteed to be valid, even if the client hears nothing
+            /// more from the cluster. Returns zero once the guard is lost or released.
+            ///
+            /// The time is measured on the session's clock. The [`lock`](crate::lock#clocks) module explains
+            /// what this assumes about clocks.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 assert!(guard.valid_for() > Duration::from_secs(4)); // the session's timeout is 5 seconds
@@ -153,9 +166,11 @@ assert_eq!(guard.valid_for(), Duration::ZERO);
                 self.0.valid_for()
             }
 
-            /// Resolves when the guard is lost: the session has ended, the grant was revoked, or `valid_for`
-            /// has reached zero. Several tasks can wait for the loss. The future resolves on time on any
-            /// thread that runs, also while the client's runtime stands still.
+            /// Waits until the guard is lost, which happens when the session ends, when the guard is revoked,
+            /// or when `valid_for` reaches zero.
+            ///
+            /// Several tasks can wait at the same time. The future resolves on time even if the client's
+            /// runtime is stalled, as long as the thread that polls the future is still running.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 // ... the session expires ...
@@ -166,7 +181,7 @@ guard.lost().await;
                 Joinable::new(self.0.lost())
             }
 
-            /// Returns why the guard is lost, or `None` while it is valid.
+            /// Returns the reason why the guard was lost, or `None` if it is still valid.
             #[doc = example!(r#"
 # use atomix_coordination::Loss;
 let guard = lock.lock().await?;
@@ -180,12 +195,15 @@ assert!(matches!(guard.loss(), Some(Loss::SessionEnded(_))));
                 self.0.loss()
             }
 
-            /// Runs a future while the guard is valid, and checks the guard before each poll. When the guard
-            /// is lost, the future is dropped before the call resolves.
+            /// Runs `work` for as long as the guard is valid, and cancels it if the guard is lost.
             ///
-            /// The future can be dropped between two of its steps, after the first has taken effect. A
-            /// request that it has sent can also arrive late. So send the fencing token with each request,
-            /// and let the receiver check it. That token is a lock's `token()`, or a leader's `epoch()`.
+            /// The guard is checked before each poll of `work`. If the guard is lost, `work` is dropped
+            /// before this call returns.
+            ///
+            /// Cancellation can happen at any `.await`, so the work may be left half done. A request that the
+            /// work already sent can also arrive after the loss. You should therefore send the fencing token
+            /// with each request and have the receiver check it. The fencing token is `token()` for a lock
+            /// and `epoch()` for a leadership.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
 assert_eq!(guard.run(async { 6 * 7 }).await, Ok(42));
@@ -194,8 +212,9 @@ assert_eq!(guard.run(async { 6 * 7 }).await, Ok(42));
 assert_eq!(guard.run(std::future::pending::<()>()).await, Err(Lost));
 "#)]
             /// # Errors
-            /// [`Lost`] if the guard is lost, even during the last poll of `work`. If the guard was lost
-            /// before the call, `work` is never polled.
+            /// Returns [`Lost`] if the guard is lost. This includes a loss during the last poll of `work`, so
+            /// the work may have finished. If the guard was already lost before the call, `work` is never
+            /// polled.
             pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
                 // Each level below would keep room for another copy of unboxed work.
                 self.0.run(Box::pin(work)).await

@@ -13,36 +13,38 @@ use crate::error::LockError;
 use crate::guard::contender::Contender;
 use crate::guard::wait_limit::{WaitLimit, attempt};
 
-/// A latch: opens for ever when it was counted down to zero.
+/// A handle to a countdown latch, which opens permanently when its count reaches zero.
 ///
-/// `atomix.latch(path, count)` returns this handle. The [module](crate::latch) has the guarantees and an
-/// example.
+/// You get this handle from `atomix.latch(path, count)`. See the [module documentation](crate::latch) for the
+/// guarantees and an example.
 ///
-/// Clones are cheap and share the open latch.
+/// The handle is cheap to clone, and all clones refer to the same latch.
 #[derive(Clone, Debug)]
 pub struct DistributedCountDownLatch(Arc<Contender<Latch>>);
 
 /// # Counting down and waiting
 impl DistributedCountDownLatch {
-    /// Counts down, never below zero. Returns what is left. At zero the latch opens for ever.
+    /// Decreases the count by `by` and returns the remaining count.
+    ///
+    /// The count never goes below zero. When it reaches zero, the latch opens permanently.
     ///
     /// # Errors
-    /// [`LockError::Deleted`] if the resource was deleted.
+    /// Returns [`LockError::Deleted`] if the latch was deleted.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn count_down(&self, by: u64) -> impl Future<Output = Result<u64, LockError>> + Send + use<> {
         self.0.handle().command(&CountDown { by }).reply()
     }
 
-    /// Waits until the latch is open.
+    /// Waits until the count reaches zero and the latch opens.
     ///
     /// # Errors
-    /// - [`LockError::QueueFull`] if too many requests wait already.
+    /// - [`LockError::QueueFull`] if too many requests are already waiting.
     /// - [`LockError::Deleted`] if the latch was deleted.
-    /// - [`LockError::Resource`] if the request fails, for example because the session ends and the client's
-    ///   calls don't wait for a recovery.
+    /// - [`LockError::Resource`] if the request fails, for example because the session ends and the client
+    ///   isn't configured to wait for recovery.
     ///
-    /// Waiting does not change the count, so it is safe to retry the call, or to drop its future.
+    /// Waiting doesn't change the count, so it is safe to retry the call or to drop its future.
     pub fn wait(&self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {
         let latch = self.0.clone();
         let left = self.count();
@@ -56,18 +58,22 @@ impl DistributedCountDownLatch {
         }
     }
 
-    /// Waits at most this long, from this call on. Returns whether this client has learned meanwhile that the
-    /// latch is open. With a limit of zero, it waits for the cluster's answer.
+    /// Waits for the latch to open, for at most `limit` from the time of the call. Returns `true` if the
+    /// client learned within that time that the latch is open, and `false` otherwise.
+    ///
+    /// With a `limit` of zero, the call checks the latch once and waits for the cluster's response.
     ///
     /// # Errors
-    /// The same as for [`DistributedCountDownLatch::wait`].
+    /// Fails for the same reasons as [`DistributedCountDownLatch::wait`].
     pub fn wait_for(&self, limit: Duration) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         let WaitLimit { wait, until } = WaitLimit::of(limit, &**self.0.handle().session());
         let passed = attempt(self.0.requests.wait(&Await { wait }, until));
         async move { Ok(passed.await?.is_some()) }
     }
 
-    /// Returns what is left of the count. Linearizable, but it can change before the program sees the answer.
+    /// Returns the remaining count, which is zero if the latch is open.
+    ///
+    /// The read is linearizable, but the result can be out of date by the time you use it.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -76,10 +82,12 @@ impl DistributedCountDownLatch {
         async move { Ok(inspection.await?.left) }
     }
 
-    /// Returns the count, and how many requests wait. As [`DistributedCountDownLatch::count`].
+    /// Returns the initial count, the remaining count and the number of waiting requests.
+    ///
+    /// The read is linearizable, but the result can be out of date by the time you use it.
     ///
     /// # Errors
-    /// The same as for [`DistributedCountDownLatch::count`].
+    /// Fails for the same reasons as [`DistributedCountDownLatch::count`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
@@ -93,13 +101,13 @@ impl DistributedCountDownLatch {
         self.0.handle().path()
     }
 
-    /// Prefer `atomix.latch(path, count)`, unless you have only a [`Session`], as in a test without a
-    /// cluster.
+    /// Returns a handle to the latch at `path`, creating the latch with the given count if it doesn't exist.
     ///
-    /// Opens the latch at a path, and creates it with this count if there is none.
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.latch(path, count)` instead.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if the latch was created with another count.
+    /// Returns [`ResourceError::OtherConfiguration`] if the latch was created with a different count.
     ///
     #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(

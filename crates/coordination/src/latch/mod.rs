@@ -1,10 +1,13 @@
-//! A latch: opens for ever when it was counted down to zero.
+//! A countdown latch, which lets clients wait until a number of steps have been completed.
 //!
-//! Clients wait until a number of steps is done, by whichever clients. A latch that is open stays open, and
-//! can't be closed again. It stays on the servers until it is deleted, also when no client has it open.
+//! Any client can count the latch down. When the count reaches zero, the latch opens and all waiting clients
+//! continue. An open latch stays open and can't be reset.
 //!
-//! **The count** is set when the latch is created. Each client names it when it opens the latch, and gets an
-//! error if the numbers differ.
+//! The initial count is set when the latch is created. Every client passes the count when it requests a
+//! handle, and gets an error if it doesn't match. The cluster keeps a latch until you delete it, even if no
+//! client is using it.
+//!
+//! # Example
 #![doc = example!(r#"
 let latch = DistributedCountDownLatch::open(&session, "/migrated", 2).await?;
 let waiting = latch.wait();

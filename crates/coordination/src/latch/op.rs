@@ -1,35 +1,38 @@
-//! The operations of a latch. Wire format: a released operation never changes, and a new one gets the next
-//! number.
+//! The operations that clients send to a latch.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation gets
+//! the next unused number.
 
 use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::{Sequence, operations};
 use serde::{Deserialize, Serialize};
 
 operations! {
-    /// The operations of a latch.
+    /// The commands and queries that a latch supports.
     pub struct LatchOperations;
     commands {
-        /// Counts down. Replies with what is left.
+        /// Decreases the count, stopping at zero. Returns the remaining count.
         1: CountDown(by: u64) -> u64 [frees],
-        /// Waits until the latch is open.
+        /// Waits until the count reaches zero.
         2: Await(wait: Wait) -> Verdict<()> [for_readers],
-        /// Ends an [`Await`] made by the same instance. Replies whether it waited.
+        /// Cancels an [`Await`] that the same resource instance sent. Returns whether that request was still
+        /// waiting.
         3: Leave(request: Sequence) -> bool [for_readers, frees],
     }
     queries {
-        /// Returns the count, and how many requests wait.
+        /// Returns the initial count, the remaining count and the number of waiting requests.
         4: Inspect() -> Inspection,
     }
     close { 5 }
 }
 
-/// The count of a latch.
+/// The counts of a latch and the number of requests that are waiting for it to open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspection {
-    /// The count with which it was created.
+    /// The count that the latch was created with.
     pub count: u64,
-    /// What is left of it. Zero: the latch is open.
+    /// The remaining count. The latch is open when this is zero.
     pub left: u64,
-    /// Number of requests that wait.
+    /// The number of requests that are waiting for the latch to open.
     pub waiting: u64,
 }

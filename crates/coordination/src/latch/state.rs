@@ -26,7 +26,7 @@ impl Capacity for RemainingCount {
     fn give_back(&mut self, (): &()) {}
 }
 
-/// The count of a latch, and the requests that wait.
+/// The server-side state of a latch: its initial and remaining counts, and the waiting requests.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Latch {
     count: u64,
@@ -50,7 +50,7 @@ impl Resource for Latch {
 
 /// The hooks.
 impl Latch {
-    /// Returns the count and what is left of it, for an export.
+    /// Returns the initial count and the remaining count, for use in an export.
     #[doc(hidden)]
     #[must_use]
     pub fn exported(&self) -> (u64, u64) {

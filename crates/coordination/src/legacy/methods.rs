@@ -5,10 +5,11 @@ use std::time::Duration;
 use crate::{DistributedLock, LockError, LockGuard};
 
 impl DistributedLock {
-    /// See [`DistributedLock::lock`].
+    /// Acquires the lock, waiting behind any earlier requests. This is a deprecated name for
+    /// [`DistributedLock::lock`].
     ///
     /// # Errors
-    /// As [`DistributedLock::lock`].
+    /// Fails for the same reasons as [`DistributedLock::lock`].
     #[doc(hidden)]
     #[deprecated(note = "use `lock`")]
     #[track_caller]
@@ -16,10 +17,10 @@ impl DistributedLock {
         self.lock()
     }
 
-    /// See [`DistributedLock::try_lock`].
+    /// Acquires the lock if it is free. This is a deprecated name for [`DistributedLock::try_lock`].
     ///
     /// # Errors
-    /// As [`DistributedLock::lock`].
+    /// Fails for the same reasons as [`DistributedLock::lock`].
     #[doc(hidden)]
     #[deprecated(note = "use `try_lock`")]
     #[track_caller]
@@ -27,10 +28,11 @@ impl DistributedLock {
         self.try_lock()
     }
 
-    /// See [`DistributedLock::try_lock_for`].
+    /// Acquires the lock, waiting at most `limit`. This is a deprecated name for
+    /// [`DistributedLock::try_lock_for`].
     ///
     /// # Errors
-    /// As [`DistributedLock::lock`].
+    /// Fails for the same reasons as [`DistributedLock::lock`].
     #[doc(hidden)]
     #[deprecated(note = "use `try_lock_for`")]
     #[track_caller]
@@ -43,10 +45,10 @@ impl DistributedLock {
 }
 
 impl LockGuard {
-    /// See [`LockGuard::unlock`].
+    /// Releases the lock. This is a deprecated name for [`LockGuard::unlock`].
     ///
     /// # Errors
-    /// As [`LockGuard::unlock`].
+    /// Fails for the same reasons as [`LockGuard::unlock`].
     #[doc(hidden)]
     #[deprecated(note = "use `unlock`")]
     pub fn release(self) -> impl Future<Output = Result<(), LockError>> + Send + use<> {

@@ -1,30 +1,54 @@
-//! A lock: one holder at a time, in the whole cluster.
+//! A distributed lock, which only one holder in the whole cluster can have at a time.
 //!
-//! **Order.** Clients get the lock in the order of their requests. A request that waits sends no messages. If
-//! a call or a guard is dropped, its request ends and the lock is given back, also outside a runtime.
+//! Use a [`DistributedLock`] to acquire the lock, and keep the resulting [`LockGuard`] while you work.
 //!
-//! **Loss.** The cluster ends a session that is silent for its timeout, and then the next client gets the
-//! lock. Before that, [`LockGuard::valid_for`] has reached zero, and [`LockGuard::lost`] has resolved. After
-//! a forced deletion the guard is void at once, and the lock is deleted when the guard was dropped.
+//! # Acquiring and releasing
 //!
-//! **Clocks.** A guard relies on the clock of its machine. These cases are safe:
-//! - The clock is up to 5 % fast or slow ([`CLOCK_DRIFT`](atomix_resource::limits::CLOCK_DRIFT)).
-//! - The machine was suspended. On Linux the guard is void as soon as the machine resumes. Elsewhere, call
-//!   `valid_for`: `lost` may resolve late.
-//! - The process was stopped or was slow. `valid_for` is right at the moment of the call.
-//! - The client's runtime stands still. [`LockGuard::run`] checks the guard before each poll, and `lost`
+//! Clients acquire the lock in the order in which they requested it. A waiting request doesn't poll the
+//! cluster. Dropping a pending call cancels its request, and dropping a guard releases the lock. Both work
+//! even outside an async runtime.
+//!
+//! # Losing the lock
+//!
+//! If the cluster doesn't hear from the holder for a whole session timeout, it expires the session and gives
+//! the lock to the next waiter. The holder finds out first: by then, [`LockGuard::valid_for`] has reached
+//! zero and [`LockGuard::lost`] has resolved.
+//!
+//! If someone force-deletes the lock, the guard is lost immediately, and the lock is deleted once the guard
+//! is dropped.
+//!
+//! # Clocks
+//!
+//! A guard uses the local machine's clock to determine how long it is valid. This is safe in the following
+//! situations:
+//!
+//! - The clock runs up to 5% fast or slow ([`CLOCK_DRIFT`](atomix_resource::limits::CLOCK_DRIFT)).
+//! - The machine is suspended. On Linux, the guard is lost as soon as the machine resumes. On other systems,
+//!   `lost` may resolve late, so you should call `valid_for`.
+//! - The process is stopped or slow. `valid_for` is correct at the moment that you call it.
+//! - The client's runtime is stalled. [`LockGuard::run`] checks the guard before each poll, and `lost`
 //!   resolves on time on any other thread.
 //!
-//! This case is not safe: a virtual machine was paused or moved by its host. Its clock stood still, so
-//! `valid_for` can be positive while another client holds the lock. On Linux the guard ends when the wall
-//! clock of the machine is corrected. So let the host correct the clock when it resumes a machine. A machine
-//! that is copied while it runs gives two processes with one session.
+//! It is **not** safe when a host pauses or migrates a virtual machine. The virtual machine's clock stops
+//! during the pause, so `valid_for` can return a positive duration while another client holds the lock. On
+//! Linux, the guard is lost when the machine's wall clock is corrected, so you should configure the host to
+//! correct the clock whenever it resumes a machine.
 //!
-//! **Late effects.** A holder can be paused after it has called `valid_for`, and what it has sent can arrive
-//! late. So pass [`LockGuard::token`] along with each effect, and check it there: with a
-//! [`Fence`](crate::Fence), or by a write that takes a [`fencing`](atomix_resource::fencing) token. This does
-//! not depend on clocks. A store outside the cluster must check the token of each read too, because only a
-//! request tells it of the next holder.
+//! Cloning a running virtual machine is also unsafe, because it results in two processes that share one
+//! session.
+//!
+//! # Fencing
+//!
+//! Checking the guard is not enough to protect your data. A holder can be paused right after it calls
+//! `valid_for`, and a request that it already sent can arrive after another client acquired the lock.
+//!
+//! You should therefore send [`LockGuard::token`] with every write and have the receiver check it. This
+//! protection doesn't depend on clocks. For data in Atomix, use a write that takes a
+//! [`fencing`](atomix_resource::fencing) token. For an external store, use a [`Fence`](crate::Fence). An
+//! external store must check the token on reads too, because it learns about a new holder only from that
+//! holder's requests.
+//!
+//! # Example
 #![doc = example!(r#"
 let mut archive = Fence::in_memory(); // kept where the archive is
 let lock = DistributedLock::open(&session, "/jobs/nightly").await?;

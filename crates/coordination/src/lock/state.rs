@@ -16,7 +16,7 @@ use super::operations::{Acquire, Inspect, Inspection, Leave, LockOperations, Sha
 /// How many shares a lock has. The holder of the lock has all of them.
 const ALL: u32 = u32::MAX;
 
-/// The holder of a lock, or of its shares, and the requests that wait.
+/// The server-side state of a lock: its exclusive holder or its readers, and the waiting requests.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Lock(Grants<Permits>);
 

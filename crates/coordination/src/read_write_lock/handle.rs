@@ -12,66 +12,72 @@ use crate::guard::{LockGuard, ReadGuard};
 use crate::lock::Lock;
 use crate::lock::operations::{Acquire, Share, Shares};
 
-/// A read-write lock: many readers or one writer.
+/// A handle to a distributed read-write lock, which either many readers or one writer can hold.
 ///
-/// `atomix.read_write_lock(path)` returns this handle. The [module](crate::read_write_lock) has the
-/// guarantees and an example.
+/// You get this handle from `atomix.read_write_lock(path)`. See the [module
+/// documentation](crate::read_write_lock) for the guarantees and an example.
 ///
-/// Clones are cheap and share the open lock. Each method submits its request when it is called. Dropping a
-/// future ends its request, or gives back what it got. The lock is not reentrant: a reader that also wants to
-/// write waits for itself. A request gives back the lost guards of its own task, as
-/// [`DistributedLock::lock`](crate::DistributedLock::lock) does.
+/// The lock is not reentrant. A task that requests write access while it holds a read guard waits for itself.
+/// A task can, however, reacquire the lock while it still has a lost guard, under the conditions described
+/// for [`DistributedLock::lock`](crate::DistributedLock::lock).
+///
+/// Each method submits its request when you call it, not when you first poll the future. Dropping the future
+/// cancels the request, and releases the lock if it was already acquired. The handle is cheap to clone, and
+/// all clones refer to the same lock.
 #[derive(Clone, Debug)]
 pub struct DistributedReadWriteLock(Arc<Contender<Lock>>);
 
 /// # Locking
 impl DistributedReadWriteLock {
-    /// Waits until this client can read, behind earlier requests.
+    /// Acquires the lock for reading, waiting behind any earlier requests.
     ///
     /// # Errors
-    /// The same as for [`DistributedLock::lock`](crate::DistributedLock::lock).
+    /// Fails for the same reasons as [`DistributedLock::lock`](crate::DistributedLock::lock).
     #[track_caller]
     pub fn read(&self) -> impl Future<Output = Result<ReadGuard, LockError>> + Send + use<> {
         let request = self.share(WaitLimit::FOREVER);
         async move { Ok(ReadGuard(request.await?)) }
     }
 
-    /// Waits until this client can write, behind earlier requests.
+    /// Acquires the lock for writing, waiting behind any earlier requests.
     ///
     /// # Errors
-    /// The same as for [`DistributedReadWriteLock::read`].
+    /// Fails for the same reasons as [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn write(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.acquire(WaitLimit::FOREVER);
         async move { Ok(LockGuard(request.await?)) }
     }
 
-    /// Takes the lock for reading, without waiting. Returns `None` if another client writes, or waits to
-    /// write.
+    /// Acquires the lock for reading if that is possible without waiting. Returns `None` if a writer holds
+    /// the lock or is waiting for it.
     ///
     /// # Errors
-    /// The same as for [`DistributedReadWriteLock::read`].
+    /// Fails for the same reasons as [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(WaitLimit::NONE));
         async move { Ok(request.await?.map(ReadGuard)) }
     }
 
-    /// Takes the lock for writing, without waiting. Returns `None` if another client reads or writes.
+    /// Acquires the lock for writing if that is possible without waiting. Returns `None` if a reader or a
+    /// writer holds the lock.
     ///
     /// # Errors
-    /// The same as for [`DistributedReadWriteLock::read`].
+    /// Fails for the same reasons as [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
         let request = attempt(self.acquire(WaitLimit::NONE));
         async move { Ok(request.await?.map(LockGuard)) }
     }
 
-    /// Waits at most this long, from this call on. Returns `None` if the time was up. A limit of zero is
-    /// [`DistributedReadWriteLock::try_read`].
+    /// Acquires the lock for reading, waiting at most `limit` from the time of the call. Returns `None` on
+    /// timeout.
+    ///
+    /// A `limit` of zero behaves like [`DistributedReadWriteLock::try_read`].
     ///
     /// # Errors
-    /// The same as for [`DistributedReadWriteLock::read`].
+    /// Fails for the same reasons as [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_read_for(
         &self,
@@ -81,11 +87,13 @@ impl DistributedReadWriteLock {
         async move { Ok(request.await?.map(ReadGuard)) }
     }
 
-    /// Waits at most this long, from this call on. Returns `None` if the time was up. A limit of zero is
-    /// [`DistributedReadWriteLock::try_write`].
+    /// Acquires the lock for writing, waiting at most `limit` from the time of the call. Returns `None` on
+    /// timeout.
+    ///
+    /// A `limit` of zero behaves like [`DistributedReadWriteLock::try_write`].
     ///
     /// # Errors
-    /// The same as for [`DistributedReadWriteLock::read`].
+    /// Fails for the same reasons as [`DistributedReadWriteLock::read`].
     #[track_caller]
     pub fn try_write_for(
         &self,
@@ -98,7 +106,9 @@ impl DistributedReadWriteLock {
 
 /// # Inspecting
 impl DistributedReadWriteLock {
-    /// Returns the number of readers. Linearizable, but it can change before the program sees the answer.
+    /// Returns the number of readers that currently hold the lock.
+    ///
+    /// The read is linearizable, but the result can be out of date by the time you use it.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -115,13 +125,14 @@ impl DistributedReadWriteLock {
         self.0.handle().path()
     }
 
-    /// Prefer `atomix.read_write_lock(path)`, unless you have only a [`Session`], as in a test without a
-    /// cluster.
+    /// Opens the read-write lock at `path`, creating it if it doesn't exist. This doesn't acquire the lock.
     ///
-    /// Opens the lock at a path, and creates it if there is none.
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.read_write_lock(path)` instead.
     ///
     /// # Errors
-    /// A lock that Atomix 0.1.0 has created counts as another kind of resource.
+    /// A lock that was created by Atomix 0.1.0 has a different resource type, so you can't open it as a
+    /// read-write lock.
     ///
     #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(

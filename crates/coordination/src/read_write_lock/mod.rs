@@ -1,14 +1,23 @@
-//! A read-write lock: many readers or one writer, in the whole cluster.
+//! A distributed read-write lock, which either many readers or one writer can hold.
 //!
-//! **Order.** Requests are granted in their order, whether they are for reading or writing. So no reader
-//! passes a writer that waits, and no request starves.
+//! # Ordering
 //!
-//! **The same lock for both kinds of handles.** The writer holds the lock as if it had used a
-//! [`DistributedLock`](crate::DistributedLock) at the same path. A reader holds a share of it. The guarantees
-//! of [the lock's page](crate::lock) about loss, clocks and late effects hold here too.
+//! Requests acquire the lock in the order in which they were made, whether they are for reading or writing. A
+//! reader never overtakes a waiting writer, so no request starves.
 //!
-//! **Tokens.** Only a writer has a fencing token. Readers hold their shares at the same time, so a
-//! [`Fence`](crate::Fence) would refuse all but the last one.
+//! # Relationship to the plain lock
+//!
+//! A [`DistributedReadWriteLock`] and a [`DistributedLock`](crate::DistributedLock) at the same path refer to
+//! the same lock. A writer holds it exclusively, exactly as if it had used `DistributedLock`, and readers
+//! share it. What the [`lock`](crate::lock) module says about losing the lock, clocks and fencing applies
+//! here too.
+//!
+//! # Fencing tokens
+//!
+//! Only a writer has a fencing token. Readers hold the lock at the same time, so a [`Fence`](crate::Fence)
+//! would reject all but the most recent one.
+//!
+//! # Example
 #![doc = example!(r#"
 let config = DistributedReadWriteLock::open(&session, "/config").await?;
 let (one, another) = (config.read().await?, config.read().await?);

@@ -1,20 +1,33 @@
-//! A semaphore: a number of permits for the whole cluster.
+//! A distributed semaphore, which limits concurrency across the cluster to a number of permits.
 //!
-//! **Order.** Requests get their permits in their order. A large request at the head of the queue holds back
-//! smaller ones behind it, so no request starves.
+//! # Ordering
 //!
-//! **The number of permits** is set when the semaphore is created. Each client names it when it opens the
-//! semaphore, and gets an error if the numbers differ. A semaphore that no client has open, and of which no
-//! permit is held, is removed.
+//! Requests acquire their permits in the order in which they were made. If the first request in the queue
+//! needs more permits than are available, smaller requests wait behind it, so no request starves.
 //!
-//! **Changing the number.** [`DistributedSemaphore::set_permits`] changes the number while the semaphore is
-//! in use. From then on, the semaphore stays until it is deleted, and clients can open it with any number. So
-//! the change survives an outage, and an instance of the former release can still start. A release with a new
-//! number opens the semaphore with [`DistributedSemaphore::open_as_is`], and then sets its number.
+//! # The number of permits
 //!
-//! **Loss.** Permits return when their [`Permit`] is dropped, or when the session has ended. Before that,
-//! [`Permit::valid_for`] has reached zero. [The lock's page](crate::lock) describes what this assumes of
-//! clocks.
+//! The number of permits is set when the semaphore is created. Every client passes the number when it opens
+//! the semaphore, and gets an error if it doesn't match. The cluster removes a semaphore automatically when
+//! no client has it open and no permit is held.
+//!
+//! # Changing the number of permits
+//!
+//! [`DistributedSemaphore::set_permits`] changes the number while the semaphore is in use. After that call,
+//! the cluster keeps the semaphore until you delete it, so the new number survives an outage of your service.
+//! Clients can then also open the semaphore with any number, so an instance that runs an older version of
+//! your application can still start.
+//!
+//! To deploy a version of your application that uses a new number, open the semaphore with
+//! [`DistributedSemaphore::open_as_is`] and then call `set_permits`.
+//!
+//! # Releasing and losing permits
+//!
+//! Permits are released when their [`Permit`] guard is dropped or the holder's session ends.
+//! [`Permit::valid_for`] reaches zero before the cluster can give the permits to another client. The
+//! [`lock`](crate::lock#clocks) module explains what this assumes about clocks.
+//!
+//! # Example
 #![doc = example!(r#"
 let downloads = DistributedSemaphore::open(&session, "/downloads", 3).await?;
 let permit = downloads.acquire(2).await?;

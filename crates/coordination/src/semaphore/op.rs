@@ -1,40 +1,45 @@
-//! The operations of a semaphore. Wire format: a released operation never changes, and a new one gets the
-//! next number.
+//! The operations that clients send to a semaphore.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation gets
+//! the next unused number.
 
 use atomix_resource::grant::{Verdict, Wait};
 use atomix_resource::{Sequence, SessionId, operations};
 use serde::{Deserialize, Serialize};
 
 operations! {
-    /// The operations of a semaphore.
+    /// The commands and queries that a semaphore supports.
     pub struct SemaphoreOperations;
     commands {
-        /// Requests permits.
+        /// Requests the given number of permits.
         1: Acquire(permits: u32, wait: Wait) -> Verdict<()> [without_data],
-        /// Ends a request: takes it out of the queue, or takes its permits back. Replies whether there was
-        /// one.
+        /// Cancels a waiting request, or releases the permits that the request holds. Returns whether the
+        /// request existed.
         2: Leave(request: Sequence) -> bool [for_readers, frees],
-        /// Sets the number of permits, and keeps the semaphore from then on. Replies with the former number.
+        /// Sets the total number of permits and returns the previous number. From then on, the semaphore is
+        /// kept even when it is unused.
         5: SetPermits(permits: u32) -> u32,
     }
     queries {
-        /// Returns the permits, and which sessions hold them.
+        /// Returns the numbers of permits and waiting requests, and the sessions that hold permits.
         3: Inspect() -> Inspection,
-        /// Returns whether the number of permits was ever set.
+        /// Returns whether [`SetPermits`] was ever applied to the semaphore.
         6: IsSet() -> bool,
     }
     close { 4 }
 }
 
-/// The permits of a semaphore.
+/// The permits of a semaphore, their holders, and the number of waiting requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspection {
-    /// How many there are.
+    /// The total number of permits.
     pub permits: u32,
-    /// How many are free. Zero while more are held than there are, after the number was lowered.
+    /// The number of permits that are available. If the total was lowered below the number of permits that
+    /// are held, this is zero.
     pub available: u32,
-    /// Number of requests that wait.
+    /// The number of requests that are waiting for permits.
     pub waiting: u64,
-    /// The sessions that hold permits, with the number of each grant: at most 100 grants.
+    /// The holders, with one entry per successful request: its session and the number of permits that it
+    /// holds. The list is limited to 100 entries.
     pub holders: Vec<(SessionId, u32)>,
 }

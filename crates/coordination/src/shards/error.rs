@@ -5,29 +5,31 @@ use thiserror::Error;
 
 use super::op::ShardsRefusal;
 
-/// Error of a member, or of a change of the layout.
+/// An error returned by a shard member or by an operation on shards.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ShardsError {
-    /// A name, the data or the layout exceeds a limit.
+    /// The request was rejected because a name, the member's data, the layout or the number of members
+    /// exceeds a limit.
     #[error("not done: {0}")]
     Refused(ShardsRefusal),
-    /// Another client has removed the member. Its handlers have stopped.
+    /// Another client removed this member. The member's handlers have stopped.
     #[error("another client has removed this member")]
     Removed,
-    /// The operation was not done, or its outcome is unknown.
+    /// A general failure that any resource can report, such as a lost session. Use `is_not_done()` and
+    /// `is_unknown()` to find out whether the operation may have taken effect.
     #[error(transparent)]
     Resource(#[from] ResourceError),
 }
 
 impl ShardsError {
-    /// Returns whether the operation was certainly not done, and never will be.
+    /// Returns `true` if the operation did not take effect and cannot take effect later.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether the outcome is unknown. The operation may have been done, or may still be done.
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use super::op::ShardsRefusal;
 use super::{LAYOUT_BYTES, MOST_SHARDS, NAME_BYTES};
 
-/// Which shards there are. A `u32` converts to a number of shards.
+/// The definition of which shards exist: either a number of shards or a set of names.
+///
+/// A `u32` converts into a layout with that many shards.
 ///
 /// ```
 /// # use atomix_coordination::shards::{Layout, ShardId};
@@ -20,22 +22,24 @@ use super::{LAYOUT_BYTES, MOST_SHARDS, NAME_BYTES};
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Layout {
-    /// This many shards, numbered from zero. A hash spreads keys over them.
+    /// The given number of shards, numbered from zero. Keys are hashed to determine their shard.
     Count(u32),
-    /// One shard for each name. The only key of a shard is its name.
+    /// One shard for each name. The only key that belongs to a named shard is the name itself.
     Names(BTreeSet<String>),
 }
 
 impl Layout {
-    /// Returns the layout with one shard for each name.
+    /// Creates a layout with one shard for each of the given names.
     pub fn names(names: impl IntoIterator<Item: Into<String>>) -> Self {
         Layout::Names(names.into_iter().map(Into::into).collect())
     }
 
-    /// Returns the shard of a key. `None` if the shards have names, and the key is none of them.
+    /// Returns the shard that `key` belongs to. Returns `None` if the shards are named and `key` isn't one of
+    /// the names.
     ///
-    /// For numbered shards, this is the jump consistent hash of Lamping and Veach, applied to the 64-bit
-    /// FNV-1a hash of the key. It never changes, so programs in other languages can compute it.
+    /// For numbered shards, the result is Lamping and Veach's jump consistent hash, applied to the 64-bit
+    /// FNV-1a hash of the key. This function will never change, so programs in other languages can compute it
+    /// too.
     #[must_use]
     pub fn shard_of(&self, key: impl AsRef<[u8]>) -> Option<ShardId> {
         match self {
@@ -48,7 +52,7 @@ impl Layout {
         if let Layout::Count(count) = self { Some(*count) } else { None }
     }
 
-    /// Checks the limits of a layout.
+    /// Checks that the layout is within the limits on the number of shards and on their names.
     #[doc(hidden)]
     pub fn check(&self) -> Result<(), ShardsRefusal> {
         match self {
@@ -87,23 +91,23 @@ impl fmt::Display for Layout {
     }
 }
 
-/// Names one shard. It is displayed as its bare number or name.
+/// The identifier of a shard. It displays as just the shard's number or name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum ShardId {
-    /// A shard of [`Layout::Count`].
+    /// The number of a shard in a [`Layout::Count`].
     Number(u32),
-    /// A shard of [`Layout::Names`].
+    /// The name of a shard in a [`Layout::Names`].
     Name(String),
 }
 
 impl ShardId {
-    /// Returns the number, if the shards are numbered.
+    /// Returns the shard's number, or `None` if the shards are named.
     #[must_use]
     pub fn number(&self) -> Option<u32> {
         if let ShardId::Number(number) = self { Some(*number) } else { None }
     }
 
-    /// Returns the name, if the shards have names.
+    /// Returns the shard's name, or `None` if the shards are numbered.
     #[must_use]
     pub fn name(&self) -> Option<&str> {
         if let ShardId::Name(name) = self { Some(name) } else { None }

@@ -1,25 +1,47 @@
-//! Shards of work, spread over the members of a service.
+//! Shards, which divide long-running work among the instances of a service.
 //!
-//! **A shard has at most one valid owner.** It moves only after its owner has given it back, or after the
-//! owner's session has ended. Each grant has its own fencing token, which is greater than all earlier ones.
+//! Each instance joins as a named member, and Atomix runs your handler once for each shard that the member
+//! owns. Any client can look up the owner of a shard.
 //!
-//! **The spread is even.** At rest, the numbers of shards of two members differ by at most one. A member that
-//! joins takes only its share, and the shards of a member that leaves are the only ones that move. A
-//! [deployment](ShardMember::release) can put the balance off, so that each shard moves once.
+//! # Ownership
 //!
-//! **A restart moves nothing.** A member has a name. When its process ends, its shards wait for a
-//! [grace period](ShardMember::grace). A process that joins with the same name gets them.
+//! A shard has at most one valid owner. It moves to another member only after its owner releases it or the
+//! owner's session ends. Each time a shard is acquired, it gets a new fencing token that is higher than all
+//! earlier ones.
 //!
-//! **An unhealthy member loses its shards.** A shard whose handler or process keeps failing gets a trial at a
-//! sound member, and stays for a while if it runs there. If it fails there too, it returns, and `atomix doctor`
-//! names it. A member that hangs during a hand-over loses its [session](ShardMember::stop_timeout).
+//! A process can still believe that it owns a shard that has moved, for example because it was paused. You
+//! should therefore send the [`Shard`] or its token with every write, and have the receiver check it. For
+//! data in Atomix, use a [`fencing`](atomix_resource::fencing) handle. An external store must keep a separate
+//! [`Fence`](crate::Fence) for each shard.
 //!
-//! **A name has one active process.** A second process with the name is a standby. It takes over when the
-//! first one has gone.
+//! # Balancing
 //!
-//! **An owner can believe that it owns a shard that has moved**, for example if it was paused. So pass the
-//! [`Shard`] or its token along with each effect, and have it checked there: by a
-//! [`fencing`](atomix_resource::fencing) handle, or by one [`Fence`](crate::Fence) for each shard.
+//! Once the members are stable, the numbers of shards that any two of them own differ by at most one. A
+//! member that joins takes only its share. When a member leaves, only its own shards move. During a [rolling
+//! deployment](ShardMember::release), rebalancing can be postponed so that each shard moves only about once.
+//!
+//! # Restarts and standby processes
+//!
+//! Restarting a process doesn't move its shards. When the process exits, its shards are reserved for a [grace
+//! period](ShardMember::grace), and a process that joins under the same member name in that time gets them
+//! back.
+//!
+//! Each member name has at most one active process. A second process that joins under the same name becomes a
+//! standby, and takes over when the first one is gone.
+//!
+//! # Unhealthy members
+//!
+//! If a shard's handler or process keeps failing, the cluster makes a test move to a healthy member. If the
+//! shard works there, it remains there for a while. If it fails there too, it moves back, and `atomix doctor`
+//! reports it.
+//!
+//! A member that hangs when it is asked to give up a shard loses its session, as described for
+//! [`ShardMember::stop_timeout`].
+//!
+//! The cluster also limits how many shards an instance in a crash loop can tie up. For those rules, see the
+//! Shards page of the guide (`docs/guide/shards.md`).
+//!
+//! # Example
 #![doc = example!(r#"
 use atomix_coordination::shards::Departure;
 
@@ -58,15 +80,21 @@ pub use self::layout::{Layout, ShardId};
 pub use self::op::{Departure, Inspection, MemberStatus, Presence, ShardsRefusal};
 pub use self::state::Shards;
 
-/// Maximum number of shards at one path.
+/// The maximum number of shards at one path.
 #[doc(alias = "MAX_SHARDS")]
 pub const MOST_SHARDS: u32 = 16_384;
-/// Maximum number of members at one path, including those whose grace period runs. Each may have a standby.
+/// The maximum number of members at one path, including absent members that are in their grace period.
+///
+/// The limit on processes is twice as high, so every member can have a standby.
 #[doc(alias = "MAX_MEMBERS")]
 pub const MOST_MEMBERS: usize = 1_024;
-/// Maximum length of the name of a shard or a member, in bytes.
+/// The maximum length of a shard's or member's name, in bytes.
 pub const NAME_BYTES: usize = 256;
-/// Maximum bytes of the names of all shards together. One event can name all of them.
+/// The maximum combined length of all shard names in a layout, in bytes.
+///
+/// A single event may have to list all of the names.
 pub const LAYOUT_BYTES: usize = 512 << 10;
-/// Maximum size of the encoded data of a member, in bytes. One reply has the data of all members.
+/// The maximum size of a member's encoded data, in bytes.
+///
+/// A single response may have to contain the data of all members.
 pub const DATA_BYTES: usize = 2 << 10;

@@ -1,9 +1,11 @@
-//! The operations and events of shards. Wire format: a released operation never changes, and a new one gets
-//! the next number.
+//! The operations that clients send to a shards resource, and the events that they receive from it.
 //!
-//! A *process* is one [`Join`]. A *member* is a name, to which servers assign shards. Servers offer a free
-//! shard to the member's active process, which then claims it. So each grant has a log entry of its own,
-//! whose index is the fencing token.
+//! These types are part of the wire format. A released operation must never change, and a new operation gets
+//! the next unused number.
+//!
+//! A *member* is a name to which the servers assign shards. Each [`Join`] command adds one *process* under
+//! such a name. The servers offer an unowned shard to its member's active process, which then claims it.
+//! Every claim therefore has its own log entry, and the index of that entry is the fencing token.
 
 use std::time::Duration;
 
@@ -16,87 +18,95 @@ use super::layout::{Layout, ShardId};
 use super::{DATA_BYTES, LAYOUT_BYTES, MOST_MEMBERS, MOST_SHARDS, NAME_BYTES};
 
 operations! {
-    /// The operations of shards.
+    /// The commands and queries that a shards resource supports.
     pub struct ShardsOperations;
     commands {
-        /// Adds a process with the name of a member. Replies whether it is active, and no standby.
+        /// Adds a process under the given member name. Returns `true` if the process is active, and `false`
+        /// if it is a standby.
         1: Join(name: String, data: Bytes, grace_ms: u64) -> Result<bool, ShardsRefusal> [without_data],
-        /// Ends a [`Join`] of the same instance. Its grants stay until they are released.
+        /// Ends a [`Join`] that the same resource instance sent. The process keeps the shards that it holds
+        /// until it releases them.
         2: Leave(process: Sequence, departure: Departure) -> () [for_readers, frees],
-        /// Requests an offered shard. The grant has the number of shards, if they are numbered.
+        /// Claims a shard that was offered to the process. If the shards are numbered, a successful response
+        /// contains the total number of shards.
         3: Claim(process: Sequence, shard: ShardId) -> Verdict<Option<u32>> [without_data],
-        /// Gives back the shard of a [`Claim`] of the same instance.
+        /// Releases the shard that the same resource instance acquired with a [`Claim`].
         4: Release(claim: Sequence) -> () [for_readers, frees],
-        /// Removes a member with its processes. Replies whether there was one.
+        /// Removes a member and its processes. Returns whether the member existed.
         5: Remove(name: String) -> bool [frees],
         /// Replaces the layout.
         6: SetLayout(layout: Layout) -> Result<(), ShardsRefusal>,
-        /// Registers the caller for changes of the table of owners.
+        /// Subscribes the caller to changes in the table of owners.
         7: Watch() -> () [for_readers],
-        /// Ends a [`Watch`] of the same instance.
+        /// Cancels a [`Watch`] that the same resource instance sent.
         8: Unwatch(watch: Sequence) -> () [for_readers, frees],
-        /// As [`Join`], for a process with terms.
+        /// Adds a process together with its [`Terms`], and otherwise works like [`Join`].
         15: JoinWith(join: Join, terms: Terms) -> Result<bool, ShardsRefusal> [without_data],
-        /// Sets the terms of a [`Join`] of the same instance, which was made before the servers knew terms.
+        /// Sets the [`Terms`] for a [`Join`] that the same resource instance sent before the servers
+        /// supported terms.
         16: SetTerms(process: Sequence, terms: Terms) -> () [without_data],
-        /// Reports that the handler of a [`Claim`] of the same instance has failed. A [`Release`] follows.
+        /// Reports that the handler failed for a shard that the same resource instance acquired with a
+        /// [`Claim`]. The client sends a [`Release`] afterward.
         17: Fail(claim: Sequence, error: String) -> () [frees],
     }
     queries {
-        /// Returns the owner of a key's shard.
+        /// Returns the owner of the shard that a key belongs to.
         9: OwnerOfKey(key: Bytes) -> Option<Ownership>,
         /// Returns the owner of a shard.
         10: OwnerOfShard(shard: ShardId) -> Option<Ownership>,
-        /// Returns the members, and the shards without an owner.
+        /// Returns the status of each member, and the shards that have no owner.
         11: Inspect() -> Inspection,
-        /// Returns the next rows of the table of owners.
+        /// Returns the next page of rows from the table of owners.
         12: Page(after: Option<Key>) -> Vec<(Key, Row)>,
-        /// Returns the layout, and whether it was ever set.
+        /// Returns the layout, and whether [`SetLayout`] was ever applied.
         13: GetLayout() -> (Layout, bool),
-        /// Returns the names of the suspended members, each with the reason.
+        /// Returns the name of each suspended member, with the reason for its suspension.
         18: Suspensions() -> Vec<(String, String)>,
     }
     close { 14 }
 }
 
-/// What a process tells the servers beside its [`Join`].
+/// The additional settings that a process sends to the servers along with its [`Join`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// Time in which it gives a recalled shard back. `None` if it may take any time.
+    /// How long the process may take to release a shard when asked to, in milliseconds. `None` means that
+    /// there is no deadline.
     pub stop_timeout_ms: Option<u64>,
-    /// The release of its program.
+    /// The version of the application that the process is running.
     pub release: Option<String>,
-    /// The members with the lowest ranks get the shards that an even division leaves over.
+    /// A tiebreaker for when the shards don't divide evenly. The members with the lowest ranks get the extra
+    /// shards.
     pub rank: u64,
 }
 
-/// What happens to the shards of a member whose process stops.
+/// What happens to a member's shards when its process stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Departure {
-    /// The member leaves, and the other members get its shards at once. A standby of its name comes first.
+    /// The member leaves, and its shards move to other members without a grace period. If the member has a
+    /// standby process, the standby takes over the shards instead.
     HandOver,
-    /// The shards wait for the member's next process, until the grace period ends.
+    /// The shards are reserved for the member's next process until the grace period expires.
     Restart,
 }
 
-/// Why a member or a layout was refused.
+/// The reason why a member or a layout was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ShardsRefusal {
-    /// The number of shards is zero, or above [`MOST_SHARDS`].
+    /// The number of shards is zero or greater than [`MOST_SHARDS`].
     #[error("the number of shards must be from 1 to {MOST_SHARDS}")]
     BadCount,
-    /// The names exceed [`MOST_SHARDS`] or [`LAYOUT_BYTES`].
+    /// The layout has more than [`MOST_SHARDS`] names, or their combined length exceeds [`LAYOUT_BYTES`].
     #[error("there may be {MOST_SHARDS} names of shards, with {LAYOUT_BYTES} bytes in all")]
     TooManyNames,
-    /// A name is empty, exceeds [`NAME_BYTES`], or has a control character.
+    /// A name is empty, is longer than [`NAME_BYTES`], or contains a control character.
     #[error("a name must have from 1 to {NAME_BYTES} bytes, and no control character")]
     BadName,
-    /// The data of a member exceeds [`DATA_BYTES`].
+    /// The member's encoded data is larger than [`DATA_BYTES`].
     #[error("the data of a member may have {DATA_BYTES} bytes")]
     DataTooLarge,
-    /// There are [`MOST_MEMBERS`] members, or twice as many processes.
+    /// There are already [`MOST_MEMBERS`] members, or twice that many processes.
     #[error("there may be {MOST_MEMBERS} members, and twice as many processes")]
     TooManyMembers,
     /// The shards are being deleted.
@@ -104,134 +114,141 @@ pub enum ShardsRefusal {
     Deleted,
 }
 
-/// The grant of a shard, with the process that holds it.
+/// A shard and the process that currently owns it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ownership {
-    /// The shard.
+    /// The shard's number or name.
     pub shard: ShardId,
-    /// Name of the member.
+    /// The name of the member that owns the shard.
     pub member: String,
-    /// Encoded data of the process.
+    /// The encoded data that the owning process published.
     pub data: Bytes,
-    /// Session of the process.
+    /// The session of the owning process.
     pub session: SessionId,
-    /// Fencing token of the grant.
+    /// The fencing token that the owner received when it acquired the shard.
     pub token: Index,
 }
 
-/// The members, and the shards without an owner.
+/// A summary of a shards resource, including the status of each member and the shards that have no owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Inspection {
-    /// Number of shards.
+    /// The total number of shards.
     pub shards: u32,
-    /// Number of shards that have an owner.
+    /// The number of shards that have an owner.
     pub owned: u32,
-    /// Number of shards that their owners must give back.
+    /// The number of shards that their owners have been asked to release.
     pub stopping: u32,
-    /// Whether the number of shards is changing. No shard is granted until all were given back.
+    /// Whether the number of shards is being changed. During the change, no shard gets a new owner until all
+    /// shards have been released.
     pub is_resizing: bool,
-    /// The members, by name.
+    /// The status of each member, sorted by name.
     pub members: Vec<MemberStatus>,
-    /// The first 100 shards without an owner, each with the member to which it is assigned.
+    /// The first 100 shards that have no owner, each with the member that it is assigned to, if any.
     pub unowned: Vec<(ShardId, Option<String>)>,
 }
 
-/// One member in an [`Inspection`].
+/// The status of one shard member in an [`Inspection`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct MemberStatus {
-    /// Name of the member.
+    /// The member's name.
     pub name: String,
-    /// Whether it has an active process.
+    /// Whether the member has an active process.
     pub presence: Presence,
-    /// Data of the active process, for [`decode_value`](atomix_resource::encoding::decode_value).
+    /// The encoded data of the member's active process, if it has one. You can decode the data with
+    /// [`decode_value`](atomix_resource::encoding::decode_value).
     pub data: Option<Bytes>,
-    /// Number of further processes with this name, which wait.
+    /// The number of standby processes that are waiting to take over this member's name.
     pub standbys: u32,
-    /// Number of shards that are assigned to it.
+    /// The number of shards that are assigned to the member.
     pub assigned: u32,
-    /// Number of shards that its processes hold.
+    /// The number of shards that the member's processes currently hold.
     pub owned: u32,
-    /// Number of those that they must give back.
+    /// The number of held shards that the member's processes have been asked to release.
     pub stopping: u32,
-    /// Why the member gets no shards for a while, if it keeps failing or restarting.
+    /// The reason why the member is suspended, or `None` if it isn't. The cluster temporarily withholds
+    /// shards from a member that keeps failing or restarting.
     #[serde(skip)]
     pub suspension: Option<String>,
 }
 
-/// Whether a member has an active process.
+/// Whether a shard member has an active process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Presence {
-    /// The active process has this session.
+    /// The member has an active process, which uses this session.
     Active(SessionId),
-    /// It has none. Its shards move after this time, the rest of its grace period.
+    /// The member has no active process. The duration is what remains of its grace period, after which its
+    /// shards move.
     Absent(Duration),
-    /// It has left or was removed, and still holds shards.
+    /// The member left or was removed, but still holds shards.
     Leaving,
 }
 
-/// Names a row in the table of owners.
+/// The key of a row in the table of owners.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Key {
-    /// Has a [`Row::Count`].
+    /// The key of the [`Row::Count`] row.
     Count,
-    /// Has a [`Row::Process`].
+    /// The key of a [`Row::Process`] row.
     Process(Caller),
-    /// Has a [`Row::Grant`], while the shard has an owner.
+    /// The key of a shard's [`Row::Grant`] row, which exists only while the shard has an owner.
     Grant(ShardId),
 }
 
-/// A row in the table of owners. The data of a process is in one row, however many shards it holds.
+/// A row in the table of owners.
+///
+/// A process's data is stored in a single row, no matter how many shards the process holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Row {
-    /// Number of shards under which the present grants were made. `None` if the shards have names.
+    /// The number of shards that was in effect when the current owners acquired theirs, or `None` if the
+    /// shards are named.
     Count(Option<u32>),
-    /// A process.
+    /// A process that joined as a member.
     Process {
-        /// Name of its member.
+        /// The member name under which the process joined.
         name: String,
-        /// Its encoded data.
+        /// The encoded data that the process published.
         data: Bytes,
     },
-    /// The grant of a shard.
+    /// The current ownership of a shard.
     Grant {
-        /// The process that holds it.
+        /// The process that holds the shard.
         process: Caller,
-        /// Its fencing token.
+        /// The owner's fencing token.
         token: Index,
     },
 }
 
-/// The events for the clients of shards.
+/// An event that a shards resource sends to its clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ShardsEvent {
-    /// The process can claim these shards. An offer may be repeated.
+    /// Tells a process that it can claim these shards. The same offer may be sent more than once.
     Offered {
-        /// The [`Join`] of the process.
+        /// The sequence number of the process's [`Join`].
         process: Sequence,
-        /// The shards.
+        /// The shards that the process can claim.
         shards: Vec<ShardId>,
     },
-    /// The process must stop its work on these shards, and release them.
+    /// Tells a process that it must stop working on these shards and release them.
     Recalled {
-        /// The [`Join`] of the process.
+        /// The sequence number of the process's [`Join`].
         process: Sequence,
-        /// The shards, each with the token of its grant.
+        /// The shards to release, each with the fencing token under which it is held.
         grants: Vec<(ShardId, Index)>,
     },
-    /// To watchers: a row of the table of owners has changed, or was removed.
+    /// Tells watchers that a row in the table of owners changed. `None` means that the row was removed.
     Changed(Key, Option<Row>),
-    /// The receiver's grants are lost, and it must release them.
+    /// Tells the receiver that it lost its shards and must release them.
     Revoked {
-        /// The greatest token of a lost grant.
+        /// The highest fencing token among the lost shards.
         through: Index,
     },
-    /// The member of the process was removed.
+    /// Tells a process that its member was removed.
     Removed {
-        /// The [`Join`] of the process.
+        /// The sequence number of the process's [`Join`].
         process: Sequence,
     },
-    /// To processes and watchers: the shards are being deleted.
+    /// Tells processes and watchers that the shards are being deleted.
     Deleted,
 }

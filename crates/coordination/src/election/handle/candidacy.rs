@@ -20,9 +20,11 @@ use crate::guard::Leadership;
 use crate::guard::contender::{Contender, PendingGuard};
 use crate::guard::inner::Usage;
 
-/// The candidacy of a client. Dropping it withdraws the candidacy, but does not end a leadership.
+/// A client's candidacy in an election, which yields a [`Leadership`] each time the client is elected.
 ///
-/// This is also a [`Stream`] of leaderships, whose last item is the error that ended it.
+/// Dropping this value withdraws the candidacy, but doesn't end a leadership that you already hold.
+///
+/// This type also implements [`Stream`]. If the stream fails, the error is its last item.
 #[must_use = "dropping it ends the candidacy"]
 pub struct Elections {
     election: Arc<Contender<Election>>,
@@ -84,18 +86,30 @@ impl Elections {
         }
     }
 
-    /// Waits until this client is elected. After an earlier leadership it registers again, as the last
-    /// candidate. Dropping the future does not withdraw the candidacy.
+    /// Waits until this client is elected, and returns the guard for its leadership.
     ///
-    /// After 16 leaderships in quick succession, a candidacy registers at most five times a second, so that
-    /// work which fails at once does not flood the cluster. To take turns faster, use a lock.
+    /// If the client was the leader before, this call registers it again at the back of the queue. Dropping
+    /// the future doesn't withdraw the candidacy.
     ///
-    /// If the earlier [`Leadership`] is lost, this call gives it up, although the program may still keep it.
-    /// So stop the leader's work first. A leadership stays until it is dropped if it is valid at this call,
-    /// or if another task has used it last. That task then has the time to stop.
+    /// If the session is lost and the client recovers, the call continues in the new session, again at the
+    /// back of the queue. The new session opens only after your application has dropped its other guards.
     ///
-    /// If the client recovers, this goes on in its next session, again as the last candidate. That session
-    /// opens after the program has dropped its other guards.
+    /// # The previous leadership
+    /// You must stop the leader's work before you call this method again. If the previous [`Leadership`] is
+    /// lost, the call gives it up even if you still have the guard, which allows another candidate to be
+    /// elected.
+    ///
+    /// In two cases, the previous leadership is kept until you drop its guard:
+    ///
+    /// - The leadership is still valid when you make the call.
+    /// - Another task was the last to use the guard. This gives that task time to stop.
+    ///
+    /// # Rate limit
+    /// After 16 leaderships in quick succession, a candidacy registers at most five times per second. This
+    /// keeps work that fails immediately from flooding the cluster. If your clients need to alternate faster
+    /// than that, use a lock.
+    ///
+    /// # Example
     #[doc = example!(r#"
 let mut elections = election.on_election().await?;
 let mut leadership = elections.next().await?;
@@ -106,7 +120,7 @@ leadership = elections.next().await?;
 assert!(leadership.epoch() > first);
 "#)]
     /// # Errors
-    /// The same as for
+    /// Fails for the same reasons as
     /// [`DistributedLeaderElection::on_election`](crate::election::DistributedLeaderElection::on_election).
     #[expect(clippy::should_implement_trait, reason = "it returns a future, as the `next` of all streams")]
     #[track_caller]

@@ -20,7 +20,7 @@ use crate::election::state::Election;
 use crate::legacy;
 use crate::token::Token;
 
-/// A leader, and the data of its candidate.
+/// An elected leader, together with the data that it attached when it became a candidate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaderWithData {
     leader: Leader,
@@ -28,22 +28,22 @@ pub struct LeaderWithData {
 }
 
 impl LeaderWithData {
-    /// Returns the session of the leader.
+    /// Returns the leader's session.
     #[must_use]
     pub fn session(&self) -> SessionId {
         self.leader.session
     }
 
-    /// Returns the epoch, which is the leader's fencing token. Every later leader has a greater epoch.
+    /// Returns the epoch, which is the leader's fencing token. Every later leader gets a higher epoch.
     #[must_use]
     pub fn epoch(&self) -> Token {
         self.leader.epoch
     }
 
-    /// Decodes the data. `None` if the candidate has none.
+    /// Decodes and returns the leader's data, or returns `None` if the leader didn't attach any.
     ///
     /// # Errors
-    /// If the candidate has data that `D` can't hold.
+    /// Fails if the data can't be decoded as a `D`.
     pub fn data<D: DeserializeOwned>(&self) -> Result<Option<D>, EncodingError> {
         self.data.as_deref().map(decode_value).transpose()
     }
@@ -73,10 +73,12 @@ async fn read_with_retries(handle: Handle<Election>) -> Result<Option<LeaderWith
 
 type Reading = Pin<Box<dyn Future<Output = Result<Option<LeaderWithData>, StreamEnd>> + Send>>;
 
-/// The leaders of an election with their data, one after the other. Dropping this ends the watch.
+/// A watch that yields the leader of an election, with its data, whenever the leader changes.
 ///
-/// Each item is the leader at some moment after the item before it. So a slow reader skips the leaders that
-/// have gone already. This is also a [`Stream`], whose last item is the error that ended it.
+/// Each item shows who the leader was at some moment after the previous item. If you read slowly, the watch
+/// skips leaders that have already been replaced. Dropping this value cancels the watch.
+///
+/// This type also implements [`Stream`]. If the stream fails, the error is its last item.
 #[must_use = "dropping it ends the watch"]
 pub struct LeaderWatch {
     handle: Handle<Election>,
@@ -93,12 +95,14 @@ impl LeaderWatch {
         LeaderWatch { handle, changes, reading: Mutex::new(None), last: None, end: None }
     }
 
-    /// Waits until the leader differs from the last item. `None` means that there is no leader. If the future
-    /// is dropped, no change is lost.
+    /// Waits until the leader changes, and returns the new leader, or `None` if there is no leader. The first
+    /// call returns the current leader.
+    ///
+    /// This method is cancel safe: dropping the future doesn't lose a change.
     ///
     /// # Errors
-    /// [`StreamEnd`] after the election was deleted or the client has ended, on this call and every later
-    /// one.
+    /// Returns a [`StreamEnd`] if the election was deleted or the client has shut down. Every later call
+    /// returns the same error.
     pub async fn next(&mut self) -> Result<Option<LeaderWithData>, StreamEnd> {
         poll_fn(|cx| self.poll_leader(cx)).await
     }

@@ -21,39 +21,46 @@ use crate::error::LockError;
 use crate::guard::contender::Contender;
 use crate::token::Token;
 
-/// A leader election: one leader among the candidates. A leader's [`epoch`](crate::Leadership::epoch) is its
-/// fencing token.
+/// A handle to a leader election, which picks one of several candidates as the leader.
 ///
-/// `atomix.election(path)` returns this handle. The [module](crate::election) has the guarantees and an
-/// example.
+/// You get this handle from `atomix.election(path)`. Each leader has an [`epoch`](crate::Leadership::epoch),
+/// which serves as its fencing token. See the [module documentation](crate::election) for the guarantees and
+/// an example.
 ///
-/// Clones are cheap and share the open election. Each method submits its command when it is called.
+/// Each method submits its request when you call it, not when you first poll the future. The handle is cheap
+/// to clone, and all clones refer to the same election.
 #[derive(Clone, Debug)]
 pub struct DistributedLeaderElection(Arc<Contender<Election>>);
 
 /// # Becoming the leader
 impl DistributedLeaderElection {
-    /// Registers this client as a candidate, behind earlier ones. When the future completes, the client can
-    /// be elected.
+    /// Registers this client as a candidate, behind any earlier candidates.
+    ///
+    /// The client can be elected once the future completes. Call [`Elections::next`] on the result to wait
+    /// until it is.
     #[doc = example!(r#"
 let mut elections = election.on_election().await?;
 let leadership = elections.next().await?; // waits until this client leads
 assert!(election.is_leader(leadership.epoch()).await?);
 "#)]
-    /// The call gives up a lost leadership of its own task, as [`Elections::next`] does.
+    /// If the calling task still has a lost leadership, this call gives it up, as [`Elections::next`] does.
     ///
     /// # Errors
-    /// - [`LockError::QueueFull`] if too many requests wait already.
+    /// - [`LockError::QueueFull`] if too many candidates are already waiting.
     /// - [`LockError::Deleted`] if the election was deleted.
     ///
-    /// A retry is safe after any error. If the outcome is unknown, the client withdraws the candidacy.
+    /// It is safe to retry after any error. If the outcome is unknown, the client withdraws the candidacy.
     #[track_caller]
     pub fn on_election(&self) -> impl Future<Output = Result<Elections, LockError>> + Send + use<> {
         Elections::register(self.0.clone(), None)
     }
 
-    /// Prefer this to [`on_election`](Self::on_election) if other clients need data about the leader, such as
-    /// its address. They get the data with each leadership of this candidacy.
+    /// Registers this client as a candidate and attaches `data`, such as its address, for other clients to
+    /// read.
+    ///
+    /// Whenever this candidate is the leader, other clients can get the data from
+    /// [`leader_with_data`](Self::leader_with_data) or [`watch_with_data`](Self::watch_with_data). In all
+    /// other respects, this method works like [`on_election`](Self::on_election).
     #[doc = example!(r#"
 let mut elections = election.on_election_with("10.0.0.7:80").await?;
 let leadership = elections.next().await?;
@@ -63,9 +70,10 @@ assert_eq!(leader.epoch(), leadership.epoch());
 assert_eq!(leader.data::<String>()?.as_deref(), Some("10.0.0.7:80"));
 "#)]
     /// # Errors
-    /// - [`LockError::DataTooLarge`] if the encoded data exceeds its limit.
-    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
-    /// - The errors of [`DistributedLeaderElection::on_election`].
+    /// - [`LockError::DataTooLarge`] if the encoded data is larger than [`DATA_BYTES`].
+    /// - [`ResourceError::NotUnderstood`] if a server still runs a version of Atomix that predates this
+    ///   method.
+    /// - Any error that [`DistributedLeaderElection::on_election`] can return.
     #[track_caller]
     pub fn on_election_with<D: Serialize + ?Sized>(
         &self,
@@ -79,8 +87,10 @@ assert_eq!(leader.data::<String>()?.as_deref(), Some("10.0.0.7:80"));
         async move { registration?.await }
     }
 
-    /// Returns whether this client leads with this epoch. Linearizable. Ask before a critical step: a client
-    /// that was replaced may not know it yet. Without a session, a client does not lead.
+    /// Asks the cluster whether this client is the current leader and has the given epoch.
+    ///
+    /// A client that was replaced may not know it yet, so you can use this check before a critical step. The
+    /// read is linearizable. If the client's session has ended, the result is `false`.
     #[doc = example!(r#"
 let leadership = election.on_election().await?.next().await?;
 let epoch = leadership.epoch();
@@ -101,10 +111,10 @@ assert!(!election.is_leader(epoch).await?);
 
 /// # Finding the leader
 impl DistributedLeaderElection {
-    /// Returns the present leader with its data. `None` if there is no leader. Linearizable.
+    /// Returns the current leader with its data, or `None` if there is no leader. The read is linearizable.
     ///
     /// # Errors
-    /// The same as for [`DistributedLeaderElection::is_leader`].
+    /// Fails for the same reasons as [`DistributedLeaderElection::is_leader`].
     pub fn leader_with_data(
         &self,
     ) -> impl Future<Output = Result<Option<LeaderWithData>, LockError>> + Send + use<> {
@@ -112,7 +122,10 @@ impl DistributedLeaderElection {
         async move { Ok(leader.await?) }
     }
 
-    /// Follows the leader with its data. The stream begins with the present one, and outlasts a recovery.
+    /// Starts a watch that yields the leader and its data whenever the leader changes.
+    ///
+    /// The first item is the current leader. The watch continues after the client recovers from a lost
+    /// session.
     #[doc = example!(r#"
 let mut leaders = election.watch_with_data().await?;
 assert_eq!(leaders.next().await?, None); // there is no leader yet
@@ -121,15 +134,17 @@ let leader = leaders.next().await?.expect("a leader");
 assert_eq!(leader.data::<u16>()?, Some(8080));
 "#)]
     /// # Errors
-    /// The same as for [`DistributedLeaderElection::watch`].
+    /// Fails for the same reasons as [`DistributedLeaderElection::watch`].
     pub fn watch_with_data(&self) -> impl Future<Output = Result<LeaderWatch, LockError>> + Send + use<> {
         let handle = self.0.handle().clone();
         let changes = self.watch();
         async move { Ok(LeaderWatch::new(handle, changes.await?.resubscribing())) }
     }
 
-    /// Prefer this to [`watch_with_data`](Self::watch_with_data) if you need only each leader's session and
-    /// epoch. The stream begins with the present leader.
+    /// Starts a watch that yields the leader's session and epoch whenever the leader changes.
+    ///
+    /// The first item is the current leader. If you also need the leader's data, use
+    /// [`watch_with_data`](Self::watch_with_data).
     #[doc = example!(r#"
 let mut leaders = election.watch().await?;
 assert_eq!(leaders.next().await?, None); // there is no leader yet
@@ -149,10 +164,10 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
         async move { Ok(leaders.await?) }
     }
 
-    /// Returns the leader and the candidates. Linearizable.
+    /// Returns the current leader and the waiting candidates. The read is linearizable.
     ///
     /// # Errors
-    /// The same as for [`DistributedLeaderElection::is_leader`].
+    /// Fails for the same reasons as [`DistributedLeaderElection::is_leader`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
@@ -160,22 +175,25 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
 
 /// # Changing the leader
 impl DistributedLeaderElection {
-    /// Takes the leadership from the present leader. Returns false if another epoch has begun. The next
-    /// candidate leads after the present leader has dropped its [`Leadership`](crate::Leadership), has asked
-    /// for the next one, or has lost its session.
+    /// Evicts the leader that has the given epoch. Returns `false` if that leadership is no longer the
+    /// current one.
+    ///
+    /// The next candidate is elected only after the evicted leader drops its
+    /// [`Leadership`](crate::Leadership), asks for its next leadership, or loses its session.
     ///
     /// # Errors
-    /// [`LockError::Deleted`] if the resource was deleted.
+    /// Returns [`LockError::Deleted`] if the election was deleted.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn evict(&self, epoch: Token) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         self.0.handle().command(&Evict { epoch }).reply()
     }
 
-    /// Moves a client's candidate to the head of the queue. Returns `false` if the client is no candidate.
+    /// Moves the given client's candidate to the front of the queue, so that it is elected next. Returns
+    /// `false` if the client isn't a waiting candidate.
     ///
     /// # Errors
-    /// The same as for [`DistributedLeaderElection::evict`].
+    /// Fails for the same reasons as [`DistributedLeaderElection::evict`].
     pub fn promote(&self, client: SessionId) -> impl Future<Output = Result<bool, LockError>> + Send + use<> {
         self.0.handle().command(&Promote { session: client }).reply()
     }
@@ -189,9 +207,11 @@ impl DistributedLeaderElection {
         self.0.handle().path()
     }
 
-    /// Prefer `atomix.election(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the election at `path`, creating it if it doesn't exist. This doesn't make the client a
+    /// candidate.
     ///
-    /// Opens the election at a path, and creates it if there is none.
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.election(path)` instead.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]

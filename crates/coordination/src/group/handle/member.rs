@@ -16,7 +16,9 @@ use crate::group::error::{GroupError, output};
 use crate::group::op::{Cancel, Execute, Listed, Status, TaskEnd};
 use crate::group::state::Group;
 
-/// A member of a group, as it was when this client last heard of it.
+/// A member of a group, which you can use to read the member's data or to send it tasks.
+///
+/// This value is a snapshot. Its status and data don't change when the member does.
 #[must_use = "a client leaves the group when it has dropped the handle that has joined, and all members from it"]
 pub struct GroupMember<M = ()> {
     group: Arc<GroupInner>,
@@ -30,22 +32,23 @@ impl<M> GroupMember<M> {
         GroupMember { group, id, listed, data: PhantomData }
     }
 
-    /// Returns the id of the member.
+    /// Returns the member's ID.
     #[must_use]
     pub fn id(&self) -> &str {
         &self.id
     }
 
-    /// Returns whether the member's session is alive.
+    /// Returns whether the member was alive or dead when this snapshot was taken.
     #[must_use]
     pub fn status(&self) -> Status {
         self.listed.status
     }
 
-    /// Decodes the data of the member.
+    /// Decodes and returns the data that the member published.
     ///
     /// # Errors
-    /// If another release of the program wrote data that `M` can't hold.
+    /// Fails if the data can't be decoded as an `M`, for example because a different version of your
+    /// application wrote it.
     pub fn data(&self) -> Result<M, EncodingError>
     where
         M: DeserializeOwned,
@@ -53,21 +56,23 @@ impl<M> GroupMember<M> {
         decode_value(&self.listed.data)
     }
 
-    /// Has the member run a task, and returns the output.
+    /// Runs a task on this member and returns the task's output.
     ///
-    /// Dropping the future cancels a task that the member does not have yet. Otherwise the task goes on, but
-    /// it [gives way](crate::group::DistributedMembershipGroup::serve) to tasks that a caller waits for. So
-    /// does a task whose caller's session ends. For a task that needs no waiting caller, use
-    /// [`GroupMember::schedule`] with a delay of zero.
+    /// Dropping the future cancels the task if it hasn't reached the member yet. Otherwise, the task keeps
+    /// running as an [abandoned task](crate::group::DistributedMembershipGroup::serve), which the member may
+    /// cancel in favor of tasks whose callers are still waiting. A task is also abandoned when its caller's
+    /// session ends.
+    ///
+    /// To run a task without waiting for it, use [`GroupMember::schedule`] with a delay of zero.
     ///
     /// # Errors
-    /// - [`GroupError::NotRun`] if no member will run the task, for example because the member does not serve
-    ///   it yet, or because 16,384 tasks or 64 MiB wait in the group.
-    /// - [`GroupError::Lost`] if the member has gone before it answered, or its handler has panicked.
-    /// - [`GroupError::NoOutput`] if the task has run, but its output can't be sent.
+    /// - [`GroupError::NotRun`] if the task was rejected, for example because the member isn't serving it
+    ///   yet, or because 16,384 tasks or 64 MiB of tasks are already waiting in the group.
+    /// - [`GroupError::Lost`] if the member went away before it responded, or the handler panicked.
+    /// - [`GroupError::NoOutput`] if the task ran but its output couldn't be delivered.
     ///
-    /// If the error's `is_not_done()` is true, a retry is safe. If `is_unknown()` is true, for example
-    /// because the session ended during the wait, the task may have run.
+    /// If the error's `is_not_done()` is true, it is safe to retry. If `is_unknown()` is true, for example
+    /// because the session ended while waiting, the task may have run.
     pub fn execute<T: Task>(
         &self,
         task: &T,
@@ -76,13 +81,15 @@ impl<M> GroupMember<M> {
         async move { read::<T>(ending?.await?.1) }
     }
 
-    /// Has the member run a task when this time has passed, never before. The future completes when that is
-    /// certain, also if this client ends.
+    /// Schedules a task to run on this member after `delay`. The task never starts early.
     ///
-    /// If a persistent member is dead then, the task waits for its return.
+    /// The future completes once the cluster has stored the task. From then on, the task remains scheduled
+    /// even if this client exits. If the member is persistent and is dead when the task is due, the task
+    /// waits for the member to return.
     ///
     /// # Errors
-    /// The same as for [`GroupMember::execute`].
+    /// Returns the same errors as [`GroupMember::execute`], except that errors that occur after the task was
+    /// stored are reported by [`Scheduled::result`].
     pub fn schedule<T: Task>(
         &self,
         delay: Duration,
@@ -140,7 +147,9 @@ impl<M> fmt::Debug for GroupMember<M> {
     }
 }
 
-/// A task whose time will come. Dropping this does not cancel it.
+/// A handle to a scheduled task, which you can use to wait for the task's output or to cancel it.
+///
+/// Dropping this handle doesn't cancel the task.
 pub struct Scheduled<T> {
     handle: Handle<Group>,
     queued: Option<Queued<TaskEnd>>,
@@ -148,10 +157,13 @@ pub struct Scheduled<T> {
 }
 
 impl<T: Task> Scheduled<T> {
-    /// Waits for the output. Dropping the future cancels a task that the member does not have yet.
+    /// Waits for the task to run and returns its output.
+    ///
+    /// Dropping the future while it is waiting cancels the task, unless the task has already reached the
+    /// member.
     ///
     /// # Errors
-    /// The same as for [`GroupMember::execute`].
+    /// Fails for the same reasons as [`GroupMember::execute`].
     pub async fn result(mut self) -> Result<T::Output, GroupError> {
         match self.queued.take() {
             Some(queued) => read::<T>(queued.passed().await?.1),
@@ -159,7 +171,7 @@ impl<T: Task> Scheduled<T> {
         }
     }
 
-    /// Cancels the task. Returns false if the member has it already.
+    /// Cancels the task. Returns `false` if it is too late, because the task has already reached the member.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(effect)]

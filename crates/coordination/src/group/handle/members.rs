@@ -80,10 +80,12 @@ impl SharedView {
     }
 }
 
-/// A local copy of the members of a group. Changes update it while they arrive.
+/// A local copy of a group's member list, which the client updates as changes arrive.
 ///
-/// After a recovery, or if the client was too slow, the copy catches up by itself. While the program holds
-/// it, a join of another client waits until this client has heard of it.
+/// The copy catches up automatically after the client recovers from a lost session or falls behind.
+///
+/// While your application holds this view, another client's `join` doesn't complete until this client has
+/// learned about the new member.
 #[must_use = "dropping it ends the updates"]
 pub struct Members<M> {
     group: Arc<GroupInner>,
@@ -102,28 +104,29 @@ impl<M> Members<M> {
         Ok(Members { group, shared, view, data: PhantomData })
     }
 
-    /// Returns all members in the order of their ids.
+    /// Returns all members, sorted by ID.
     #[must_use]
     pub fn all(&self) -> Vec<GroupMember<M>> {
         let members = self.view.values();
         members.into_iter().map(|(id, member)| GroupMember::new(self.group.clone(), id, member)).collect()
     }
 
-    /// Returns one member.
+    /// Returns the member with the given ID, or `None` if there is no such member.
     #[must_use]
     pub fn get(&self, id: &str) -> Option<GroupMember<M>> {
         let member = self.view.values().get(id).cloned()?;
         Some(GroupMember::new(self.group.clone(), id.into(), member))
     }
 
-    /// Returns whether the copy has each member whose `join` has completed. False while the client is out of
-    /// contact, or reads the members again.
+    /// Returns whether the copy is known to contain every member whose `join` has completed.
+    ///
+    /// The result is `false` while the client is out of contact with the cluster or is reloading the members.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         self.view.is_confirmed()
     }
 
-    /// Waits until the copy has all changes that completed before this call.
+    /// Waits until the copy reflects all changes that completed before this call.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -131,8 +134,11 @@ impl<M> Members<M> {
         Ok(self.view.refresh().await?)
     }
 
-    /// Waits for a change that this value has not reported yet. As with tokio's `watch`, a change between two
-    /// calls is remembered. Each clone remembers for itself. If the future is dropped, no change is lost.
+    /// Waits for a change to the members that this view hasn't reported yet.
+    ///
+    /// As with tokio's `watch` channel, a change that happens between two calls is remembered, and each clone
+    /// keeps track of changes separately. This method is cancel safe: dropping the future doesn't lose a
+    /// change.
     #[doc = example!(r#"
 let group: DistributedMembershipGroup = DistributedMembershipGroup::open(&session, "/workers").await?;
 let members = group.view().await?;
@@ -141,7 +147,8 @@ members.changed().await?;
 assert_eq!((members.all().len(), members.has_changed()), (1, false));
 "#)]
     /// # Errors
-    /// [`StreamEnd::Ended`] if all changes were reported, and the copy has [ended](Members::end).
+    /// Returns [`StreamEnd::Ended`] once the view has [stopped updating](Members::end) and all changes have
+    /// been reported.
     pub async fn changed(&self) -> Result<(), StreamEnd> {
         self.view.changed().await
     }
@@ -152,8 +159,10 @@ assert_eq!((members.all().len(), members.has_changed()), (1, false));
         self.view.has_changed()
     }
 
-    /// Returns why the copy can't catch up any more: the group was deleted, the client has ended, or it may
-    /// not read the group. The copy then keeps the last known members.
+    /// Returns the reason why the view permanently stopped updating, or `None` if it hasn't stopped.
+    ///
+    /// A view stops when the group is deleted, the client shuts down, or the client isn't allowed to read the
+    /// group. The view then keeps the last known members.
     #[must_use]
     pub fn end(&self) -> Option<GroupError> {
         self.view.end().map(GroupError::from)
@@ -178,26 +187,29 @@ impl<M> fmt::Debug for Members<M> {
     }
 }
 
-/// A change of a member.
+/// A change to one member of a group.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum MemberChange<M = ()> {
-    /// It is new.
+    /// A new member joined the group.
     Joined(GroupMember<M>),
-    /// It has other data, or another status.
+    /// A member's data or status changed.
     Changed {
-        /// The member before.
+        /// The member before the change.
         before: GroupMember<M>,
-        /// The member now.
+        /// The member after the change.
         now: GroupMember<M>,
     },
-    /// It has left. This is how it was.
+    /// A member left the group. The value is the member's last known state.
     Left(GroupMember<M>),
 }
 
-/// A stream of members, or of their changes. It outlasts a recovery, and then returns the differences.
+/// A stream that reports changes to a group, as either members or [`MemberChange`] values.
 ///
-/// This is also a [`Stream`], whose last item is the error that ended it.
+/// The stream continues after the client recovers from a lost session, and then reports the differences
+/// between the old and new member lists.
+///
+/// This type also implements [`Stream`]. If the stream fails, the error is its last item.
 #[must_use = "dropping it ends the stream"]
 pub struct MemberStream<M, T = GroupMember<M>> {
     changes: ViewChanges<Group>,
@@ -227,17 +239,23 @@ impl<M, T> Selection<M, T> {
 }
 
 impl<M, T> MemberStream<M, T> {
-    /// Waits for the next member or change. If the future is dropped, no item is lost.
+    /// Waits for the next member or change in the stream.
+    ///
+    /// This method is cancel safe: dropping the future doesn't lose an item.
     ///
     /// # Errors
-    /// [`StreamEnd::Lagged`] if the program has read too slowly. [`StreamEnd::Ended`] if no more changes will
-    /// come, for example because the group was deleted. Each later call returns the same error.
+    /// - [`StreamEnd::Lagged`] if your application read the stream too slowly.
+    /// - [`StreamEnd::Ended`] if there will be no more changes, for example because the group was deleted.
+    ///
+    /// After an error, every later call returns the same error.
     pub async fn next(&mut self) -> Result<T, StreamEnd> {
         poll_fn(|cx| self.poll_item(cx)).await
     }
 
-    /// Makes the stream go on after the program was too slow for it. At a gap, the program reads the members
-    /// again.
+    /// Converts this stream into one that reports a gap and continues if you read it too slowly.
+    ///
+    /// A gap means that changes may be missing, so you should read the members again whenever you receive
+    /// one.
     #[doc = example!(r#"
 use atomix_resource::StreamItem;
 

@@ -29,15 +29,20 @@ use super::error::GroupError;
 use super::op::{self, How, Join, Listed, Remove, Status};
 use super::state::{Group, is_last_page};
 
-/// A membership group: clients that know of each other, and run tasks for each other.
+/// A handle to a membership group, which lists the clients that joined it and lets them run tasks for each
+/// other.
 ///
-/// `atomix.group(path)` returns this handle. The [module](crate::group) has the guarantees and an example.
-/// `M` is the type of the members' data.
+/// You get this handle from `atomix.group(path)`. `M` is the type of the data that each member publishes. See
+/// the [module documentation](crate::group) for the guarantees and an example.
 ///
-/// Clones are cheap and share the open group. Each method submits its command when it is called.
+/// After joining, a client remains a member for as long as it keeps at least one of the following:
 ///
-/// A client is a member as long as it [serves](Self::serve), or has a handle with which it has joined. A
-/// clone or a [`GroupMember`] of that handle counts too.
+/// - The handle through which it joined, or a clone of that handle.
+/// - A [`GroupMember`] obtained from that handle.
+/// - A running call to [`serve`](Self::serve).
+///
+/// Methods that change the group submit their command when you call them, not when you first poll the future.
+/// The handle is cheap to clone, and all clones refer to the same group.
 pub struct DistributedMembershipGroup<M = ()> {
     group: Arc<GroupInner>,
     forget_after: Option<Duration>,
@@ -46,15 +51,18 @@ pub struct DistributedMembershipGroup<M = ()> {
 
 /// # Joining and leaving
 impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
-    /// Joins the group until this client leaves, or its session ends. The group chooses the id. If the client
-    /// recovers, it joins again. Keep this handle or the returned member: dropping both leaves the group.
+    /// Joins the group with default data and an ID that the group chooses, and returns the new member.
     ///
-    /// When the future completes, each live client that follows the members knows the new member. Dropping
-    /// the future ends the membership. If the member runs tasks, call [`serve`](Self::serve) first.
+    /// The client remains a member until it leaves or its session ends. If the client recovers from a lost
+    /// session, it rejoins automatically. You must keep either this handle or the returned member, because
+    /// dropping both leaves the group. Dropping the future also ends the membership.
+    ///
+    /// By the time the future completes, every live client that is watching the group knows about the new
+    /// member. If the member is going to run tasks, you should call [`serve`](Self::serve) before you join.
     ///
     /// # Errors
-    /// [`GroupError::NotJoined`] if the group refuses the member, for example because it is full. If the
-    /// outcome is unknown, the client ends the membership, so a retry is safe.
+    /// Returns [`GroupError::NotJoined`] if the group rejects the member, for example because it is full. If
+    /// the outcome is unknown, the client ends the membership, so it is safe to retry.
     pub fn join(&self) -> impl Future<Output = Result<GroupMember<M>, GroupError>> + Send + use<M>
     where
         M: Default,
@@ -62,10 +70,12 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.join_with(&M::default())
     }
 
-    /// Prefer this to [`join`](Self::join) if other clients need data about the member, such as its address.
+    /// Joins the group and publishes `data`, such as this instance's address, for other clients to read.
+    ///
+    /// In all other respects, this method works like [`join`](Self::join).
     ///
     /// # Errors
-    /// The same as for [`DistributedMembershipGroup::join`].
+    /// Fails for the same reasons as [`DistributedMembershipGroup::join`].
     pub fn join_with(
         &self,
         data: &M,
@@ -73,15 +83,15 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.join_how(How::Temporary, data)
     }
 
-    /// Prefer this to [`join`](Self::join) if the member must keep its id across restarts.
+    /// Joins the group as a persistent member, which keeps the given ID across restarts.
     ///
-    /// Joins as a persistent member. After the end of this client's session, the member is
-    /// [dead](Status::Dead), until a client joins with its id again.
+    /// Unlike a member created by [`join`](Self::join), a persistent member isn't removed when its session
+    /// ends. It is listed as [dead](Status::Dead) until a client joins with the same ID.
     ///
-    /// If two clients join with the same id, the later client replaces the earlier one.
+    /// If two clients join with the same ID, the later one replaces the earlier one.
     ///
     /// # Errors
-    /// The same as for [`DistributedMembershipGroup::join`].
+    /// Fails for the same reasons as [`DistributedMembershipGroup::join`].
     pub fn join_as(
         &self,
         id: &str,
@@ -93,13 +103,14 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.join_how(How::Persistent { id: id.into(), forget_after_ms }, data)
     }
 
-    /// Replaces the data of this client. When the future completes, each live client that follows the members
-    /// has it.
+    /// Replaces the data that this client publishes as a member.
+    ///
+    /// By the time the future completes, every live client that is watching the group has the new data.
     ///
     /// # Errors
-    /// - [`GroupError::NoMember`] if this client has not joined.
-    /// - [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group is too full for the data. The client
-    ///   then stays a member with its earlier data.
+    /// - [`GroupError::NoMember`] if this client hasn't joined.
+    /// - [`GroupError::NotJoined`] with [`JoinRefusal::Full`](super::JoinRefusal::Full) if the group is too
+    ///   full for the data. The client remains a member and keeps its previous data.
     ///
     #[doc = atomix_resource::errors_doc!(effect)]
     pub fn set_data(&self, data: &M) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
@@ -110,10 +121,10 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         async move { changing?.await? }
     }
 
-    /// Leaves the group. Returns whether this client was a member.
+    /// Leaves the group, and returns whether this client was a member.
     ///
-    /// The call does not wait for running tasks. Their callers get no answer, but [`GroupError::Lost`] with an
-    /// unknown outcome, even if the handler goes on to its end.
+    /// The call doesn't wait for tasks that are running on this member. Their callers receive
+    /// [`GroupError::Lost`] with an unknown outcome, even if the handler goes on to finish.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(effect)]
@@ -123,8 +134,14 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         async move { Ok(leaving.await?) }
     }
 
-    /// Resolves when this client is no member: it has not joined, has left, or was removed; another client
-    /// has joined with its id; or its session has ended, and it does not recover.
+    /// Waits until this client is not a member of the group.
+    ///
+    /// The future resolves in any of these cases:
+    ///
+    /// - The client hasn't joined, or it left.
+    /// - The member was removed.
+    /// - Another client joined with the same ID.
+    /// - The session ended and the client doesn't recover.
     pub fn left(&self) -> Joinable<impl Future<Output = ()> + Send + use<M>> {
         let group = self.group.clone();
         Joinable::new(async move { group.client.left().await })
@@ -133,8 +150,10 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
 
 /// # Listing and watching members
 impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
-    /// Returns the members, with all changes that completed before this call. The client does not follow them
-    /// afterwards.
+    /// Returns the group's current members, reflecting all changes that completed before this call.
+    ///
+    /// The result is a snapshot, and the client doesn't keep watching the group. For a copy that stays up to
+    /// date, use [`view`](Self::view).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -150,7 +169,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         Ok(members.all())
     }
 
-    /// Returns a local copy of the members, which events keep up to date.
+    /// Returns a local copy of the member list, which the client keeps up to date.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -158,7 +177,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         Members::of(self.group.clone()).await
     }
 
-    /// Returns all changes of the members from now on, in their order.
+    /// Returns a stream of all future changes to the group's members, in the order in which they happen.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -166,7 +185,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         Ok(self.view().await?.changes(Some))
     }
 
-    /// Returns the members that join from now on.
+    /// Returns a stream of the members that join the group from now on.
     #[doc = example!(r#"
 let group: DistributedMembershipGroup = DistributedMembershipGroup::open(&session, "/workers").await?;
 let mut joined = group.on_join().await?;
@@ -180,7 +199,7 @@ assert_eq!(joined.next().await?.id(), member.id());
         Ok(self.view().await?.changes(joined))
     }
 
-    /// Returns the members that leave from now on, as they were.
+    /// Returns a stream of the members that leave the group from now on, each in its last known state.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -189,7 +208,7 @@ assert_eq!(joined.next().await?.id(), member.id());
         Ok(self.view().await?.changes(left))
     }
 
-    /// Returns the persistent members that die or return from now on.
+    /// Returns a stream that yields a persistent member whenever it becomes dead or comes back to life.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -204,28 +223,43 @@ assert_eq!(joined.next().await?.id(), member.id());
 
 /// # Running tasks
 impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
-    /// Runs the tasks that other clients ask of this member, in their order, up to 64 at the same time. Spawn
-    /// this future, because dropping it loses the tasks in progress. If the client recovers, the future
-    /// continues in the new session.
+    /// Runs the tasks that clients send to this member, using the handlers in `tasks`.
     ///
-    /// Call this before [`join`](Self::join), as in `tokio::spawn(group.serve(tasks))`. Other clients see a
-    /// member before its `join` completes, and a member that does not serve yet refuses their tasks.
+    /// Tasks start in the order in which they arrive, and up to 64 run concurrently. You should spawn the
+    /// returned future, because dropping it loses the tasks in progress. If the client recovers from a lost
+    /// session, the future continues in the new session.
     ///
-    /// | if | then |
-    /// |---|---|
-    /// | a handler panics | Its caller gets [`GroupError::Lost`]. The other tasks go on. |
-    /// | a handler blocks its thread | Within a second, another thread polls the other tasks. |
-    /// | the session may have expired | No handler begins. Those that have begun go on, and are dropped once the session is known to have ended. |
-    /// | the member is full, and all tasks of one handler have run for a second | That handler gets no further task until one ends. Its tasks no longer count towards the 64. |
-    /// | no caller waits for a task any more | The task goes on. Once it has run for a second, its future is dropped if a wanted task needs its place. |
-    /// | such tasks have waited for a second | Wanted tasks that have waited as long go first. The member keeps 256 of them, or 4 MiB. |
+    /// You should call this method before [`join`](Self::join), as in `tokio::spawn(group.serve(tasks))`.
+    /// Other clients can see a member before its `join` completes, and their tasks are rejected if the member
+    /// isn't serving yet.
     ///
-    /// A [scheduled](GroupMember::schedule) task is always wanted. While a server has an earlier version, all
-    /// tasks are.
+    /// # Handlers that panic, block or hang
+    /// - If a handler panics, its caller receives [`GroupError::Lost`]. Other tasks keep running.
+    /// - If a handler blocks its thread, another thread takes over the other tasks within a second.
+    /// - If the member is at its limit and all of one handler's tasks have been running for a second, that
+    ///   handler is considered stuck. It gets no new tasks until one of them finishes, and its tasks stop
+    ///   counting toward the limit of 64.
+    ///
+    /// # Abandoned tasks
+    /// A task is abandoned when its caller stops waiting for it. An abandoned task still runs, but it gives
+    /// way to tasks whose callers are waiting:
+    ///
+    /// - Once an abandoned task has been running for a second, it is canceled if such a task needs its slot.
+    /// - Once a task with a waiting caller has been queued for a second, it starts ahead of abandoned tasks.
+    /// - The member keeps at most 256 abandoned tasks (or 4 MiB of them) that have been queued for a second,
+    ///   and discards the rest.
+    ///
+    /// A [scheduled](GroupMember::schedule) task never counts as abandoned. Neither does any other task while
+    /// a server still runs a version of Atomix that predates this feature.
+    ///
+    /// # Losing the session
+    /// The member starts no new handlers while its session may have expired. Handlers that already started
+    /// keep running, and are canceled once the client knows that the session has ended.
     ///
     /// # Errors
-    /// The future ends only with an error: the session has ended, the group was deleted, or this client
-    /// serves tasks already ([`GroupError::IsServing`]).
+    /// The future completes only if it fails. That happens when the session ends and the client doesn't
+    /// recover, when the group is deleted, or when this client is already serving tasks
+    /// ([`GroupError::IsServing`]).
     pub fn serve(&self, tasks: Tasks) -> impl Future<Output = Result<(), GroupError>> + Send + use<M> {
         let group = self.group.clone();
         let serving = group.for_serving();
@@ -248,7 +282,7 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
 
 /// # Removing members
 impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
-    /// Removes a member, dead or alive. Returns whether it was there.
+    /// Removes the member with the given ID, whether it is alive or dead. Returns whether the member existed.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -256,8 +290,11 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.handle().command(&Remove { id: id.into() }).reply()
     }
 
-    /// Returns a handle whose [persistent members](Self::join_as) are removed after they have been dead for
-    /// this long. By default, dead members stay.
+    /// Returns a handle whose [persistent members](Self::join_as) are removed automatically once they have
+    /// been dead for `limit`.
+    ///
+    /// The setting applies to members that join through the returned handle. By default, a dead member is
+    /// kept until you remove it.
     #[must_use]
     pub fn forget_after(&self, limit: Duration) -> Self {
         DistributedMembershipGroup { forget_after: Some(limit), ..self.clone() }
@@ -272,9 +309,10 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.handle().path()
     }
 
-    /// Prefer `atomix.group(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the group at `path`, creating it if it doesn't exist. This doesn't join the group.
     ///
-    /// Opens the group at a path, and creates it if there is none.
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.group(path)` instead.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]

@@ -29,30 +29,35 @@ const BLOCKED: Duration = Duration::from_millis(500);
 /// Name of the report in the pool. No task has this index.
 const REPORT: Index = Index::ZERO;
 
-/// A task that members can run. The programs of caller and member both contain the type.
+/// A request that a client can send to a group member for remote execution.
 ///
-/// The type can change after a release, by serde's rules: see [`encoding`](atomix_resource::encoding).
+/// Only the task's data is sent, so the caller and the member must both be compiled with the type. You can
+/// change the type in later versions of your application if you follow serde's compatibility rules, which the
+/// [`encoding`](atomix_resource::encoding) module describes.
 pub trait Task: Serialize + DeserializeOwned + Send + 'static {
-    /// Name of the task. It never changes.
+    /// The name that identifies this type of task to members. You must never change it.
     const NAME: &'static str;
-    /// Output of the task.
+    /// The value that the task's handler returns to the caller.
     type Output: Serialize + DeserializeOwned + Send;
 }
 
 type Run = Arc<dyn Fn(&Bytes, Encoder) -> Work<TaskEnd> + Send + Sync>;
 
-/// The tasks that a member runs, and how.
+/// The handlers with which a group member runs tasks, one for each [`Task`] type.
+///
+/// Add handlers with [`Tasks::on`], and then pass the result to
+/// [`serve`](crate::group::DistributedMembershipGroup::serve).
 #[derive(Clone, Default)]
 pub struct Tasks(BTreeMap<&'static str, Run>);
 
 impl Tasks {
-    /// No tasks.
+    /// Creates an empty set of handlers.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Runs the tasks of the type `T` with this function.
+    /// Registers `run` as the handler for tasks of type `T`.
     #[must_use]
     pub fn on<T: Task, F>(mut self, run: impl Fn(T) -> F + Send + Sync + 'static) -> Self
     where

@@ -47,7 +47,7 @@ pub(super) fn is_last_page(page: &[(String, Listed)]) -> bool {
     page.iter().map(|(id, member)| id.len() + member.data.len() + MEMBER_BYTES).sum::<usize>() < PAGE_BYTES
 }
 
-/// The members of a group, their tasks, and the clients that watch.
+/// The server-side state of a group: its members, their tasks and the clients that are watching it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Group {
     #[serde(with = "atomix_resource::ordered")]

@@ -1,5 +1,6 @@
-//! The kind `lock` of the first release. Locks that it created keep it, so its operations and its state never
-//! change.
+//! The `lock` resource type of Atomix 0.1.0.
+//!
+//! Locks created by that version keep this type, so its operations and state must never change.
 
 pub mod op;
 mod state;

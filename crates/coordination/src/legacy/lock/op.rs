@@ -1,4 +1,4 @@
-//! The operations and events of a lock of the first release.
+//! The operations and events of a lock created by Atomix 0.1.0.
 
 pub use atomix_resource::grant::Wait;
 use atomix_resource::{Index, Sequence, operations};
@@ -7,20 +7,20 @@ use serde::{Deserialize, Serialize};
 // Both kinds use it. Golden bytes keep its form.
 pub use crate::lock::operations::Inspection;
 
-/// Returns the holder and the length of the queue.
+/// A query that returns the lock's holder and the number of waiting requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspect;
 
 operations! {
-    /// The operations of a lock.
+    /// The commands and queries that a lock created by Atomix 0.1.0 supports.
     pub struct LockOperations;
     commands {
-        /// Requests the lock. If the request has to wait, a [`LockEvent`] brings the verdict.
+        /// Requests the lock. If the request has to wait, its result arrives later as a [`LockEvent`].
         1: Acquire(wait: Wait) -> Acquired [without_data],
-        /// Gives the grant with this token back. Replies whether there was such a grant.
+        /// Releases the lock if it is held with the given token. Returns whether it was.
         2: Release(token: Index) -> bool [for_readers, frees],
-        /// Ends a request: takes it out of the queue, or takes its grant back. `contender` is the sequence
-        /// number of the [`Acquire`], which the same instance sent.
+        /// Cancels a waiting request, or releases the lock if the request holds it. `contender` is the
+        /// sequence number of an [`Acquire`] that the same resource instance sent.
         3: Cancel(contender: Sequence) -> () [for_readers, frees],
     }
     queries {
@@ -32,48 +32,48 @@ impl Copy for Acquire {}
 impl Copy for Release {}
 impl Copy for Cancel {}
 
-/// The reply to [`Acquire`].
+/// The response to an [`Acquire`] command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Acquired {
-    /// The request has the lock.
+    /// The request acquired the lock.
     Granted {
-        /// Index of the [`Acquire`].
+        /// The fencing token, which is the log index of the [`Acquire`].
         token: Index,
     },
-    /// The request waits.
+    /// The request is waiting for the lock.
     Waiting,
-    /// Refused: another request has the lock, and this one does not wait.
+    /// The request was rejected because the lock is held and the request asked not to wait.
     Held,
-    /// Refused: too many requests wait.
+    /// The request was rejected because too many requests are already waiting.
     QueueFull,
-    /// Refused: the lock is being deleted.
+    /// The request was rejected because the lock is being deleted.
     Deleting,
 }
 
-/// What a client learns about its requests.
+/// An event that tells a client what happened to one of its lock requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LockEvent {
-    /// The request has the lock.
+    /// The request acquired the lock.
     Granted {
-        /// The [`Acquire`].
+        /// The sequence number of the [`Acquire`].
         contender: Sequence,
-        /// Index of the event.
+        /// The fencing token, which is the log index of this event.
         token: Index,
     },
-    /// The timeout passed while the request waited.
+    /// The request timed out while it was waiting.
     TimedOut {
-        /// The [`Acquire`].
+        /// The sequence number of the [`Acquire`].
         contender: Sequence,
     },
-    /// The lock is being deleted. The request has ended.
+    /// The request was canceled because the lock is being deleted.
     Deleted {
-        /// The [`Acquire`].
+        /// The sequence number of the [`Acquire`].
         contender: Sequence,
     },
-    /// The lock is being deleted, or an operator has revoked it. The grant is no longer valid, and its holder
-    /// must give it back.
+    /// The holder lost the lock, because the lock is being deleted or an operator revoked it. The holder must
+    /// still release it.
     Revoked {
-        /// Token of the grant.
+        /// The fencing token with which the lock was held.
         token: Index,
     },
 }

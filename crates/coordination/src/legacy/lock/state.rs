@@ -15,7 +15,9 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{Acquire, Acquired, Cancel, Inspect, Inspection, LockEvent, LockOperations, Release, Wait};
 
-/// The holder of a lock, and the requests that wait. A request is named by the command that made it.
+/// The server-side state of a lock created by Atomix 0.1.0: its holder and the waiting requests.
+///
+/// Each request is identified by the command that made it.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LockState {
     /// The holder and its token. Invariant: without a holder only absent requests wait, and the lock is not

@@ -13,13 +13,16 @@ use crate::guard::LockGuard;
 use crate::guard::wait_limit::{WaitLimit, attempt};
 use crate::token::Holder;
 
-/// A lock: one holder at a time.
+/// A handle to a distributed lock, which only one holder in the cluster can have at a time.
 ///
-/// `atomix.lock(path)` returns this handle. The [module](crate::lock) has the guarantees and an example.
+/// You get this handle from `atomix.lock(path)`. Opening the handle doesn't acquire the lock; call
+/// [`DistributedLock::lock`] for that. See the [module documentation](crate::lock) for the guarantees and an
+/// example.
 ///
-/// Clones are cheap and share the open lock. Each method submits its request when it is called, not when its
-/// future is polled. So requests queue in the order of calls. The lock is not reentrant: a second call of the
-/// same program waits like any other.
+/// The lock is not reentrant. If your application already holds it, a second request waits like any other.
+///
+/// Each method submits its request when you call it, not when you first poll the future, so requests are
+/// queued in the order of the calls. The handle is cheap to clone, and all clones refer to the same lock.
 #[derive(Clone, Debug)]
 pub struct DistributedLock(LockBackend);
 
@@ -28,45 +31,53 @@ type Attempt = Result<Option<LockGuard>, LockError>;
 
 /// # Locking
 impl DistributedLock {
-    /// Waits for the lock, behind earlier requests. Dropping the future ends the request, or gives the lock
-    /// back.
+    /// Acquires the lock, waiting behind any earlier requests.
+    ///
+    /// Dropping the future cancels the request. If the lock was already acquired, it is released.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 guard.run(async { /* work that only one client may do at a time, with guard.token() */ }).await?;
 guard.unlock().await?;
 "#)]
-    /// A task may ask again while it keeps a lost guard, as in `guard = lock.lock().await?`. The call then
-    /// gives the old grant back, if this task has learned of the loss from the guard, and no other task has
-    /// used the guard. Otherwise the call waits until the guard is dropped, and the log names it. After the
-    /// end of a session, every guard holds up the client's recovery until it is dropped.
+    /// # Reacquiring a lost lock
+    /// A task can request the lock again while it still has a lost guard, as in `guard = lock.lock().await?`.
+    /// The call releases the old guard's hold on the lock if both of the following are true:
+    ///
+    /// - This task learned about the loss from the guard, for example through `run` or `lost`.
+    /// - No other task has used the guard.
+    ///
+    /// Otherwise, the call waits until the old guard is dropped, and the client logs where that guard was
+    /// acquired. If the session ended, the client can't recover until all of its guards are dropped.
     ///
     /// # Errors
-    /// - [`LockError::QueueFull`] if too many requests wait already.
+    /// - [`LockError::QueueFull`] if too many requests are already waiting.
     /// - [`LockError::Deleted`] if the lock was deleted.
-    /// - [`LockError::Resource`] if the request fails, for example because the session ends during the wait.
+    /// - [`LockError::Resource`] if the request fails, for example because the session ends while waiting.
     ///
-    /// A retry is safe after any error. If the servers had already granted the lock, it is released.
+    /// It is safe to retry after any error. If the failed request did acquire the lock, the lock is released.
     #[track_caller]
     pub fn lock(&self) -> impl Future<Output = Result<LockGuard, LockError>> + Send + use<> {
         let request = self.0.request(WaitLimit::FOREVER);
         async move { Ok(LockGuard(request.await?)) }
     }
 
-    /// Takes the lock if it is free. Returns `None` if another request has it.
+    /// Acquires the lock if it is free, without waiting for it. Returns `None` if the lock is held.
     #[doc = example!(r#"
 let guard = lock.try_lock().await?.expect("the lock is free");
 assert!(lock.try_lock().await?.is_none());
 "#)]
     /// # Errors
-    /// The same as for [`DistributedLock::lock`].
+    /// Fails for the same reasons as [`DistributedLock::lock`].
     #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::NONE)
     }
 
-    /// Waits for the lock at most this long, from this call on. Returns `None` if the time was up. Both the
-    /// cluster and this client measure the time, so the call also ends if the cluster can't be reached. A
-    /// limit of zero is [`DistributedLock::try_lock`], which waits for the cluster's answer.
+    /// Acquires the lock, waiting at most `limit` from the time of the call. Returns `None` on timeout.
+    ///
+    /// Both the cluster and the client measure the time, so the call times out even if the cluster is
+    /// unreachable. The exception is a `limit` of zero, which behaves like [`DistributedLock::try_lock`] and
+    /// waits for the cluster's response.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let waiting = lock.try_lock_for(Duration::from_secs(2));
@@ -74,7 +85,7 @@ loopback.advance(Duration::from_secs(2));
 assert!(waiting.await?.is_none());
 "#)]
     /// # Errors
-    /// The same as for [`DistributedLock::lock`].
+    /// Fails for the same reasons as [`DistributedLock::lock`].
     #[track_caller]
     pub fn try_lock_for(&self, limit: Duration) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::of(limit, &**self.0.session()))
@@ -83,8 +94,9 @@ assert!(waiting.await?.is_none());
 
 /// # Inspecting
 impl DistributedLock {
-    /// Returns the holder of the lock. Linearizable, but the holder can change before the program sees the
-    /// answer.
+    /// Returns the current holder of the lock, or `None` if nobody holds it exclusively.
+    ///
+    /// The read is linearizable, but the result can be out of date by the time you use it.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let holder = lock.holder().await?.expect("the lock is held");
@@ -100,14 +112,16 @@ assert_eq!((holder.session, holder.token), (session.id(), guard.token()));
         }
     }
 
-    /// Returns the number of requests that wait for the lock. As [`DistributedLock::holder`].
+    /// Returns the number of requests that are waiting for the lock.
+    ///
+    /// The read is linearizable, but the result can be out of date by the time you use it.
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let waiting = (lock.lock(), lock.lock());
 assert_eq!(lock.queue_len().await?, 2);
 "#)]
     /// # Errors
-    /// The same as for [`DistributedLock::holder`].
+    /// Fails for the same reasons as [`DistributedLock::holder`].
     pub fn queue_len(&self) -> impl Future<Output = Result<u64, LockError>> + Send + use<> {
         let inspect = self.0.inspect();
         async move { Ok(inspect.await?.1.waiting) }
@@ -122,9 +136,11 @@ impl DistributedLock {
         self.0.path()
     }
 
-    /// Prefer `atomix.lock(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the lock at `path`, creating it if it doesn't exist. This doesn't acquire the lock.
     ///
-    /// Opens the lock at a path, and creates it if there is none. Handles of one session share the open lock.
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.lock(path)` instead. Handles that are opened through the same session
+    /// share the open lock.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]

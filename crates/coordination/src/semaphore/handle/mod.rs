@@ -19,42 +19,46 @@ use crate::guard::wait_limit::{WaitLimit, attempt};
 /// compares the numbers.
 const AS_IS: u64 = 1 << 32;
 
-/// A semaphore: a number of permits for the whole cluster.
+/// A handle to a distributed semaphore, which limits concurrency across the cluster to a number of permits.
 ///
-/// `atomix.semaphore(path, permits)` returns this handle. The [module](crate::semaphore) has the guarantees
-/// and an example.
+/// You get this handle from `atomix.semaphore(path, permits)`. See the [module
+/// documentation](crate::semaphore) for the guarantees and an example.
 ///
-/// Clones are cheap and share the open semaphore. Each method submits its request when it is called. Dropping
-/// a future ends its request, or gives the permits back.
+/// Each method submits its request when you call it, not when you first poll the future. Dropping the future
+/// cancels a request for permits, and releases any permits that it already acquired. The handle is cheap to
+/// clone, and all clones refer to the same semaphore.
 #[derive(Clone, Debug)]
 pub struct DistributedSemaphore(Arc<Contender<Semaphore>>);
 
 /// # Acquiring permits
 impl DistributedSemaphore {
-    /// Waits for a number of permits, behind earlier requests. A request for zero permits succeeds when it
-    /// reaches the head of the queue, and protects nothing.
+    /// Acquires the given number of permits, waiting behind any earlier requests.
     ///
-    /// The call gives back lost permits of its own task, as
-    /// [`DistributedLock::lock`](crate::DistributedLock::lock) does.
+    /// A request for zero permits succeeds when it reaches the front of the queue, and the resulting guard
+    /// protects nothing.
+    ///
+    /// If the calling task still has a lost [`Permit`], the call releases it, under the conditions described
+    /// for [`DistributedLock::lock`](crate::DistributedLock::lock).
     ///
     /// # Errors
-    /// - [`LockError::TooMany`] if the semaphore has fewer permits in all, also if its number is lowered
-    ///   during the wait.
-    /// - [`LockError::QueueFull`] if too many requests wait already.
+    /// - [`LockError::TooMany`] if `permits` exceeds the semaphore's total, including when the total is
+    ///   lowered while the request is waiting.
+    /// - [`LockError::QueueFull`] if too many requests are already waiting.
     /// - [`LockError::Deleted`] if the semaphore was deleted.
-    /// - [`LockError::Resource`] if the request fails, for example because the session ends during the wait.
+    /// - [`LockError::Resource`] if the request fails, for example because the session ends while waiting.
     ///
-    /// A retry is safe after any error. If the servers had already granted the permits, they are released.
+    /// It is safe to retry after any error. If the failed request did acquire the permits, they are released.
     #[track_caller]
     pub fn acquire(&self, permits: u32) -> impl Future<Output = Result<Permit, LockError>> + Send + use<> {
         let request = self.request(permits, WaitLimit::FOREVER);
         async move { Ok(Permit(request.await?)) }
     }
 
-    /// Takes permits that are free. Returns `None` if there are not enough, or if another request waits.
+    /// Acquires the given number of permits if that is possible without waiting. Returns `None` if too few
+    /// permits are available, or if another request is already waiting.
     ///
     /// # Errors
-    /// The same as for [`DistributedSemaphore::acquire`].
+    /// Fails for the same reasons as [`DistributedSemaphore::acquire`].
     #[track_caller]
     pub fn try_acquire(
         &self,
@@ -64,11 +68,13 @@ impl DistributedSemaphore {
         async move { Ok(request.await?.map(Permit)) }
     }
 
-    /// Waits at most this long, from this call on. Returns `None` if the time was up. A limit of zero is
-    /// [`DistributedSemaphore::try_acquire`].
+    /// Acquires the given number of permits, waiting at most `limit` from the time of the call. Returns
+    /// `None` on timeout.
+    ///
+    /// A `limit` of zero behaves like [`DistributedSemaphore::try_acquire`].
     ///
     /// # Errors
-    /// The same as for [`DistributedSemaphore::acquire`].
+    /// Fails for the same reasons as [`DistributedSemaphore::acquire`].
     #[track_caller]
     pub fn try_acquire_for(
         &self,
@@ -83,8 +89,9 @@ impl DistributedSemaphore {
 
 /// # Inspecting and resizing
 impl DistributedSemaphore {
-    /// Returns the number of free permits. Linearizable, but it can change before the program sees the
-    /// answer.
+    /// Returns the number of permits that are currently available.
+    ///
+    /// The read is linearizable, but the result can be out of date by the time you use it.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -93,26 +100,32 @@ impl DistributedSemaphore {
         async move { Ok(inspection.await?.available) }
     }
 
-    /// Returns the permits, and which sessions hold them. As [`DistributedSemaphore::available`].
+    /// Returns the total and available permits, the sessions that hold permits, and the number of waiting
+    /// requests.
+    ///
+    /// The read is linearizable, but the result can be out of date by the time you use it.
     ///
     /// # Errors
-    /// The same as for [`DistributedSemaphore::available`].
+    /// Fails for the same reasons as [`DistributedSemaphore::available`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
 
-    /// Sets the number of permits for all clients, and returns the former number. It needs the right `own`,
-    /// as `acquire` does.
+    /// Changes the total number of permits for all clients, and returns the previous number.
     ///
-    /// - With more permits, waiting requests are served at once.
-    /// - With fewer, holders keep theirs. A request is granted only when it fits into the new number beside
-    ///   them.
-    /// - A waiting request for more than the new number ends with [`LockError::TooMany`]. So zero permits
-    ///   refuse requests, and don't pause them.
+    /// The change affects holders and waiters as follows:
     ///
-    /// The semaphore and its number then stay until it is deleted, also while no client has it open. Clients
-    /// open it whatever number they name. Only those built with a version of Atomix that lacks this method
-    /// must name the present number.
+    /// - If you raise the number, waiting requests can acquire the additional permits immediately.
+    /// - If you lower the number, current holders keep their permits. A request succeeds only once its
+    ///   permits and those already held fit within the new total.
+    /// - A waiting request for more permits than the new total fails with [`LockError::TooMany`]. Setting the
+    ///   number to zero therefore rejects requests rather than pausing them.
+    ///
+    /// After this call, the cluster keeps the semaphore and its number until you delete it, even if no client
+    /// has it open. Clients can then open the semaphore with any number. The exception is a client built with
+    /// a version of Atomix that predates this method, which must pass the current number.
+    ///
+    /// Like `acquire`, this method requires the `own` permission.
     ///
     #[doc = example!(r#"
 let old = DistributedSemaphore::open(&session, "/downloads", 3).await?;
@@ -126,9 +139,10 @@ assert_eq!(old.available().await?, 2);
     ///
     /// # Errors
     /// - [`LockError::Deleted`] if the semaphore was deleted.
-    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    /// - [`ResourceError::NotUnderstood`] if a server still runs a version of Atomix that predates this
+    ///   method.
     ///
-    /// Setting the same number twice does no harm.
+    /// Setting the same number twice is harmless.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn set_permits(&self, permits: u32) -> impl Future<Output = Result<u32, LockError>> + Send + use<> {
@@ -144,14 +158,15 @@ impl DistributedSemaphore {
         self.0.handle().path()
     }
 
-    /// Prefer `atomix.semaphore(path, permits)`, unless you have only a [`Session`], as in a test without a
-    /// cluster.
+    /// Opens the semaphore at `path`, creating it with the given number of permits if it doesn't exist.
     ///
-    /// Opens the semaphore at a path, and creates it with this number of permits if there is none.
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.semaphore(path, permits)` instead.
     ///
     /// # Errors
-    /// [`ResourceError::OtherConfiguration`] if the semaphore was created with another number of permits,
-    /// unless the number was [set](DistributedSemaphore::set_permits) since.
+    /// Returns [`ResourceError::OtherConfiguration`] if the semaphore was created with a different number of
+    /// permits. This check no longer applies once the number has been
+    /// [set](DistributedSemaphore::set_permits).
     ///
     #[doc = atomix_resource::errors_doc!(open)]
     pub fn open(
@@ -162,9 +177,11 @@ impl DistributedSemaphore {
         open(session, path, &Some(permits), Sharing::Shared)
     }
 
-    /// Prefer this to [`DistributedSemaphore::open`] if the semaphore may have another number of permits, for example
-    /// before a new release calls [`set_permits`](Self::set_permits). Only a new semaphore gets the number
-    /// `permits`.
+    /// Opens the semaphore at `path` with however many permits it already has. The `permits` argument is used
+    /// only if the semaphore doesn't exist and has to be created.
+    ///
+    /// Unlike [`DistributedSemaphore::open`], this method doesn't fail if the numbers differ. Use it, for
+    /// example, when a new version of your application is about to call [`set_permits`](Self::set_permits).
     ///
     #[doc = example!(r#"
 let _running = DistributedSemaphore::open(&session, "/downloads", 3).await?;

@@ -18,7 +18,7 @@ use super::op::{Acquire, Inspect, Inspection, IsSet, Leave, SemaphoreOperations,
 /// Maximum number of grants that an inspection returns.
 const MAX_HOLDERS: usize = 100;
 
-/// The permits of a semaphore, their holders, and the requests that wait.
+/// The server-side state of a semaphore: its permits, their holders and the waiting requests.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Semaphore(Grants<Limit>);
 
@@ -52,7 +52,10 @@ impl Resource for Semaphore {
 
 /// The hooks.
 impl Semaphore {
-    /// Returns the number of permits, for an export. `None` unless it was set, and so outlasts the holders.
+    /// Returns the total number of permits, for use in an export.
+    ///
+    /// Returns `None` if the number was never set with `set_permits`, because the semaphore then exists only
+    /// while clients use it.
     #[doc(hidden)]
     #[must_use]
     pub fn exported(&self) -> Option<u32> {

@@ -28,11 +28,13 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a stopping member gives the cluster beyond its stop timeout.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the handler of a shard returns. `?` converts any error.
+/// The result that a shard's handler returns. The error is boxed, so you can use `?` with any error type.
 pub type HandlerResult = Result<(), Box<dyn Error + Send + Sync>>;
 
-/// A member that has not joined yet. [`DistributedShards::member`](crate::DistributedShards::member) returns
-/// it.
+/// A builder for a shard member, which joins when you run it.
+///
+/// You get this builder from [`DistributedShards::member`](crate::DistributedShards::member). Adjust its
+/// settings, and then call a method such as [`ShardMember::run_spawned_until`].
 #[must_use = "a member joins only when it runs"]
 pub struct ShardMember {
     handle: Handle<Shards>,
@@ -54,41 +56,51 @@ enum Step {
 
 /// # Settings
 impl ShardMember {
-    /// Names the release of this program, such as its version or the tag of its image. Then a rolling deployment
-    /// moves each shard about once.
+    /// Sets the version of your application, such as a version number or an image tag, so that a rolling
+    /// deployment moves each shard only about once.
     ///
-    /// While members differ in their releases, the release that has joined last takes only one shard from the
-    /// others, so that a canary has work. It takes none from a member that has just one. It also gets the shards
-    /// of each member that leaves. The spread becomes even when one release is left, or two minutes after the last
-    /// member has come or gone.
+    /// While members are running different versions, the cluster postpones rebalancing and treats the version
+    /// that joined most recently as the new one:
+    ///
+    /// - The new version initially takes just one shard from the other members, so that a canary has some
+    ///   work. That shard is never taken from a member that has only one.
+    /// - When a member leaves, its shards go preferably to members that run the new version.
+    ///
+    /// Rebalancing resumes when only one version is left, or two minutes after a member last joined or left.
+    ///
+    /// Deployments can behave differently while an instance is in a crash loop. See the Shards page of the
+    /// guide (`docs/guide/shards.md`).
     pub fn release(self, release: impl Into<String>) -> Self {
         ShardMember { release: Some(release.into()), ..self }
     }
 
-    /// Sets how long the member's shards wait for its next process. The default is 10 seconds.
+    /// Sets the restart grace period, which is how long the member's shards are reserved for its next
+    /// process. The default is 10 seconds.
     ///
-    /// The time begins when this process leaves or its session ends. Meanwhile its shards have no owner. So
-    /// choose zero if a quick failover matters more than a restart without moves.
+    /// The grace period starts when this process leaves or its session ends. Nobody works on the shards
+    /// during that time, so you should set it to zero if fast failover matters more than avoiding moves
+    /// during a restart.
     pub fn grace(self, grace: Duration) -> Self {
         ShardMember { grace, ..self }
     }
 
-    /// Sets how long a handler may run on after [`Shard::stopping`]. Then it is dropped, and the shard moves.
-    /// The default is 5 seconds.
+    /// Sets how long a handler can keep running after [`Shard::stopping`] resolves. When the time is up, the
+    /// handler is canceled and the shard moves. The default is 5 seconds.
     ///
-    /// A handler that blocks its thread can't be dropped. If the shard has not come back 5 seconds later, the
-    /// cluster [revokes](atomix_resource::revocation) it and ends the session of this client. The shard then moves
-    /// after the session timeout.
+    /// A handler that blocks its thread can't be canceled. If the shard still hasn't been released 5 seconds
+    /// after the stop timeout, the cluster [revokes](atomix_resource::revocation) it. If the client doesn't
+    /// release the shard then either, the cluster ends the client's session, and the shard moves after the
+    /// session timeout.
     pub fn stop_timeout(self, limit: Duration) -> Self {
         ShardMember { stop_timeout: Some(limit), ..self }
     }
 
-    /// Lets each handler run until it returns, also after its shard is lost. This replaces the
-    /// [stop timeout](ShardMember::stop_timeout).
+    /// Lets each handler run until it returns, even after its shard is lost. This replaces the [stop
+    /// timeout](ShardMember::stop_timeout).
     ///
-    /// Use it for work that a drop does not end, such as a thread or a child process. The handler must end
-    /// that work at [`Shard::stopping`]. The shard moves after the handler has returned, or after the session
-    /// has ended.
+    /// Use this setting for work that doesn't stop when a future is dropped, such as a thread or a child
+    /// process. Your handler must stop that work itself when [`Shard::stopping`] resolves. The shard moves
+    /// only after the handler returns or the session ends.
     pub fn never_drop_handlers(self) -> Self {
         ShardMember { stop_timeout: None, ..self }
     }
@@ -96,14 +108,17 @@ impl ShardMember {
 
 /// # Running handlers that borrow
 impl ShardMember {
-    /// Prefer this to [`run_spawned_until`](Self::run_spawned_until) if the handler must borrow, or is not
-    /// `Send`.
+    /// Joins as a member and runs a clone of `handler` for each owned shard, without spawning tasks, until
+    /// `stop` resolves.
     ///
-    /// All handlers run within this future, as with `join!`. So they share one core, and a handler that
-    /// blocks delays all others.
+    /// All handlers run inside the returned future, as they would with `join!`. They can therefore borrow
+    /// local data and don't need to be `Send`. However, they share one core, and a handler that blocks delays
+    /// all the others.
+    ///
+    /// In all other respects, this method works like [`run_spawned_until`](Self::run_spawned_until).
     ///
     /// # Errors
-    /// The same as for [`ShardMember::run_spawned_until`].
+    /// Fails for the same reasons as [`ShardMember::run_spawned_until`].
     pub async fn run_until<H>(
         self,
         stop: impl Future<Output = Departure>,
@@ -130,11 +145,13 @@ impl ShardMember {
         }
     }
 
-    /// Prefer this to [`run_until`](Self::run_until) if the member needs no graceful stop. The call ends only
-    /// with an error.
+    /// Joins as a member and runs a clone of `handler` for each owned shard, without spawning tasks. The call
+    /// returns only if it fails.
+    ///
+    /// If you need to shut the member down gracefully, use [`run_until`](Self::run_until) instead.
     ///
     /// # Errors
-    /// The same as for [`ShardMember::run_spawned_until`].
+    /// Fails for the same reasons as [`ShardMember::run_spawned_until`].
     pub async fn run<H>(self, handler: H) -> Result<(), ShardsError>
     where
         H: AsyncFnOnce(Shard) -> HandlerResult + Clone,

@@ -32,12 +32,14 @@ use super::layout::{Layout, ShardId};
 use super::op::{GetLayout, Inspect, Inspection, OwnerOfKey, OwnerOfShard, Remove, SetLayout, Suspensions};
 use super::state::Shards;
 
-/// Shards of work, whose members have data of the type `M`, such as an address.
+/// A handle to a set of shards, which divide long-running work among the instances of a service.
 ///
-/// `atomix.shards(path, layout)` returns this handle. The [module](crate::shards) has the guarantees and an
+/// You get this handle from `atomix.shards(path, layout)`. `M` is the type of the data that each member
+/// publishes, such as its address. See the [module documentation](crate::shards) for the guarantees and an
 /// example.
 ///
-/// Clones are cheap and share the open resource. Each method submits its operation when it is called.
+/// Each method submits its request when you call it, not when you first poll the future. The handle is cheap
+/// to clone, and all clones refer to the same shards.
 pub struct DistributedShards<M = ()> {
     handle: Handle<Shards>,
     data: PhantomData<fn() -> M>,
@@ -45,10 +47,11 @@ pub struct DistributedShards<M = ()> {
 
 /// # Owning shards
 impl<M> DistributedShards<M> {
-    /// Prepares a member, which joins when it [runs](ShardMember::run_spawned_until).
+    /// Returns a builder for a member with the given name. The member joins when you
+    /// [run](ShardMember::run_spawned_until) it.
     ///
-    /// The name must be unique among the processes, and the same after a restart: for example the name of the
-    /// host or the pod. Other clients get `data` when they look up an owner.
+    /// You should choose a name that is unique to this instance and stays the same across restarts, such as
+    /// the host or pod name. Other clients receive `data` when they look up a shard that this member owns.
     #[track_caller]
     pub fn member(&self, name: &str, data: &M) -> ShardMember
     where
@@ -61,7 +64,7 @@ impl<M> DistributedShards<M> {
 
 /// # Finding an owner
 impl<M> DistributedShards<M> {
-    /// Returns a local table of all owners, which events keep up to date.
+    /// Returns a local table of the owners of all shards, which the client keeps up to date.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -70,8 +73,11 @@ impl<M> DistributedShards<M> {
         async move { Ok(ShardTable::new(view.await?)) }
     }
 
-    /// Returns the owner of a key's [shard](Layout::shard_of). `None` while that shard has no owner, or if
-    /// there is no such shard. Linearizable. For a lookup at each request, use [`DistributedShards::table`].
+    /// Asks the cluster for the owner of the [shard](Layout::shard_of) that `key` belongs to. Returns `None`
+    /// if that shard currently has no owner, or if there is no such shard.
+    ///
+    /// The read is linearizable. If you need to look up an owner for every request that you route, use
+    /// [`DistributedShards::table`] to avoid the round trip.
     #[doc = example!(r#"
 let shards = DistributedShards::<String>::open(&session, "/orders", 16).await?;
 assert!(shards.owner_of("order-4711").await?.is_none()); // no member has joined
@@ -88,10 +94,11 @@ assert!(shards.owner(3).await?.is_none());
         async move { Ok(answer.await?.1.map(ShardOwner::new)) }
     }
 
-    /// Returns the owner of a shard, given by its number or name. `None` while it has none. Linearizable.
+    /// Asks the cluster for the owner of the shard with the given number or name. Returns `None` if the shard
+    /// currently has no owner. The read is linearizable.
     ///
     /// # Errors
-    /// The same as for [`DistributedShards::owner_of`].
+    /// Fails for the same reasons as [`DistributedShards::owner_of`].
     pub fn owner<S: Into<ShardId>>(
         &self,
         shard: S,
@@ -103,10 +110,10 @@ assert!(shards.owner(3).await?.is_none());
 
 /// # Managing shards and members
 impl<M> DistributedShards<M> {
-    /// Returns the members, and the shards without an owner. Linearizable.
+    /// Returns the status of each member, and the shards that have no owner. The read is linearizable.
     ///
     /// # Errors
-    /// The same as for [`DistributedShards::owner_of`].
+    /// Fails for the same reasons as [`DistributedShards::owner_of`].
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, ShardsError>> + Send + use<M> {
         let inspection = self.handle.query(&Inspect {}, Consistency::Linearizable);
         let suspensions = self.handle.query(&Suspensions {}, Consistency::Linearizable);
@@ -124,27 +131,31 @@ impl<M> DistributedShards<M> {
         }
     }
 
-    /// Returns the layout. Linearizable.
+    /// Returns the current layout. The read is linearizable.
     ///
     /// # Errors
-    /// The same as for [`DistributedShards::owner_of`].
+    /// Fails for the same reasons as [`DistributedShards::owner_of`].
     pub fn layout(&self) -> impl Future<Output = Result<Layout, ShardsError>> + Send + use<M> {
         let answer = self.handle.query(&GetLayout {}, Consistency::Linearizable);
         async move { Ok(answer.await?.1.0) }
     }
 
-    /// Replaces the layout, also while members run. From then on, programs can open the shards with any
-    /// layout, and get this one.
+    /// Replaces the layout. You can do this while members are running.
     ///
-    /// New names disturb no other shard, unless the balance requires a move. Another number of shards gives
-    /// keys other shards. So all handlers stop first, and then start again with the new number.
+    /// Adding names to a layout doesn't disturb the existing shards, unless some have to move to keep the
+    /// members balanced.
+    ///
+    /// Changing the number of shards maps keys to different shards. All handlers therefore stop first, and
+    /// only then restart with the new number.
+    ///
+    /// After this call, applications can open the shards with any layout, and they get the one that you set.
     #[doc = example!(r#"
 let shards = DistributedShards::<()>::open(&session, "/orders", 16).await?;
 shards.set_layout(32).await?;
 assert_eq!(shards.layout().await?, 32.into());
 "#)]
     /// # Errors
-    /// [`ShardsError::Refused`] if the layout exceeds a limit.
+    /// Returns [`ShardsError::Refused`] if the layout exceeds a limit.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn set_layout<L: Into<Layout>>(
@@ -156,11 +167,14 @@ assert_eq!(shards.layout().await?, 32.into());
         async move { Ok(reply?.await?.1?) }
     }
 
-    /// Removes a member, and returns whether there was one. The shards of an absent member move at once. A
-    /// member that runs hands them over, and ends with [`ShardsError::Removed`]. A suspension of the name ends.
+    /// Removes the member with the given name, and returns whether it existed.
+    ///
+    /// If the member is absent, its shards move immediately. If the member is running, it hands off its
+    /// shards and then fails with [`ShardsError::Removed`]. Removing a member also clears any suspension of
+    /// its name.
     ///
     /// # Errors
-    /// [`ResourceError::Deleted`] if the resource was deleted.
+    /// Returns [`ResourceError::Deleted`] if the shards were deleted.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove(&self, member: &str) -> impl Future<Output = Result<bool, ShardsError>> + Send + use<M> {
@@ -176,15 +190,15 @@ impl<M> DistributedShards<M> {
         self.handle.path()
     }
 
-    /// Prefer `atomix.shards(path, layout)`, unless you have only a [`Session`], as in a test without a
-    /// cluster.
+    /// Opens the shards at `path`, creating them with the given layout if they don't exist. The cluster keeps
+    /// the shards until you delete them.
     ///
-    /// Opens the shards at a path, and creates them with this layout if there are none. They stay until they
-    /// are deleted.
+    /// This method is for code that has only a [`Session`], such as a test without a cluster. Applications
+    /// should normally call `atomix.shards(path, layout)` instead.
     ///
     /// # Errors
-    /// - [`ResourceError::OtherConfiguration`] if the shards were created with another layout, unless the
-    ///   layout was [set](DistributedShards::set_layout) since.
+    /// - [`ResourceError::OtherConfiguration`] if the shards were created with a different layout. This check
+    ///   no longer applies once the layout has been [set](DistributedShards::set_layout).
     /// - [`ResourceError::Declined`] if the layout exceeds a limit.
     ///
     #[doc = atomix_resource::errors_doc!(open)]

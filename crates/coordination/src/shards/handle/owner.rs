@@ -11,8 +11,10 @@ use crate::shards::layout::ShardId;
 use crate::shards::op::Ownership;
 use crate::token::Token;
 
-/// The owner of a shard. The shard may have moved since, so the owner must check each request against its own
-/// [`Shard`](crate::shards::Shard).
+/// The owner of a shard at the time of a lookup.
+///
+/// The shard may move before your request reaches the owner. Your request handler must therefore check that
+/// it holds a valid [`Shard`](crate::shards::Shard) for the request's key, and reject the request otherwise.
 pub struct ShardOwner<M> {
     ownership: Ownership,
     data: PhantomData<fn() -> M>,
@@ -23,34 +25,34 @@ impl<M> ShardOwner<M> {
         ShardOwner { ownership, data: PhantomData }
     }
 
-    /// Returns the shard.
+    /// Returns the number or name of the shard.
     #[must_use]
     pub fn shard(&self) -> &ShardId {
         &self.ownership.shard
     }
 
-    /// Returns the name of the member.
+    /// Returns the name of the member that owns the shard.
     #[must_use]
     pub fn member(&self) -> &str {
         &self.ownership.member
     }
 
-    /// Returns the session of the member's process.
+    /// Returns the session of the process that owns the shard.
     #[must_use]
     pub fn session(&self) -> SessionId {
         self.ownership.session
     }
 
-    /// Returns the fencing token of the grant.
+    /// Returns the fencing token that the owner received when it acquired the shard.
     #[must_use]
     pub fn token(&self) -> Token {
         self.ownership.token.into()
     }
 
-    /// Decodes the data of the member's process.
+    /// Decodes and returns the data that the owning process published, such as its address.
     ///
     /// # Errors
-    /// If the process has joined with data that `M` can't hold.
+    /// Fails if the data can't be decoded as an `M`.
     pub fn data(&self) -> Result<M, EncodingError>
     where
         M: DeserializeOwned,

@@ -22,9 +22,12 @@ pub(super) struct Signals {
     pub(super) end: Option<Option<Loss>>,
 }
 
-/// The guard of a shard. It is valid until its handler returns or the shard is lost, and never again.
+/// A guard that represents ownership of a shard. Your handler receives one each time it is started.
 ///
-/// Clones are cheap, and can go to other tasks. They don't keep the shard: each ends with the handler.
+/// The guard is valid until the handler ends or the shard is lost, and it never becomes valid again.
+///
+/// The guard is cheap to clone, and you can send clones to other tasks. A clone doesn't extend your
+/// ownership: all clones become invalid when the handler ends.
 #[derive(Clone)]
 pub struct Shard(Arc<Inner>);
 
@@ -65,47 +68,56 @@ impl Shard {
         &self.0.id
     }
 
-    /// Returns the number of all shards, if they are numbered. It does not change while this guard is valid.
+    /// Returns the total number of shards, or `None` if the shards are named. The number doesn't change while
+    /// this guard is valid.
     #[must_use]
     pub fn count(&self) -> Option<u32> {
         self.0.count
     }
 
-    /// Returns whether a key [belongs](crate::shards::Layout::shard_of) to this shard.
+    /// Returns whether `key` [belongs](crate::shards::Layout::shard_of) to this shard.
+    ///
+    /// This doesn't check whether the guard is still valid.
     #[must_use]
     pub fn contains(&self, key: impl AsRef<[u8]>) -> bool {
         locate(self.0.count, key.as_ref()).as_ref() == Some(&self.0.id)
     }
 
-    /// Returns the fencing token. No other grant has it, and each later grant has a greater one.
+    /// Returns the fencing token for this period of ownership.
+    ///
+    /// The token is unique, and any shard that is acquired later gets a higher one.
     #[must_use]
     pub fn token(&self) -> Token {
         self.0.token.token.into()
     }
 
-    /// Returns whether the handler should finish its work and return.
+    /// Returns whether the handler should finish its work and return, because the shard has to move, the
+    /// member is stopping or the guard is no longer valid.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         let recalled = self.0.signals.borrow().recalled;
         recalled >= self.0.token.token || self.valid_for().is_zero()
     }
 
-    /// Resolves when the handler should finish its work and return, because the shard moves or the member
-    /// stops. The guard stays valid meanwhile, so the handler can still save its progress. Also resolves
-    /// when the shard is lost.
+    /// Waits until the handler should finish its work and return.
+    ///
+    /// The future resolves when the shard has to move or the member is stopping. In those cases, the guard is
+    /// still valid, so the handler can save its progress. The future also resolves when the shard is lost.
     pub fn stopping(&self) -> Joinable<impl Future<Output = ()> + Send> {
         Joinable::new(or(self.signalled(|signals| signals.recalled >= self.0.token.token), self.lost()))
     }
 
-    /// Returns how much longer no other member can get the shard, if the cluster sends nothing more. Returns
-    /// zero after the guard has ended. [The lock's page](crate::lock) describes what this assumes of clocks.
+    /// Returns how much longer no other member can acquire the shard, even if the client hears nothing more
+    /// from the cluster. Returns zero once the guard is no longer valid.
+    ///
+    /// The [`lock`](crate::lock#clocks) module explains what this assumes about clocks.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         let hold = self.0.hold.upgrade().filter(|_| self.0.signals.borrow().end.is_none());
         hold.map_or(Duration::ZERO, |hold| hold.valid_for())
     }
 
-    /// Resolves when the guard has ended: the shard is lost, or its handler has ended.
+    /// Waits until the guard is no longer valid, because the shard was lost or its handler ended.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         // This does not rely on the member's task, which a handler may block.
         // The box keeps the futures of handlers small.
@@ -113,7 +125,8 @@ impl Shard {
         Joinable::new(or(self.signalled(|signals| signals.end.is_some()), lost))
     }
 
-    /// Returns why the shard is lost. `None` while the guard is valid, and after an orderly end.
+    /// Returns the reason why the shard was lost. Returns `None` if the guard is still valid, or if the shard
+    /// was released normally.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         let hold = self.0.hold.upgrade();
@@ -121,12 +134,14 @@ impl Shard {
         end.unwrap_or_else(|| hold?.loss())
     }
 
-    /// Runs a future as long as the guard is valid. Use it in the tasks that a handler spawns, so that they
-    /// end with the handler. The member releases the shard only after this call has dropped the future.
+    /// Runs `work` for as long as the guard is valid, and cancels it when the guard becomes invalid.
+    ///
+    /// You should use this method in any task that your handler spawns, so that the task stops when the
+    /// handler does. The member doesn't release the shard until this call has dropped `work`.
     ///
     /// # Errors
-    /// [`Lost`] if the guard has ended, even during the last poll of `work`. If the guard had ended before
-    /// the call, `work` is never polled.
+    /// Returns [`Lost`] if the guard becomes invalid, even if that happens during the last poll of `work`. If
+    /// the guard was already invalid before the call, `work` is never polled.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         let _kept = self.keep();
         run_while_valid(|| !self.valid_for().is_zero(), self.lost(), work).await

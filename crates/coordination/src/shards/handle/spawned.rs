@@ -13,25 +13,32 @@ use crate::shards::op::Departure;
 
 /// # Running
 impl ShardMember {
-    /// Joins, and runs a clone of `handler` for each shard that this member owns, until `stop` resolves.
+    /// Joins as a member and spawns a clone of `handler` for each shard that the member owns, until `stop`
+    /// resolves.
     ///
-    /// Each handler is a tokio task, so a handler that computes or blocks delays no other handler while the
-    /// runtime has a free thread. To drop a handler, the member aborts that task. It releases the shard only
-    /// after the task has ended.
+    /// Each handler runs as a tokio task, so a handler that is busy or blocked doesn't delay the others as
+    /// long as the runtime has a free thread. To cancel a handler, the member aborts its task, and releases
+    /// the shard only after the task has ended.
     ///
-    /// | event | what happens |
+    /// | Situation | What happens |
     /// |---|---|
-    /// | The shard must move. | [`Shard::stopping`] resolves. The shard moves when the handler has returned, or after the [stop timeout](ShardMember::stop_timeout). |
-    /// | The shard is lost. | The handler is dropped at once. It starts again if the member gets the shard back. |
-    /// | The handler returns, fails or panics. | The shard is released. The handler starts again after 100 ms, which double up to 10 s. Other shards go on. |
-    /// | A handler keeps failing. | The shard gets a trial at a sound member. If it runs there, it stays for one to five minutes. Otherwise it returns. |
-    /// | The session ends. | All shards are lost. If the client recovers, the member joins again. |
-    /// | This future is dropped. | All handlers are dropped, and the shards wait for a [restart](Departure::Restart). |
+    /// | The shard has to move. | [`Shard::stopping`] resolves. The shard moves when the handler returns or the [stop timeout](ShardMember::stop_timeout) expires. |
+    /// | The shard is lost. | The handler is canceled immediately. It is restarted if the member gets the shard back. |
+    /// | The handler returns, fails or panics without being asked to stop. | The shard is released, and the handler is restarted after a delay that starts at 100 ms and doubles up to 10 s. Other shards aren't affected. |
+    /// | The handler keeps failing. | The cluster makes a test move to a healthy member. If the shard works there, it remains there for one to five minutes. Otherwise, it moves back. |
+    /// | The session ends. | All of the member's shards are lost. If the client recovers, the member rejoins. |
+    /// | You drop this future. | All handlers are canceled, and the shards are reserved for a [restart](Departure::Restart). |
     ///
-    /// After `stop`, all handlers stop as for a move, and the member leaves in the way that `stop` has
-    /// returned.
-    /// If the cluster is out of reach, the call returns a second after the stop timeout, or when the session's
-    /// validity ends, if that is earlier. The shards then move after the session timeout and the grace period.
+    /// # Stopping
+    /// When `stop` resolves, every handler is asked to stop, just as when its shard has to move. The
+    /// [`Departure`] that `stop` returned determines whether the shards are handed off or reserved for a
+    /// restart.
+    ///
+    /// If the cluster is unreachable, the call returns one second after the stop timeout, or earlier if the
+    /// session may have expired by then. The shards then move after the session timeout plus the grace
+    /// period.
+    ///
+    /// # Example
     ///
     #[doc = example!(r#"
 use atomix_coordination::shards::Departure;
@@ -44,10 +51,11 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
 }).await?;
 "#)]
     /// # Errors
-    /// - [`ShardsError::Refused`] if the member exceeds a limit, for example with its name or data.
-    /// - [`ShardsError::Removed`] if another client has removed the member.
-    /// - [`ShardsError::Resource`] if the shards were deleted, the client lacks a right, or its session has
-    ///   ended and it does not recover.
+    /// - [`ShardsError::Refused`] if the member exceeds a limit, for example because its name or data is too
+    ///   long.
+    /// - [`ShardsError::Removed`] if another client removed the member.
+    /// - [`ShardsError::Resource`] if the shards were deleted, the client is missing a permission, or the
+    ///   session ended and the client doesn't recover.
     pub async fn run_spawned_until<H, F>(
         self,
         stop: impl Future<Output = Departure>,
@@ -69,11 +77,14 @@ shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shar
         self.run_until(stop, spawning).await
     }
 
-    /// Prefer this to [`run_spawned_until`](Self::run_spawned_until) if the member needs no graceful stop.
-    /// The call ends only with an error.
+    /// Joins as a member and spawns a clone of `handler` for each shard that the member owns. The call
+    /// returns only if it fails.
+    ///
+    /// If you need to shut the member down gracefully, use [`run_spawned_until`](Self::run_spawned_until)
+    /// instead.
     ///
     /// # Errors
-    /// The same as for [`ShardMember::run_spawned_until`].
+    /// Fails for the same reasons as [`ShardMember::run_spawned_until`].
     pub async fn run_spawned<H, F>(self, handler: H) -> Result<(), ShardsError>
     where
         H: FnOnce(Shard) -> F + Clone + Send + 'static,

@@ -12,10 +12,10 @@ use crate::shards::layout::{ShardId, locate};
 use crate::shards::op::{Key, Ownership, Row};
 use crate::shards::state::Shards;
 
-/// A local table of the owners of all shards, for routers. A lookup makes no request.
+/// A local table of the owners of all shards, which lets you route requests without asking the cluster.
 ///
-/// Events keep the table up to date. After a recovery of the client, it is read again. While the cluster is
-/// out of reach, it has the last known owners. Clones share the table.
+/// The client keeps the table up to date, and reloads it after recovering from a lost session. While the
+/// cluster is unreachable, the table contains the last known owners. All clones share the same table.
 #[doc = example!(r#"
 let shards = DistributedShards::<String>::open(&session, "/orders", 16).await?;
 let table = shards.table().await?;
@@ -35,8 +35,8 @@ impl<M> ShardTable<M> {
         ShardTable { view, data: PhantomData }
     }
 
-    /// Returns the owner of a key's [shard](crate::shards::Layout::shard_of). `None` while that shard has no
-    /// owner, or if there is no such shard.
+    /// Returns the owner of the [shard](crate::shards::Layout::shard_of) that `key` belongs to. Returns
+    /// `None` if that shard currently has no owner, or if there is no such shard.
     #[must_use]
     pub fn owner_of(&self, key: impl AsRef<[u8]>) -> Option<ShardOwner<M>> {
         let rows = self.rows();
@@ -44,13 +44,14 @@ impl<M> ShardTable<M> {
         owner_in(&rows, locate(*count, key.as_ref())?)
     }
 
-    /// Returns the owner of a shard, given by its number or name. `None` while it has none.
+    /// Returns the owner of the shard with the given number or name, or `None` if the shard currently has no
+    /// owner.
     #[must_use]
     pub fn owner(&self, shard: impl Into<ShardId>) -> Option<ShardOwner<M>> {
         owner_in(&self.rows(), shard.into())
     }
 
-    /// Returns the owner of each shard that has one, in the order of the shards.
+    /// Returns the owner of every shard that has one, sorted by shard.
     #[must_use]
     pub fn owners(&self) -> Vec<ShardOwner<M>> {
         let rows = self.rows();
@@ -59,16 +60,20 @@ impl<M> ShardTable<M> {
         rows.keys().filter_map(owner).collect()
     }
 
-    /// Waits for a change that this clone has not seen. If the future is dropped, no change is missed.
+    /// Waits for a change to the table that this clone hasn't reported yet.
+    ///
+    /// This method is cancel safe: dropping the future doesn't lose a change.
     ///
     /// # Errors
-    /// [`StreamEnd::Ended`] after the table has [ended](ShardTable::end).
+    /// Returns [`StreamEnd::Ended`] once the table has [stopped updating](ShardTable::end).
     pub async fn changed(&self) -> Result<(), StreamEnd> {
         self.view.changed().await
     }
 
-    /// Waits until the table has all changes that completed before this call. Call it when a member has
-    /// refused a request for a shard that it does not own.
+    /// Waits until the table reflects all changes that completed before this call.
+    ///
+    /// If a member rejects your request because it doesn't own the shard, you should call this method before
+    /// you retry.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -76,14 +81,17 @@ impl<M> ShardTable<M> {
         Ok(self.view.refresh().await?)
     }
 
-    /// Returns whether the client is in contact with the cluster, and the table has all events so far.
+    /// Returns whether the table is known to be up to date, meaning that the client is in contact with the
+    /// cluster and hasn't missed any events.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         self.view.is_confirmed()
     }
 
-    /// Returns why the table can't catch up any more: the shards were deleted, the client has ended, or it
-    /// may not read them. From then on the table has no owners.
+    /// Returns the reason why the table permanently stopped updating, or `None` if it hasn't stopped.
+    ///
+    /// A table stops when the shards are deleted, the client shuts down, or the client isn't allowed to read
+    /// the shards. From then on, the table reports no owners.
     #[must_use]
     pub fn end(&self) -> Option<ResourceError> {
         self.view.end()
