@@ -294,8 +294,8 @@ impl Writer<'_> {
         quote! {
             #(#docs)*
             ///
-            /// Methods submit their operation when they are called. Clones share the session's instance of
-            /// the resource.
+            /// Each method sends its request when you call it, not when you await it. Clones of this
+            /// handle share the same open resource.
             #[derive(Clone, Debug)]
             #visibility struct #handle {
                 handle: #atomix::Handle<#state>,
@@ -304,9 +304,11 @@ impl Writer<'_> {
 
             #[allow(dead_code, unreachable_pub, reason = "a program need not use all of it")]
             impl #handle {
-                /// Returns all operations, one on each line: number, role, name, arguments and reply. The
-                /// fields and variants of their types follow. Compare this with the text of the released
-                /// program.
+                /// Returns a description of all operations, so that a test can detect incompatible changes.
+                ///
+                /// Each operation has one line with its number, whether it is a command or a query, its name,
+                /// its arguments and its return type. The fields and variants of those types follow. You
+                /// should compare this text with a saved copy from your deployed version.
                 #[must_use]
                 pub fn operations() -> ::std::string::String {
                     let types = #atomix::generated::Outline::default()#(.with::<#types>())*;
@@ -321,7 +323,9 @@ impl Writer<'_> {
                     self.handle.path()
                 }
 
-                /// Returns a handle whose queries have this consistency. By default they are linearizable.
+                /// Returns a handle to the same resource whose queries use the given consistency level.
+                ///
+                /// By default, queries are linearizable.
                 #[must_use]
                 pub fn with_consistency(&self, consistency: #atomix::Consistency) -> Self {
                     Self { handle: self.handle.clone(), consistency }
@@ -363,10 +367,11 @@ impl Writer<'_> {
             None => open(quote!(&())),
         };
         quote! {
-            /// Opens the resource at a path, and creates it if there is none.
+            /// Opens the resource at `path`, creating it if it doesn't exist.
             ///
             /// # Errors
-            /// If the path is invalid or holds another kind, or if the cluster can't be reached.
+            /// Fails if the path is invalid, if it holds a resource of another type, or if the cluster can't
+            /// be reached.
             pub fn open(
                 session: &::std::sync::Arc<dyn #atomix::Session>,
                 path: &str,
@@ -387,7 +392,10 @@ impl Writer<'_> {
         quote! {
             #resubscribing
 
-            /// Returns the events that the resource publishes to this client from now on.
+            /// Returns a stream of the events that the resource publishes to this client.
+            ///
+            /// The stream contains only later events, so you must create it before you send the command that
+            /// can lead to an event.
             pub fn events(&self) -> #atomix::stream::Events<#event> {
                 self.handle.event_stream()
             }
@@ -400,14 +408,14 @@ impl Writer<'_> {
         let result = quote!(::core::result::Result);
         let stream = quote!(#atomix::Resubscribing<#event, #atomix::stream::StreamEnd>);
         quote! {
-            /// Returns the events as a stream that outlasts a recovery and an overflow, and tells of each
-            /// gap.
+            /// Returns a stream of the resource's events that continues after session recovery and after the
+            /// client falls behind. The stream reports a gap wherever events may be missing.
             ///
-            /// `subscribe` submits the command that asks the resource for its events, as in
+            /// `subscribe` must send the command that subscribes to the events, as in
             /// `|handle| handle.watch()`. It is called immediately, and again after each gap.
             ///
             /// # Errors
-            /// Those of the first call of `subscribe`.
+            /// Fails if the first call to `subscribe` fails.
             pub fn resubscribing_events<__Subscribe, __Call, __Reply>(
                 &self,
                 mut subscribe: __Subscribe,

@@ -1,6 +1,8 @@
-//! The attribute [`macro@resource`], which writes a replicated resource from the methods of its state.
+//! Provides the [`macro@resource`] attribute, which turns a struct and its methods into a replicated Atomix
+//! resource.
 //!
-//! Programs use it as `atomix::resource::prelude::resource` or `atomix_resource::prelude::resource`.
+//! You don't need to depend on this crate directly. Import the attribute from `atomix::resource::prelude` or
+//! `atomix_resource::prelude`.
 
 // `arguments` and `method` parse the input into a `definition`, from which `generate` and `within` write the
 // code.
@@ -21,43 +23,66 @@ use proc_macro::TokenStream;
 
 use crate::definition::Definition;
 
-/// Makes a replicated resource of a type. Put it on an `impl` block of the type.
+/// Turns a type into a custom resource: a state machine that the servers replicate and that clients call
+/// through a typed handle.
 ///
-/// | argument | meaning |
+/// Put this attribute on an `impl` block of your state type, and mark the methods that clients can call with
+/// `#[command(N)]` or `#[query(N)]`. The attribute implements the `Resource` trait for your type, and
+/// generates a handle type with one method for each of those operations. Methods without a marker remain
+/// ordinary methods.
+///
+/// For a tutorial, see `docs/guide/writing-a-resource.md`.
+///
+/// # Arguments
+///
+/// | Argument | Meaning |
 /// |---|---|
-/// | `kind = "theatre/hall"` | name of the kind, unique in the cluster; it never changes |
-/// | `handle = DistributedHall` | name of the client's type; a visibility such as `pub(crate)` may stand before it |
-/// | `event = Expired` | type of the events; without it, there are none |
-/// | `revision = 2` | revision of the code, 1 by default: raise it for a change behind `cx.revision()`, or when you have fixed the cause of a panic |
-/// | `right = Own` | the right that creates the resource and sends its commands, `Write` by default |
-/// | `readers = [3, 4]`, `frees = [5]` | the same as the flags `for_readers` and `frees` at these commands |
+/// | `kind = "theatre/hall"` | The name of the resource type. It must be unique in the cluster, and you must never change it. |
+/// | `handle = DistributedHall` | The name of the handle type to generate. You can put a visibility such as `pub(crate)` before the name. |
+/// | `event = Expired` | The type of the events that the resource publishes. Leave this out if there are none. |
+/// | `revision = 2` | The code revision, which is 1 by default. Increase it when you put a change behind `cx.revision()`, or when you fix the cause of a panic. |
+/// | `right = Own` | The permission that a client needs to create the resource and to send it commands. The default is `Write`. |
+/// | `readers = [3, 4]`, `frees = [5]` | Another way to set the `for_readers` and `frees` flags on the commands with these numbers. |
 ///
-/// | method | called |
+/// # Method markers
+///
+/// | Marker | When the method is called |
 /// |---|---|
-/// | `#[command(1)]` | on every server, for a call that may change the state |
-/// | `#[command(1, repeatable)]` | the same; one transaction may have this command several times |
-/// | `#[command(1, checks_first)]` | the same; it changes nothing if it returns an `Err`, so a transaction need not undo it |
-/// | `#[command(1, for_readers)]` | the same; the command needs only the right to read, as one that begins a watch |
-/// | `#[command(1, frees)]` | the same; the command only removes data or releases something, so it passes above the quota and on a full disk |
-/// | `#[query(2)]` | on one server, for a call that only reads |
-/// | `#[timer_fired]` | when a timer of this resource fires |
-/// | `#[session_ended]` | when a session has ended that had the resource open |
-/// | `#[cluster_restored]` | once, when a new cluster is formed from a backup with this state |
-/// | `#[participants]` | on the leader, when an operator asks which sessions hold, wait for or watch the resource |
-/// | `#[held_tokens]` | for a fenced command elsewhere, if this resource is a lock with several holders at once |
-/// | `#[create]` | when the resource is created; without it, the type needs `Default` |
+/// | `#[command(1)]` | On every server, when a client sends this command. A command may change the state. |
+/// | `#[query(2)]` | On one server, when a client sends this query. A query only reads the state. |
+/// | `#[timer_fired]` | When one of the resource's timers fires. |
+/// | `#[session_ended]` | When a session that had the resource open closes or expires. |
+/// | `#[cluster_restored]` | Once, when a new cluster is created from a backup that contains the resource. |
+/// | `#[participants]` | On the leader, when an operator asks which sessions hold, wait for or watch the resource. |
+/// | `#[held_tokens]` | When a fenced command carries a token from this resource. Use it if your resource is a lock that can have several holders at a time. |
+/// | `#[create]` | When the resource is created. Without such a method, the state must implement `Default`. |
 ///
-/// Commands and queries share one sequence of numbers, from 1 without gaps. All other methods stay what they
-/// are.
+/// The number identifies the operation in the log. Commands and queries share one sequence of numbers, which
+/// must start at 1 and have no gaps.
 ///
-/// The handle implements `Within`, so `handle.within(&transaction)` has the same methods as parts of a
-/// transaction.
+/// # Command flags
 ///
-/// If `#[create]` takes a configuration, the handle's `open` takes it as its third argument. `Atomix::get`
-/// creates the resource with the configuration's `Default`. If it has none, `Atomix::get` opens only a
-/// resource that exists, and `Atomix::open` takes `&configuration.into()`.
+/// Flags follow the number of a command, as in `#[command(1, repeatable)]`.
 ///
-/// The guide `docs/guide/writing-a-resource.md` explains the rest.
+/// | Flag | Meaning |
+/// |---|---|
+/// | `repeatable` | The command may appear several times in one transaction. |
+/// | `checks_first` | You promise that the command has changed nothing when it returns `Err`, so a transaction doesn't have to undo it. |
+/// | `for_readers` | The command requires only read permission. Use this for a command that starts a watch, for example. |
+/// | `frees` | The command only removes data or releases something, so the cluster accepts it even when the quota is exceeded or the disks are full. |
+///
+/// # Transactions
+///
+/// The generated handle implements `Within`. Call `handle.within(&transaction)` to add any of your operations
+/// to a transaction.
+///
+/// # Configuration
+///
+/// If your `#[create]` method takes a configuration, the handle's `open` function takes that configuration as
+/// its third argument. `Atomix::get` creates the resource with the configuration's `Default` value.
+///
+/// If the configuration type doesn't implement `Default`, then `Atomix::get` can only open a resource that
+/// already exists. To create the resource, pass `&configuration.into()` to `Atomix::open`.
 #[proc_macro_attribute]
 pub fn resource(arguments: TokenStream, block: TokenStream) -> TokenStream {
     let unchanged = block.clone();

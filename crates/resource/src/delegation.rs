@@ -1,17 +1,20 @@
-//! Delegated sessions: the cluster holds grants for a caller that has no client, and any gateway serves that
-//! caller (L31).
+//! Delegated sessions, which let a caller without an Atomix client hold locks and permits through any
+//! gateway.
 //!
-//! A gateway opens an ordinary session, [delegates](Command::Delegate) it, and drops its client. From then on
-//! the registry does what the client did. It keeps the session's *holdings*, follows their events, and ends the
-//! session when its caller is silent. Each request of the caller is one command, which a gateway sends in a
-//! session of its own. So gateways keep nothing.
+//! A gateway opens an ordinary session, [delegates](Command::Delegate) it to the cluster, and drops its
+//! client. From then on, the registry does the client's job. It tracks what the session holds or waits for
+//! (its *holdings*), processes the events for those holdings, and ends the session if the caller becomes
+//! unresponsive.
 //!
-//! Each holding has an instance of its own, and its request has the sequence [`REQUEST`]. So a gateway can encode
-//! the commands that end a holding in advance, and the registry needs to know little of a kind: see
-//! [`Holdable`].
+//! Each of the caller's requests becomes one command, which a gateway sends in its own session. Gateways
+//! therefore keep no state, and the caller can use a different gateway for every request.
 //!
-//! A request is *absent* between two polls. It keeps its place, but its resource passes over it, because the caller
-//! has had its answer and may never ask again.
+//! Each holding opens the resource as a separate instance, and its request always has the sequence number
+//! [`REQUEST`]. This lets a gateway encode the commands that release a holding in advance. As a result, the
+//! registry needs to know very little about the resource type; see [`Holdable`].
+//!
+//! Between two polls by the caller, a waiting request is *absent*. It keeps its position in the queue, but
+//! the resource skips it, because the caller already got a response and may never poll again.
 
 pub use crate::client::delegation::{
     Wakes, await_delivery, check_completions, is_available, open_error, reply_of, send,

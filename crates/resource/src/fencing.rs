@@ -1,35 +1,45 @@
-//! Writes that carry the fencing token of a lock, and are refused if the token is out of date.
+//! Fenced writes, which the cluster rejects if the writer's lock has passed to a newer holder.
 //!
-//! If the holder of a lock is paused, its session can expire, and the lock passes to another session. When
-//! the old holder resumes, it may not know this yet. Its writes must then be refused.
+//! Suppose that the process holding a lock pauses for so long that its session expires, and another client
+//! acquires the lock. When the first process resumes, it may still believe that it holds the lock, and its
+//! writes could overwrite those of the new holder.
 //!
-//! So the guard of a lock has a fencing token ([`Fencing`]), and fenced commands carry it. The servers ask
-//! the lock about the token, and apply the command in the same log entry:
+//! To prevent this, a lock's guard has a fencing token (see [`Fencing`]), which fenced commands carry with
+//! them. The servers check the token with the lock and apply the command in the same log entry:
 //!
-//! | token | result |
+//! | Situation | Result |
 //! |---|---|
-//! | It is held now, or it is the latest that the lock has granted. | The command is applied. |
-//! | The lock has had a later holder, even one that only read or did nothing. | [`FenceRefusal::OutOfDate`] |
-//! | The lock never granted the number. | [`FenceRefusal::NotAToken`], or `OutOfDate` if it is below the latest token. The holder is not affected. |
-//! | The lock was deleted, or was removed because no client had it open. | [`FenceRefusal::NoSuchLock`] |
+//! | The token is currently held, or it is the most recent token that the lock issued. | The command is applied. |
+//! | The lock has had a newer holder, even one that never wrote anything. | The command fails with [`FenceRefusal::OutOfDate`]. |
+//! | The lock never issued the token. | The command fails with [`FenceRefusal::NotAToken`], or with `OutOfDate` if the number is lower than the most recent token. The current holder is not affected. |
+//! | The lock was deleted, or was removed because no client had it open. | The command fails with [`FenceRefusal::NoSuchLock`]. |
 //!
-//! Reads need no token: once the next holder can read, no write of an earlier holder passes any more.
+//! Reads don't need a token. By the time a new holder can read, the servers already reject all fenced writes
+//! from previous holders.
 //!
-//! **Guarding a resource of your own.** [`Handle::fenced`](crate::Handle::fenced) works for every kind, and
-//! handles that [`#[resource]`](crate::resource) writes have it as [`FencedHandle::fenced`]. It needs servers
-//! of this version.
+//! # Fencing a custom resource
 //!
-//! **Earlier versions.** Earlier servers and clients know only [`Fenced`] operations. For these, the guarded
-//! resource stores the greatest token that it has seen of each lock ([`Fences`]), and refuses smaller ones.
-//! [`Handle::command_fenced`](crate::Handle::command_fenced) works with servers of both versions, and
-//! excludes clients of both. It asks the lock as soon as all servers can. Maps, sets, multimaps and values
-//! use it. A kind lists such operations like this:
+//! [`Handle::fenced`](crate::Handle::fenced) works for every resource type. The handles that
+//! [`#[resource]`](crate::resource) generates offer it as [`FencedHandle::fenced`]. Both require servers that
+//! can check a token with its lock, which older versions of Atomix can't do.
+//!
+//! # Compatibility with older versions
+//!
+//! Older servers and clients support only [`Fenced`] operations, which don't consult the lock. Instead, the
+//! protected resource records the highest token that it has seen from each lock (see [`Fences`]), and rejects
+//! lower ones.
+//!
+//! [`Handle::command_fenced`](crate::Handle::command_fenced) works with both old and new servers, and
+//! provides mutual exclusion between old and new clients. It starts checking tokens with the lock as soon as
+//! all servers support that. Maps, sets, multimaps and values use this method.
+//!
+//! To give a command a [`Fenced`] form, add it to the `fenced` list of your operations:
 //!
 //! ```
 //! use atomix_resource::{Operation, operations};
 //! use serde::{Deserialize, Serialize};
 //!
-//! /// Adds a number. Replies with the sum.
+//! /// Adds a number and returns the sum.
 //! #[derive(Debug, Serialize, Deserialize)]
 //! pub struct Add(pub u64);
 //!
@@ -40,8 +50,8 @@
 //!     queries {}
 //!     fenced { 64: Add }
 //! }
-//! // The state also needs a field of type `atomix_resource::fencing::Fences`, and has to implement `Guarded`.
-//! // `Apply<Fenced<Add>>` then follows from `Apply<Add>`.
+//! // The state must also have a field of type `atomix_resource::fencing::Fences`, and implement `Guarded`.
+//! // It then gets `Apply<Fenced<Add>>` automatically from its `Apply<Add>`.
 //! ```
 
 pub use crate::client::fencing::{FencedHandle, Fencing};

@@ -1,16 +1,19 @@
-//! What a resource grants to the requests of clients: locks, permits, leadership.
+//! Building blocks for resources that hand out something that clients hold, such as locks, permits or
+//! leadership.
 //!
-//! | type | what it is |
+//! In this module, the thing that a client holds is called a *grant*.
+//!
+//! | Type | Purpose |
 //! |---|---|
-//! | [`Grants`] | part of a replicated state: all grants, and the requests that wait |
-//! | [`Capacity`] | what can be granted at the same time |
-//! | [`Verdict`], [`GrantEvent`] | what the resource answers |
-//! | [`Requests`] | an open resource, and the requests of this process that wait |
-//! | [`Hold`] | a grant that this process holds: how long it is valid, how its loss is noticed, how it is given back |
-//! | [`WeakHold`] | a reference to a hold, through which a later request ends a lost grant |
+//! | [`Grants`] | Tracks the holders and the waiting requests, as part of the replicated state. |
+//! | [`Capacity`] | Decides which requests can be granted at the same time. |
+//! | [`Verdict`], [`GrantEvent`] | Tell a client what happened to its request. |
+//! | [`Requests`] | Holds an open resource on the client, along with this process's waiting requests. |
+//! | [`Hold`] | Represents a grant on the client. It tracks how long the grant is valid, detects its loss and releases it. |
+//! | [`WeakHold`] | Refers to a [`Hold`], so that a later request can release a grant that was lost. |
 //!
-//! A call that requests something leaves nothing behind when it is dropped. If its grant is already on the
-//! way, the grant is given back.
+//! Requests are cancel safe. If you drop a call that is waiting, its request is withdrawn. If the resource
+//! already granted the request, the grant is released.
 
 pub use crate::client::grant::hold::{Hold, Loss, Lost, WeakHold};
 pub use crate::client::grant::pending::{Pending, Queued};

@@ -1,17 +1,23 @@
-//! Write a replicated resource of your own. Begin with the attribute [`#[resource]`](macro@resource).
+//! The framework for writing custom Atomix resources, which are replicated state machines that run on the
+//! servers.
 //!
-//! On a server, this crate provides a [`Registry`]: a state machine that hosts resources and receives their
-//! commands as bytes. On a client, it provides a [`Handle`], which works over any implementation of
+//! The easiest way to write a resource is the [`#[resource]`](macro@resource) attribute. See [`prelude`] for
+//! an example.
+//!
+//! On a server, a [`Registry`] hosts the resources and passes each encoded command to the resource that it is
+//! meant for. On a client, a [`Handle`] sends operations to one resource through any implementation of
 //! [`Session`].
 //!
-//! This crate contains no resources, sessions, servers or consensus. It does no I/O and needs no async
-//! runtime. Resources come from crates such as `atomix-collections`, or from your program. Codes in brackets,
-//! such as (M2), name rules in docs/internals/protocol.md.
+//! This crate doesn't implement sessions, servers or consensus. It does no I/O and needs no async runtime.
+//! The resources themselves come from crates such as `atomix-collections`, or from your application.
 //!
-//! # Writing a resource
+//! # Writing a resource without the attribute
 //!
-//! A resource consists of operations, a replicated state, and a handle that users call. Each operation is a
-//! type that names the type of its reply. The state implements every operation. This is a complete counter:
+//! A resource consists of a replicated state, the operations on that state, and a handle through which
+//! clients call the operations. Each operation is a type with an associated response type. The state
+//! implements [`Apply`] for each command and [`Answer`] for each query.
+//!
+//! Here is a complete counter:
 //!
 //! ```
 //! use atomix_resource::{
@@ -20,7 +26,7 @@
 //! };
 //! use serde::{Deserialize, Serialize};
 //!
-//! /// Adds a number. Replies with the new count.
+//! /// Adds a number and returns the new count.
 //! #[derive(Serialize, Deserialize)]
 //! pub struct Add(u64);
 //! /// Returns the count.
@@ -61,7 +67,7 @@
 //!     }
 //! }
 //!
-//! // A test needs no cluster.
+//! // A test can run the resource without a cluster.
 //! # #[tokio::main(flavor = "current_thread")]
 //! # async fn main() -> Result<(), ResourceError> {
 //! let session = atomix_testkit::loopback::Loopback::new(Registry::new().with::<Counter>()).session();
@@ -73,23 +79,23 @@
 //! # }
 //! ```
 //!
-//! The attribute [`#[resource]`](macro@resource) writes the operations and the handle for you: see
-//! [`prelude`].
+//! The [`#[resource]`](macro@resource) attribute generates the operation types, the trait implementations and
+//! a typed handle for you.
 //!
-//! # What to use
+//! # Finding the right item
 //!
-//! | to | on servers | on clients |
+//! | To | On the servers, use | On the clients, use |
 //! |---|---|---|
-//! | define and call operations | [`Resource`], [`operations!`], [`Apply`], [`Answer`], [`Context`] | [`Handle`], [`Call`], [`ResourceError`] |
-//! | host or open a resource | [`Registry`] | [`open`], [`open_configured`], [`ResourceHandle`] |
-//! | report changes | [`parts::Watchers`], [`Content`] | [`ValueWatch`], [`View`], [`stream`] |
-//! | grant locks, permits or tasks | [`grant::Grants`] | [`grant::Requests`], [`grant::Hold`] |
-//! | show holders and waiters to operators | [`Resource::participants`], [`Participants`] | |
-//! | let entries expire | [`parts::Deadlines`] | [`Ttl`] |
-//! | refuse a former holder's writes | [`fencing`] | [`Handle::fenced`] |
-//! | take part in transactions | [`Resource::REPEATABLE_COMMANDS`] | [`transaction`], [`Handle::within`] |
-//! | store a program's values | [`Opaque`], [`ordered`] | [`encoding`] |
-//! | manage resources and rights | | [`management`], [`permissions`], [`revocation`] |
+//! | Define and call operations | [`Resource`], [`operations!`], [`Apply`], [`Answer`], [`Context`] | [`Handle`], [`Call`], [`ResourceError`] |
+//! | Host or open a resource | [`Registry`] | [`open`], [`open_configured`], [`ResourceHandle`] |
+//! | Notify clients of changes | [`parts::Watchers`], [`Content`] | [`ValueWatch`], [`View`], [`stream`] |
+//! | Hand out locks, permits or tasks | [`grant::Grants`] | [`grant::Requests`], [`grant::Hold`] |
+//! | Show holders and waiters to operators | [`Resource::participants`], [`Participants`] | |
+//! | Make entries expire | [`parts::Deadlines`] | [`Ttl`] |
+//! | Reject writes from a lock's previous holder | [`fencing`] | [`Handle::fenced`] |
+//! | Take part in transactions | [`Resource::REPEATABLE_COMMANDS`] | [`transaction`], [`Handle::within`] |
+//! | Store an application's values | [`Opaque`], [`ordered`] | [`encoding`] |
+//! | Manage resources and permissions | | [`management`], [`permissions`], [`revocation`] |
 
 // `client` runs on clients, and `server` runs on servers. Neither imports the other, which `cargo xtask layers`
 // checks. Both use `state`, `wire` and `encoding`. A feature such as `fencing` has the same name in each folder

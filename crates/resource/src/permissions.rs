@@ -1,8 +1,10 @@
-//! The rules and tokens of a cluster: which client may do what below which path.
+//! The cluster's ACL rules and access tokens, which control what each client may do at each path.
 //!
-//! Without rules, every client may do everything. With the first rule, servers refuse all that no rule
-//! allows. A change counts for all commands and linearizable reads that begin after it has completed.
-//! Followers learn of it as they learn of any write.
+//! A cluster without rules allows every client to do everything. As soon as you add the first rule, the
+//! servers reject every request that no rule allows.
+//!
+//! A change to the rules applies to all commands and linearizable reads that start after the change
+//! completes. Followers receive the change through the log, like any other write.
 //!
 //! ```
 //! use atomix_resource::permissions::{DistributedPermissions, Permissions, Right, Rule};
@@ -12,7 +14,7 @@
 //! let permissions = ready(DistributedPermissions::open(&session))?;
 //! let first = vec![Rule::new("operator", Right::Manage, "/"), Rule::new("billing", Right::Write, "/billing")];
 //! ready(permissions.add_all(first))?;
-//! // From here on, this must be a session of the client `operator`.
+//! // Now that there are rules, the next call must come from a session of the client `operator`.
 //! ready(permissions.add("billing", &[Right::Own], "/billing"))?;
 //! assert_eq!(ready(permissions.list())?.rules.len(), 3);
 //! # Ok::<(), Box<dyn std::error::Error>>(())

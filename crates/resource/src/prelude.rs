@@ -1,4 +1,7 @@
-//! What the author of a resource needs: `use atomix_resource::prelude::*`.
+//! The items that you need to write a custom resource with the `#[resource]` attribute.
+//!
+//! Import them with `use atomix_resource::prelude::*`. This example defines a counter that publishes an event
+//! whenever it reaches a multiple of 100:
 //!
 //! ```
 //! use atomix_resource::prelude::*;
@@ -8,13 +11,13 @@
 //! #[derive(Clone, Default, Serialize, Deserialize)]
 //! pub struct Visits(u64);
 //!
-//! /// The number of visits can be divided by 100.
+//! /// Announces that the number of visits reached a multiple of 100.
 //! #[derive(Debug, PartialEq, Serialize, Deserialize)]
 //! pub struct Jubilee(u64);
 //!
 //! #[resource(kind = "example/visits", handle = DistributedVisits, event = Jubilee)]
 //! impl Visits {
-//!     /// Adds visits. Returns their number.
+//!     /// Adds visits and returns the new total.
 //!     #[command(1)]
 //!     fn add(&mut self, cx: &mut CommandContext<'_>, visits: u64) -> u64 {
 //!         self.0 += visits;
@@ -26,7 +29,7 @@
 //!     }
 //! }
 //!
-//! // A test needs no cluster.
+//! // A test can run the resource without a cluster.
 //! use atomix_testkit::loopback::{Loopback, ready};
 //!
 //! let session = Loopback::new(Registry::new().with::<Visits>()).session();
@@ -37,7 +40,8 @@
 //! # Ok::<(), ResourceError>(())
 //! ```
 //!
-//! Mistakes are reported where they are. Here, two operations have one number:
+//! The attribute reports mistakes at compile time. For example, this resource doesn't compile, because two of
+//! its operations have the same number:
 //!
 //! ```compile_fail
 //! # use atomix_resource::prelude::*;

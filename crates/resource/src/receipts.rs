@@ -1,11 +1,12 @@
-//! Idempotency keys: a write takes effect at most once, also if another session repeats it (M11).
+//! Idempotency keys, which make a write take effect at most once even if it is retried in another session.
 //!
-//! A session applies each of its commands once. That does not help a gateway whose caller repeats a request
-//! at another gateway. So the servers keep a *receipt* for each key, with the index and the reply of the
-//! write. A repeat gets these, and changes nothing.
+//! A session already ensures that each of its commands is applied only once. That isn't enough for a gateway,
+//! because its caller may retry a request through another gateway, which has a different session. The servers
+//! therefore keep an idempotency record (a *receipt*) for each key, with the log index and the response of
+//! the original write. A retry gets that index and response, and changes nothing.
 //!
-//! This module is for gateways. A [`KeyedRequest`] covers one command, and many methods of handles send
-//! several.
+//! This module is intended for gateways rather than applications. A [`KeyedRequest`] covers a single command,
+//! whereas many handle methods send several.
 
 pub use crate::client::receipts::{Finding, Keyable, KeyedRequest};
 pub use crate::state::receipts::changed_reply;

@@ -1,15 +1,17 @@
-//! An operator takes a lock, permits or a leadership away from its holder, or ends a session.
+//! Lets an operator take a lock, permits or a leadership away from its holder, or end a session.
 //!
-//! No two holders overlap (L19):
+//! Revocation never lets the old holder and the next holder overlap. It works as follows:
 //!
-//! 1. The holder gets an event, and its guard is lost at once. When the holder gives the grant back, the next
-//!    request in the queue gets it.
-//! 2. If the holder keeps the grant beyond a grace period, the cluster *expels* its session. [`end_session`]
-//!    does so at once.
-//! 3. The leader confirms no contact of an expelled session. So the session expires after its timeout, when
-//!    its client no longer counts on it. Only then do its grants go to others.
+//! 1. The cluster sends the holder an event, and the holder's guard is lost immediately. When the holder
+//!    releases what it holds, the next request in the queue gets it.
+//! 2. If the holder doesn't release it within a grace period, the cluster *expels* the holder's session.
+//!    [`end_session`] expels a session without a grace period.
+//! 3. The leader stops confirming an expelled session, so the session expires after its timeout. By then, its
+//!    client no longer relies on it. Only at that point does the cluster give what the session held to other
+//!    clients.
 //!
-//! All steps are part of the replicated state. They go on after a change of leader, and without the operator.
+//! The progress of a revocation is part of the replicated state, so the revocation continues even if the
+//! leader changes or the operator disconnects.
 
 pub use crate::client::revocation::{
     EndingSession, Handover, Revocation, Revoked, RevokedHolder, end_session, revoke,

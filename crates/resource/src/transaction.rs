@@ -1,7 +1,8 @@
-//! Transactions: reads, conditions and effects on several resources, in one log entry.
+//! Transactions, which check and change several resources atomically in one log entry.
 //!
-//! A transaction takes effect as a whole or not at all, and at most once. Transactions and all other
-//! operations are strictly serializable. Each handle joins a [`Transaction`] with its method `within`.
+//! A transaction takes effect either completely or not at all, and never more than once. Transactions are
+//! strictly serializable with each other and with all other operations. To use a resource in a
+//! [`Transaction`], call the `within` method of its handle.
 //!
 //! ```
 //! use atomix_resource::prelude::*;
@@ -28,13 +29,13 @@
 //! # let open = |path| atomix_resource::Handle::<Account>::open(&session, path, &(), atomix_resource::Sharing::Shared);
 //! # let (ada, bob) = (open("/ada").await?, open("/bob").await?);
 //!
-//! // A builder needs one round trip. These handles are untyped, so each call names its part for errors.
+//! // Building a transaction takes one round trip. With untyped handles, you label each part for errors.
 //! let txn = Transaction::new();
 //! ada.within(&txn).require("is_empty", &Balance, &0);
 //! ada.within(&txn).effect("deposit", &Add(100));
 //! txn.commit().await?;
 //!
-//! // A closure reads, decides and writes. It runs again after a conflict.
+//! // A closure can read before it decides what to write. It is run again after a conflict.
 //! let bobs = Transaction::run(async |txn| {
 //!     let half = ada.within(&txn).read("balance", &Balance).await? / 2;
 //!     ada.within(&txn).effect("withdraw", &Add(-half));
@@ -46,25 +47,39 @@
 //! # }
 //! ```
 //!
-//! | part | when it happens | if it fails |
+//! # Reads, conditions and writes
+//!
+//! | Part | When it runs | If it fails |
 //! |---|---|---|
-//! | a *read*, such as `get` | When it is awaited. Effects happen only if its result is unchanged. | [`TransactionError::Conflict`], or the closure runs again |
-//! | a *condition*, such as `require_absent` | At the commit, before all effects. | [`TransactionError::Unmet`] |
-//! | an *effect*, such as `put` | At the commit, in the order of the calls. Its result is [`Deferred`]. | [`TransactionError::Refused`] |
+//! | A *read*, such as `get` | When you await it. The transaction commits only if the result is still the same. | The transaction fails with [`TransactionError::Conflict`], or the closure runs again. |
+//! | A *condition*, such as `require_absent` | During the commit, before any writes. | The transaction fails with [`TransactionError::Unmet`]. |
+//! | A *write* (or *effect*), such as `put` | During the commit, in the order of your calls. You get its result through a [`Deferred`]. | The transaction fails with [`TransactionError::Refused`]. |
 //!
-//! **All reads show one point in time**, so the program never sees a state that did not exist. Reads of maps,
-//! sets, multimaps, values and numbers also see the earlier effects of their transaction. Reads that begin
-//! before the first of them is awaited share one round trip. They are linearizable, also if their handle has
-//! a weaker consistency.
+//! All reads of a transaction reflect the same point in time, so your code never sees a state that didn't
+//! exist. Reads of maps, sets, multimaps, values and counters also see the transaction's own earlier writes.
 //!
-//! **Events** of a transaction have one index. A view shows all changes of its resource or none.
+//! Reads are always linearizable, even if their handle is set to a weaker consistency level. If you start
+//! several reads before you await the first one, they share one round trip.
 //!
-//! **Limits.** All handles must belong to one client. A transaction has at most [`MOST_PARTS`] parts, and
-//! 1 MiB of keys and values, as any command has. It reads at most [`READ_BYTES`], and gets at most
-//! [`RESULT_BYTES`] in one round trip. Each part needs the right that its operation needs alone. While a
-//! server has an earlier version, transactions fail as *not done*.
+//! # Events
 //!
-//! A handle of your own uses [`Scope`], and implements [`Within`].
+//! All events from one transaction have the same log index. A view shows either all of a transaction's
+//! changes to its resource or none of them.
+//!
+//! # Limits
+//!
+//! - All handles in a transaction must belong to the same client.
+//! - A transaction can have at most [`MOST_PARTS`] reads, conditions and writes.
+//! - Like any other command, a transaction can contain at most 1 MiB of keys and values.
+//! - A transaction can read at most [`READ_BYTES`], and can receive at most [`RESULT_BYTES`] in one round
+//!   trip.
+//! - Each part requires the same permission as it would outside a transaction.
+//! - While any server runs a version of Atomix that doesn't support transactions, they fail as *not done*.
+//!
+//! # Custom handles
+//!
+//! To let a handle that you wrote by hand take part in transactions, wrap a [`Scope`] and implement
+//! [`Within`].
 
 pub use crate::client::transaction::Transaction;
 pub use crate::client::transaction::deferred::Deferred;

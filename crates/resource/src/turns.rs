@@ -1,16 +1,21 @@
-//! Turns for updates that read a key, compute its next value, and write it if the key is unchanged.
+//! Reservations, which reduce conflicts when many clients update the same key concurrently.
 //!
-//! Of n such updates at a time only one succeeds. If the others just retried, the writes would grow with
-//! n², and a slow caller might never succeed. So updates wait in two queues, both in order of arrival:
+//! An update reads a key, computes a new value, and writes that value only if the key hasn't changed. When n
+//! updates run concurrently, only one of them succeeds. If the others simply retried, the number of writes
+//! would grow with n², and a slow caller might never succeed. Updates therefore wait in two first-come,
+//! first-served queues:
 //!
-//! - The updates of one client wait for each other at the client ([`Updates`]).
-//! - An update whose write has failed asks the servers for a turn ([`Turns`]). While a key has turns, the
-//!   read of each further update says so, and that update asks for a turn too. A key without contention costs
-//!   one read and one write.
+//! - Updates from the same client wait for each other inside that client (see [`Updates`]).
+//! - An update whose write failed asks the servers for a reservation, which the API calls a *turn* (see
+//!   [`Turns`]). While a key has reservations, reads by other updates report that, and those updates ask for
+//!   a reservation too.
 //!
-//! Turns are advice. The condition of the write alone keeps an update from being lost, and other writes
-//! ignore turns. So a turn can be taken from a caller that is stuck. Servers without turns leave the client
-//! to pause for a random, growing time.
+//! Without contention, an update still costs only one read and one write.
+//!
+//! Reservations are advisory. It is the conditional write that prevents lost updates, and plain writes ignore
+//! reservations. The servers can therefore safely take a reservation away from a caller that is stuck. If the
+//! servers don't support reservations, the client falls back to waiting for a random, increasing time between
+//! attempts.
 
 pub use crate::client::turns::{TakesTurns, Update, Updates};
 pub use crate::state::turns::Turns;

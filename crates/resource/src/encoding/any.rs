@@ -6,10 +6,11 @@ use bytes::Bytes;
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 
-/// Any key or value, as its bytes describe it.
+/// A dynamically typed key or value, for tools that don't know the application's types.
 ///
-/// It can be written back without a change. With [`serde_json`](https://docs.rs/serde_json) it prints as
-/// JSON, if the keys of its maps are text, numbers or bools.
+/// You can decode any key or value as an `Any`, and encode it again without changing it. You can also
+/// serialize an `Any` as JSON with [`serde_json`](https://docs.rs/serde_json), as long as the keys of its
+/// maps are strings, numbers or booleans.
 ///
 /// ```
 /// use atomix_resource::encoding::{Any, decode_value, encode_value};
@@ -25,25 +26,27 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, ser};
 pub enum Any {
     /// `None` or `()`.
     Null,
-    /// `Some` around [`Any::Null`]. Around all else, `Some` leaves no trace.
+    /// `Some` wrapped around [`Any::Null`], as in `Some(None)`. Around any other value, `Some` isn't encoded
+    /// at all.
     Some(Box<Any>),
-    /// A bool.
+    /// A boolean.
     Bool(bool),
-    /// An integer, zero or more.
+    /// A non-negative integer.
     Unsigned(u128),
-    /// An integer below zero.
+    /// A negative integer.
     Negative(i128),
-    /// A float of 32 bits. In a key, each float has 64 bits.
+    /// A 32-bit float. Keys never contain this variant, because they store all floats with 64 bits.
     F32(f32),
-    /// A float of 64 bits.
+    /// A 64-bit float.
     F64(f64),
-    /// Text, a char, or a variant without content.
+    /// A string, a `char`, or the name of an enum variant without data.
     Text(String),
-    /// Bytes. In a key, they are a list.
+    /// A byte string. Keys store bytes as a list instead.
     Bytes(Bytes),
     /// A list, tuple or set.
     List(Vec<Any>),
-    /// A map or struct, or a variant with content, in the order of the bytes.
+    /// A map, a struct, or an enum variant with data. The entries are in the order in which they were
+    /// encoded.
     Map(Vec<(Any, Any)>),
 }
 
@@ -187,9 +190,13 @@ impl<'de> Visitor<'de> for AnyVisitor {
 /// Levels of keys inside keys that are quoted. Each doubles the backslashes of all that it contains.
 const QUOTED_KEYS: u8 = 3;
 
-/// JSON. What JSON lacks is written as text or `null`: keys that are no text as their JSON, numbers that are
-/// not finite as `null`, bytes as a list of numbers. Inside three levels of such keys, further ones have no
-/// quotes. So the text grows only with the length of the value.
+/// Formats the value as JSON.
+///
+/// Data that JSON can't represent is converted. Bytes become a list of numbers, non-finite floats become
+/// `null`, and a map key that isn't a string becomes a string that contains the key's JSON.
+///
+/// When such map keys are nested inside each other, only the outer three levels are quoted. This keeps the
+/// length of the output proportional to the size of the value.
 impl fmt::Display for Any {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         self.write_json(f, QUOTED_KEYS)

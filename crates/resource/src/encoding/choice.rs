@@ -15,18 +15,26 @@ use crate::Operations;
 /// values.
 const CLIENT_DEPTH: u32 = token::DEPTH / 2;
 
-/// How a kind of resource encodes its operations, replies, events, configuration and snapshots.
+/// The format in which a resource type encodes its operations, responses, events, configuration and
+/// snapshots.
 ///
-/// A kind never changes its encoding after a release.
+/// You must never change the encoding of a resource type after you deploy it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Encoding {
-    /// [Postcard](https://docs.rs/postcard): short and fast. The bytes hold neither names nor types, so no
-    /// type can change. What a client sends or reads can be [`NESTING`](crate::limits::NESTING) levels deep.
+    /// The [postcard](https://docs.rs/postcard) format, which is compact and fast.
+    ///
+    /// The bytes contain neither field names nor types, so you can never change a type that you have
+    /// deployed. Data that a client sends or receives can be nested up to [`NESTING`](crate::limits::NESTING)
+    /// levels deep.
     Postcard,
-    /// The form of [`encode_value`]. The bytes hold names and types, so serde's attributes work as they do
-    /// for JSON. A snapshot needs memory for a copy of the state while it is written. Lists and maps can be
-    /// 128 levels deep in replies and events, and 64 in what a client sends.
+    /// The format that [`encode_value`] uses, which includes field names and types.
+    ///
+    /// Serde's attributes work as they do with JSON. While a server writes a snapshot, it needs enough memory
+    /// for an encoded copy of the state.
+    ///
+    /// Lists and maps can be nested up to 128 levels deep in responses and events, and up to 64 levels deep
+    /// in what a client sends.
     SelfDescribing,
 }
 

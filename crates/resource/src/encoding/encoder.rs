@@ -14,9 +14,11 @@ use super::token::DEPTH;
 use super::{Any, decode_key, decode_value, key, serializer, value};
 use crate::error::ResourceError;
 
-/// Encodes keys and values, and stops at a limit of bytes. So a huge value is refused before it is copied.
+/// Encodes keys and values up to a size limit.
 ///
-/// [`Handle::encoder`](crate::Handle::encoder) returns the one for the commands of a client.
+/// The encoder stops as soon as it reaches the limit, so a huge value is rejected without being copied first.
+/// [`Handle::encoder`](crate::Handle::encoder) returns an encoder with the limit that applies to a client's
+/// commands.
 ///
 /// ```
 /// use atomix_resource::encoding::Encoder;
@@ -34,24 +36,26 @@ pub struct Encoder {
 impl Encoder {
     pub(crate) const UNLIMITED: Encoder = Encoder::new(usize::MAX);
 
-    /// Creates an encoder for at most this many bytes.
+    /// Creates an encoder that produces at most `max` bytes for each key or value.
     #[must_use]
     pub const fn new(max: usize) -> Self {
         Encoder { max }
     }
 
-    /// As [`encode_value`](super::encode_value).
+    /// Encodes a value in the same format as [`encode_value`](super::encode_value), within the size limit.
     ///
     /// # Errors
-    /// If the value is too large or nested too deeply, or its `Serialize` fails.
+    /// Fails if the value is too large, if it is nested too deeply, or if its `Serialize` implementation
+    /// fails.
     pub fn value<T: Serialize + ?Sized>(self, value: &T) -> Result<Bytes> {
         serializer::encode::<value::Value, T>(value, DEPTH, self.max)
     }
 
-    /// As [`encode_readable_value`](super::encode_readable_value).
+    /// Encodes a value within the size limit, and verifies that the result can be decoded as a `T`.
     ///
     /// # Errors
-    /// Also if the value is too large.
+    /// Fails if the value is too large, and in the same cases as
+    /// [`encode_readable_value`](super::encode_readable_value).
     #[doc(hidden)]
     pub fn readable_value<T, Q>(self, value: &Q) -> Result<Bytes>
     where
@@ -73,18 +77,21 @@ impl Encoder {
         Ok(bytes)
     }
 
-    /// As [`encode_key`](super::encode_key).
+    /// Encodes a key in the same format as [`encode_key`](super::encode_key), within the size limit.
     ///
     /// # Errors
-    /// If the key is too large, contains NaN or is nested too deeply, or its `Serialize` fails.
+    /// Fails if the key is too large, contains NaN or is nested too deeply, or if its `Serialize`
+    /// implementation fails.
     pub fn key<T: Serialize + ?Sized>(self, key: &T) -> Result<Bytes> {
         serializer::encode::<key::Key, T>(key, DEPTH, self.max)
     }
 
-    /// As [`encode_readable_key`](super::encode_readable_key).
+    /// Encodes a key within the size limit, and verifies that it can be decoded as a `T` that encodes to the
+    /// same bytes.
     ///
     /// # Errors
-    /// Also if the key is too large.
+    /// Fails if the key is too large, and in the same cases as
+    /// [`encode_readable_key`](super::encode_readable_key).
     #[doc(hidden)]
     pub fn readable_key<T, Q>(self, key: &Q) -> Result<Bytes>
     where
@@ -102,18 +109,23 @@ impl Encoder {
         Ok(bytes)
     }
 
-    /// Encodes a value as [postcard](https://docs.rs/postcard). [`decode_postcard`](super::decode_postcard)
-    /// reads it.
+    /// Encodes a value as [postcard](https://docs.rs/postcard), within the size limit. You can decode the
+    /// result with [`decode_postcard`](super::decode_postcard).
     ///
     /// # Errors
-    /// If the value is too large or nested too deeply, or its `Serialize` fails.
+    /// Fails if the value is too large, if it is nested too deeply, or if its `Serialize` implementation
+    /// fails.
     pub fn postcard<T: Serialize + ?Sized>(self, value: &T) -> std::result::Result<Bytes, ResourceError> {
         compact::encode(&[], value, self.max, Bounds::REQUEST).map_err(EncodingError::of_operation)
     }
 }
 
 impl EncodingError {
-    /// Returns the error of a call whose key or value could not be encoded. Nothing was sent.
+    /// Converts this error into the error for a call that was never sent because its key or value couldn't be
+    /// encoded.
+    ///
+    /// A value that exceeded the size limit becomes [`NotDone::TooLarge`]. Any other error becomes
+    /// [`ResourceError::Refused`].
     #[must_use]
     pub fn not_sent(self) -> ResourceError {
         match self.exceeding_length() {

@@ -9,7 +9,10 @@ use thiserror::Error;
 
 use crate::wire::MAX_REASON_CHARS;
 
-/// The reason in words, such as "missing field `age`". A long reason is [shortened](crate::text::brief).
+/// The error returned when a key or value can't be encoded or decoded.
+///
+/// The error displays as a description of the problem, such as "missing field `age`". Long descriptions are
+/// [shortened](crate::text::brief).
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("{reason}")]
 pub struct EncodingError {
@@ -31,20 +34,22 @@ enum Cause {
 pub(super) type Result<T> = std::result::Result<T, EncodingError>;
 
 impl EncodingError {
-    /// The reason.
+    /// Creates an error with the given description.
     pub fn new(reason: impl Into<String>) -> Self {
         Self::caused(Cause::Content, reason.into())
     }
 
-    /// Sets the effect of the call that met this error. The default is *not done*. A write whose reply does
-    /// not decode is *done*.
+    /// Sets the effect that this error reports for the call that failed.
+    ///
+    /// The default effect is *not done*. Use *done* if a write succeeded but its response couldn't be
+    /// decoded.
     #[must_use]
     pub fn with_effect(self, effect: Effect) -> Self {
         EncodingError { effect, ..self }
     }
 
-    /// If an [`Encoder`](super::Encoder) has stopped at its limit, returns how many bytes the value has at
-    /// least.
+    /// Returns a lower bound on the value's encoded size if the value exceeded the size limit of an
+    /// [`Encoder`](super::Encoder). Returns `None` for all other errors.
     #[must_use]
     #[doc(hidden)]
     pub fn exceeding_length(&self) -> Option<usize> {

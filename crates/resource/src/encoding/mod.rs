@@ -1,21 +1,34 @@
-//! The encoding of users' keys and values. The bytes hold names and types, so that a program can change its
-//! types.
+//! The encoding that Atomix uses for your application's keys and values.
 //!
-//! Handles and tools encode and decode. For servers, keys and values are opaque bytes.
+//! The encoded bytes include field names and types, so that you can change your types after you have stored
+//! data. Handles and tools do the encoding and decoding. The servers treat keys and values as opaque bytes.
 //!
-//! **What a program may change.** Serde's rules hold, as for JSON. Fields and variants are found by their
-//! names, so they can be reordered, and new ones can be added anywhere. A field that is missing in the bytes
-//! needs `#[serde(default)]` or the type `Option`. An integer can get another type. A value that does not fit
-//! into the new type is an error with the reason. It is never read as something else.
+//! # Values and keys
 //!
-//! **Two forms.** Values are [MessagePack](https://github.com/msgpack/msgpack/blob/master/spec.md). Keys have
-//! a form of their own: equal keys have equal bytes, and the bytes sort as the keys do. Of structs, the
-//! fields count in the order in which the program declares them. Variants sort by name, those without content
-//! first. A struct with another field, or with its fields in another order, is another key.
+//! Values are encoded as [MessagePack](https://github.com/msgpack/msgpack/blob/master/spec.md). Keys use a
+//! separate format, in which equal keys have equal bytes and the bytes sort in the same order as the keys.
 //!
-//! **What is refused.** A value that its type could not read back as it was written
-//! ([`encode_readable_value`]), such as a 128-bit integer in an untagged enum. More than 128 levels of lists
-//! and maps. NaN in a key, because it is not equal to itself.
+//! A struct key is sorted by its fields, in the order in which you declare them. If you add a field to a
+//! struct key or reorder its fields, it becomes a different key. Enum variants are sorted by name, and
+//! variants without data come first.
+//!
+//! # What can't be encoded
+//!
+//! - A value that its own type couldn't decode again, such as a 128-bit integer in an untagged enum. See
+//!   [`encode_readable_value`].
+//! - A value with more than 128 levels of nested lists and maps.
+//! - A key that contains NaN, because NaN isn't equal to itself.
+//!
+//! # Changing your types
+//!
+//! Serde's usual rules apply to values, just as they do with JSON:
+//!
+//! - Fields and variants are identified by name, so you can reorder them and add new ones anywhere.
+//! - A field that is missing from older data must be an `Option` or have `#[serde(default)]`.
+//! - You can change the type of an integer.
+//!
+//! If a stored value doesn't fit the new type, decoding fails with an error that says why. The value is never
+//! misread as something else.
 //!
 //! ```
 //! use atomix_resource::encoding::{decode_value, encode_value};
@@ -24,7 +37,7 @@
 //! #[derive(Serialize)]
 //! struct User { name: String, age: u32 }
 //!
-//! /// The same type in the program's next release.
+//! /// The same type in the next version of the application.
 //! #[derive(Deserialize)]
 //! struct LaterUser { age: u64, name: String, email: Option<String> }
 //!
@@ -65,26 +78,31 @@ pub(crate) use self::losses::{
     decode_all, encode_state, encode_state_within, first_difference, without_unknown_fields,
 };
 
-/// Encodes a value.
+/// Encodes a value as [MessagePack](https://github.com/msgpack/msgpack/blob/master/spec.md).
 ///
 /// # Errors
-/// If the value is nested too deeply, or its `Serialize` fails.
+/// Fails if the value is nested too deeply, or if its `Serialize` implementation fails.
 pub fn encode_value<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, EncodingError> {
     Encoder::UNLIMITED.value(value)
 }
 
-/// Encodes a value that programs will read as a `T`.
+/// Encodes a value, and verifies that the result can be decoded as a `T`.
 ///
-/// The value is decoded again before this returns. So what a `T` can't hold is refused when it is written,
-/// not when it is needed.
+/// This check reports a value that `T` can't represent when you write it, instead of later when someone tries
+/// to read it.
 ///
-/// Some attributes make a type give up a part of its values, and this is not noticed: a field that is
-/// skipped, or has different names for writing and reading; a lossy `with`; an untagged variant that an
-/// earlier one matches. A flattened `None` is read as `Some` if its type can be empty, because both are
-/// written alike.
+/// The check doesn't notice when a serde attribute causes the type itself to lose information, as in these
+/// cases:
+///
+/// - A field is skipped, or has different names for serializing and deserializing.
+/// - A `with` conversion is lossy.
+/// - An untagged enum variant also matches an earlier variant.
+/// - A flattened `None` is decoded as `Some`, because the inner type can be empty and both are encoded the
+///   same way.
 ///
 /// # Errors
-/// If the value can't be written or read back, or if something else would be read than was written.
+/// Fails if the value can't be encoded, if it can't be decoded as a `T`, or if decoding it produces a
+/// different value.
 pub fn encode_readable_value<T, Q>(value: &Q) -> Result<Bytes, EncodingError>
 where
     T: Serialize + DeserializeOwned,
@@ -93,26 +111,29 @@ where
     Encoder::UNLIMITED.readable_value::<T, Q>(value)
 }
 
-/// Decodes a value. All bytes must be used.
+/// Decodes a value that [`encode_value`] encoded.
 ///
 /// # Errors
-/// If the bytes do not decode as a `T`.
+/// Fails if the bytes aren't a valid `T`, or if any bytes are left over.
 pub fn decode_value<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     deserializer::decode::<value::Value, T>(bytes, token::DEPTH)
 }
 
-/// Encodes a key.
+/// Encodes a key, in a format whose bytes sort in the same order as the keys.
 ///
 /// # Errors
-/// If the key contains NaN or is nested too deeply, or its `Serialize` fails.
+/// Fails if the key contains NaN, if it is nested too deeply, or if its `Serialize` implementation fails.
 pub fn encode_key<T: Serialize + ?Sized>(key: &T) -> Result<Bytes, EncodingError> {
     Encoder::UNLIMITED.key(key)
 }
 
-/// Encodes a key that programs will read as a `T`, and that they find again.
+/// Encodes a key, and verifies that it can be decoded as a `T` that encodes to the same bytes.
+///
+/// This check ensures that an application that reads the key can use it to find the same entry again.
 ///
 /// # Errors
-/// If the key can't be written or read back, or if two encodings of the key differ.
+/// Fails if the key can't be encoded, if it can't be decoded as a `T`, or if encoding it again produces
+/// different bytes.
 pub fn encode_readable_key<T, Q>(key: &Q) -> Result<Bytes, EncodingError>
 where
     T: Serialize + DeserializeOwned,
@@ -121,20 +142,19 @@ where
     Encoder::UNLIMITED.readable_key::<T, Q>(key)
 }
 
-/// Decodes a key. All bytes must be used.
+/// Decodes a key that [`encode_key`] encoded.
 ///
 /// # Errors
-/// If the bytes do not decode as a `T`.
+/// Fails if the bytes aren't a valid `T`, or if any bytes are left over.
 pub fn decode_key<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     deserializer::decode::<key::Key, T>(bytes, token::DEPTH)
 }
 
-/// Decodes [postcard](https://docs.rs/postcard) that another program may have written. All bytes must be
-/// used.
+/// Decodes [postcard](https://docs.rs/postcard) data that another application may have written.
 ///
 /// # Errors
-/// If the bytes hold no `T`, or exceed [`NESTING`](crate::limits::NESTING) or
-/// [`EMPTY_ITEMS`](crate::limits::EMPTY_ITEMS).
+/// Fails if the bytes aren't a valid `T`, if any bytes are left over, or if the data exceeds the
+/// [`NESTING`](crate::limits::NESTING) or [`EMPTY_ITEMS`](crate::limits::EMPTY_ITEMS) limit.
 #[doc(hidden)]
 pub fn decode_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     compact::decode(bytes, compact::Bounds::REPLY)

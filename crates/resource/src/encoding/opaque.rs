@@ -13,10 +13,10 @@ use crate::error::ResourceError;
 /// No client is known yet whose limit would apply. None can queue a longer command for a connection.
 const ENCODER: Encoder = Encoder::new(32 << 20);
 
-/// A value that the state of a resource keeps, and never reads. Clients encode and decode it.
+/// An encoded value that a resource stores without ever reading it. Only clients encode and decode the value.
 ///
-/// So the program can change `T` after a release, by serde's rules for changed types. If a `T` were an
-/// argument itself, it could never change.
+/// The argument types of a deployed operation can never change. If you wrap an argument in `Opaque`, the
+/// servers see only bytes, so you can later change `T` under serde's usual compatibility rules.
 ///
 /// ```
 /// use atomix_resource::Opaque;
@@ -25,7 +25,7 @@ const ENCODER: Encoder = Encoder::new(32 << 20);
 /// #[derive(Serialize, Deserialize)]
 /// struct Note { text: String }
 ///
-/// /// The same type in the program's next release.
+/// /// The same type in the next version of the application.
 /// #[derive(Serialize, Deserialize)]
 /// struct LaterNote { text: String, author: Option<String> }
 ///
@@ -42,11 +42,11 @@ pub struct Opaque<T> {
 }
 
 impl<T> Opaque<T> {
-    /// Encodes a value.
+    /// Encodes a value so that a resource can store it.
     ///
     /// # Errors
-    /// [`ResourceError::Refused`] if the value can't be encoded, or can't be read back.
-    /// [`NotDone::TooLarge`](crate::NotDone::TooLarge) above 32 MiB.
+    /// Returns [`ResourceError::Refused`] if the value can't be encoded, or can't be decoded again. Returns
+    /// [`NotDone::TooLarge`](crate::NotDone::TooLarge) if the encoded value is larger than 32 MiB.
     pub fn new(value: &T) -> Result<Self, ResourceError>
     where
         T: Serialize + DeserializeOwned,
@@ -58,7 +58,8 @@ impl<T> Opaque<T> {
     /// Decodes the value.
     ///
     /// # Errors
-    /// If another release of the program wrote a value that `T` can't hold.
+    /// Fails if the bytes aren't a valid `T`, for example because another version of your application wrote a
+    /// value that `T` can't represent.
     pub fn read(&self) -> Result<T, EncodingError>
     where
         T: DeserializeOwned,
@@ -66,7 +67,7 @@ impl<T> Opaque<T> {
         decode_value(&self.encoded)
     }
 
-    /// Returns the same bytes, to be read as another type.
+    /// Changes the type that the value will be decoded as, without changing its bytes.
     #[must_use]
     pub fn with_type<U>(self) -> Opaque<U> {
         Opaque { encoded: self.encoded, value: PhantomData }

@@ -20,7 +20,10 @@ const PASSES: usize = 256;
 /// Name of a type, and names of its fields or variants. Types of two modules can have the same name.
 type Key = (&'static str, &'static [&'static str]);
 
-/// The named types in the arguments and replies of operations.
+/// A description of the structs and enums that appear in the arguments and responses of a resource's
+/// operations.
+///
+/// A test can compare this description with a saved copy to detect incompatible changes.
 #[derive(Debug, Default)]
 pub struct Outline {
     types: BTreeMap<Key, NamedType>,
@@ -38,7 +41,7 @@ struct NamedType {
 }
 
 impl Outline {
-    /// Adds a type, and all types in it.
+    /// Adds `T` and all the types that it contains to the description.
     #[must_use]
     pub fn with<T: DeserializeOwned>(mut self) -> Self {
         for _ in 0..PASSES {
@@ -49,7 +52,7 @@ impl Outline {
         self
     }
 
-    /// One line for each type.
+    /// Returns the description as text, with one line for each struct or enum.
     #[must_use]
     pub fn lines(&self) -> String {
         let mut lines = String::new();

@@ -115,7 +115,10 @@ pub(crate) struct Work {
     pub(crate) event_bytes: usize,
 }
 
-/// What a resource can read and do while its state changes.
+/// A resource's access to the cluster while it handles a command or a callback.
+///
+/// The context provides the time, timers, events and random numbers. Unlike the system's clock and random
+/// numbers, everything that it returns is the same on every server.
 // A replay of a call has empty surroundings. So each answer that depends on them must pass the recorder.
 #[derive(Debug)]
 pub struct Context<'a> {
@@ -164,11 +167,12 @@ impl Context<'_> {
         self.entry.index()
     }
 
-    /// Returns the [revision](crate::Resource::REVISION) of this kind's code that all servers had before this
-    /// entry. It is at least 1, and never decreases.
+    /// Returns the [code revision](crate::Resource::REVISION) that all servers had agreed on for this
+    /// resource type before the current log entry.
     ///
-    /// Put new behaviour of a released operation behind `if cx.revision() >= 2`. All servers then switch at
-    /// the same entry, also when they apply the log again after a restart.
+    /// The revision is at least 1, and it never decreases. When you change what a deployed operation does,
+    /// put the new behavior behind a check such as `if cx.revision() >= 2`. All servers then switch at the
+    /// same entry, even if they replay the log after a restart.
     #[must_use]
     pub fn revision(&self) -> u16 {
         self.revision
@@ -182,42 +186,49 @@ impl Context<'_> {
         self.recorded(present.into()) != 0
     }
 
-    /// Returns the fencing token for a grant that this resource makes now: the index of the entry. From then
-    /// on, [fenced](crate::fencing) commands with its earlier tokens are refused, unless
-    /// [`Resource::held_tokens`](crate::Resource::held_tokens) lists them. [`Grants`](crate::grant::Grants)
-    /// calls this by itself.
+    /// Issues a fencing token for a lock or permit that this resource is granting now. The token is the index
+    /// of the current log entry.
+    ///
+    /// From then on, the servers reject [fenced](crate::fencing) commands that carry one of this resource's
+    /// older tokens, unless [`Resource::held_tokens`](crate::Resource::held_tokens) still lists that token.
+    /// If you use [`Grants`](crate::grant::Grants), it calls this method for you.
     pub fn grant_token(&mut self) -> Index {
         *self.has_granted = true;
         self.index()
     }
 
-    /// Returns the cluster time of that entry.
+    /// Returns the cluster time of the log entry that is being applied.
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.entry.time()
     }
 
-    /// Returns the id of this resource. Ids are never reused: if the resource is deleted and created again,
-    /// the new one has another id.
+    /// Returns the ID of this resource.
+    ///
+    /// IDs are never reused. If you delete a resource and create it again, the new resource has a different
+    /// ID.
     #[must_use]
     pub fn resource(&self) -> ResourceId {
         self.resource
     }
 
-    /// Returns whether a resource with this id exists, and was not deleted.
+    /// Returns whether the resource with this ID currently exists.
     #[must_use]
     pub fn exists(&self, resource: ResourceId) -> bool {
         self.recorded_flag(self.alive.contains(&resource))
     }
 
-    /// Publishes an event to the instances of these callers. Each instance gets the event once, however often
-    /// it is named. Instances whose session has ended are skipped.
+    /// Publishes an event to the clients that sent the commands in `to`.
     ///
-    /// An event arrives exactly once and in order, and before the reply of the entry that published it. So if
-    /// a client registers for events with a command, it misses no event that is published later.
+    /// Each instance of the resource that a session opened receives the event once, even if several callers
+    /// refer to it. Callers whose session has ended are skipped.
+    ///
+    /// Events arrive exactly once and in order. An event also arrives before the response to the command that
+    /// published it. A client that subscribes with a command therefore misses none of the events that are
+    /// published afterward.
     ///
     /// # Panics
-    /// If `Serialize` fails for the event. This is a bug in the resource.
+    /// Panics if the event can't be serialized, which indicates a bug in the resource.
     pub fn publish<E: Serialize>(&mut self, to: impl IntoIterator<Item = Caller>, event: &E) {
         let to = instances(to);
         if !to.is_empty() {
@@ -250,22 +261,26 @@ impl Context<'_> {
         left_out
     }
 
-    /// Drops a part of the state that has about this many bytes. Another thread frees a large one.
+    /// Drops a part of the state whose size is roughly `bytes`. A large value is freed on another thread.
     #[doc(hidden)]
     pub fn discard(&mut self, bytes: usize, value: impl Send + Sync + 'static) {
         self.garbage.add(bytes as u64, value);
     }
 
-    /// Returns the bytes of the events of earlier entries that a session has not acknowledged, according to
-    /// the log. All replicas agree on them. A resource can hold back large events while this is high.
+    /// Returns the total size of the events from earlier log entries that a session hasn't acknowledged yet.
+    ///
+    /// The size is derived from the log, so it is the same on every server. You can use it to hold back large
+    /// events while a client is behind.
     #[must_use]
     pub fn backlog_bytes(&self, session: SessionId) -> u64 {
         self.recorded(self.entry.backlog_bytes(session))
     }
 
-    /// Returns whether a session's [backlog](Context::backlog_bytes) is so large that further large events
-    /// should wait. Otherwise they could end the session. It is never so while a server has an earlier
-    /// version.
+    /// Returns whether a session's [backlog](Context::backlog_bytes) is so large that you should hold back
+    /// large events for it.
+    ///
+    /// Publishing more large events to a congested session could end that session. This method always returns
+    /// `false` while any server runs a version of Atomix that doesn't support the check.
     #[must_use]
     pub fn is_congested(&self, session: SessionId) -> bool {
         self.recorded_flag(self.entry.is_congested(session))
@@ -287,27 +302,36 @@ impl Context<'_> {
         event
     }
 
-    /// Deletes this resource when the current call of it returns. Use this after
-    /// [`Resource::deletion_asked`](crate::Resource::deletion_asked) has returned
+    /// Deletes this resource as soon as the current command or callback returns.
+    ///
+    /// Call this to complete a deletion for which
+    /// [`Resource::deletion_asked`](crate::Resource::deletion_asked) returned
     /// [`Deletion::Later`](crate::Deletion::Later).
     pub fn finish_deletion(&mut self) {
         *self.finished = true;
     }
 
-    /// Sets a timer of this resource. It fires once cluster time has reached `deadline`, never before.
+    /// Sets a timer that fires once the cluster time has reached `deadline`, and never earlier.
+    ///
+    /// When the timer fires, the servers pass the returned ID to
+    /// [`Resource::timer_fired`](crate::Resource::timer_fired).
     pub fn set_timer(&mut self, deadline: ClusterTime) -> TimerId {
         let timer = self.entry.timers().set(deadline);
         self.timers.insert(timer, self.resource);
         TimerId(self.recorded(timer.0))
     }
 
-    /// Sets a timer of this resource that fires once at least `delay` has passed.
+    /// Sets a timer that fires after at least `delay` of cluster time.
+    ///
+    /// When the timer fires, the servers pass the returned ID to
+    /// [`Resource::timer_fired`](crate::Resource::timer_fired).
     pub fn set_timer_after(&mut self, delay: Duration) -> TimerId {
         self.set_timer(self.time().plus(delay))
     }
 
-    /// Cancels a timer of this resource, and returns whether it was still pending. Timers of other resources
-    /// are not affected.
+    /// Cancels one of this resource's timers, and returns whether the timer was still pending.
+    ///
+    /// If the timer belongs to another resource, this method does nothing and returns `false`.
     pub fn cancel_timer(&mut self, timer: TimerId) -> bool {
         let mut was_pending = false;
         if self.timers.get(&timer) == Some(&self.resource) {
@@ -317,8 +341,9 @@ impl Context<'_> {
         self.recorded_flag(was_pending)
     }
 
-    /// Returns a random number generator that gives the same numbers on every replica. Its seed is the index
-    /// of the entry.
+    /// Returns a random number generator that produces the same numbers on every server.
+    ///
+    /// The generator is seeded with the index of the current log entry.
     pub fn random(&mut self) -> &mut Xoshiro256PlusPlus {
         let random = self.entry.random();
         if let Some(recorder) = self.recorder {
@@ -327,32 +352,35 @@ impl Context<'_> {
         random
     }
 
-    /// Returns whether a session has ended and is still being cleaned up. Grant nothing to such a session.
-    /// This is `true` even before [`Resource::session_ended`](crate::Resource::session_ended) is called for
-    /// the session.
+    /// Returns whether a session has ended and is still being cleaned up.
+    ///
+    /// You must not grant anything to such a session. The result is already `true` before the first call to
+    /// [`Resource::session_ended`](crate::Resource::session_ended) for that session.
     #[must_use]
     pub fn has_ended(&self, session: SessionId) -> bool {
         self.recorded_flag(self.ending.contains_key(&session))
     }
 
-    /// Returns whether a session is [expelled](crate::revocation), and waits for its end. It keeps what it
-    /// holds, but its client learns of nothing new. So it would leave a further grant unused.
+    /// Returns whether a session was [expelled](crate::revocation) and is waiting to expire.
+    ///
+    /// An expelled session keeps what it holds, but its client receives no further updates. You should not
+    /// grant anything more to it, because the client would never find out.
     #[must_use]
     pub fn is_expelled(&self, session: SessionId) -> bool {
         self.recorded_flag(self.revocations.is_expelled(session))
     }
 }
 
-/// What only Atomix's own kinds use. The recorder does not record it.
+/// Methods that only the built-in resource types use. Their results aren't recorded for replaying a call.
 impl Context<'_> {
-    /// Returns whether this entry may use a feature.
+    /// Returns whether a feature is enabled as of the current log entry.
     #[doc(hidden)]
     #[must_use]
     pub fn is_on(&self, feature: Feature) -> bool {
         self.entry.is_on(feature)
     }
 
-    /// Returns the timeout of a session, if it is open.
+    /// Returns the timeout of a session, or `None` if the session isn't open.
     #[doc(hidden)]
     #[must_use]
     pub fn timeout_of(&self, session: SessionId) -> Option<Duration> {
@@ -365,15 +393,16 @@ impl Context<'_> {
         self.is_on(Feature::AbsentCallers).then_some(absence)
     }
 
-    /// Returns the requests that the present transaction completes. If one of them has lost its grant, the
-    /// transaction is undone.
+    /// Returns the requests that the current transaction completes. The transaction is rolled back if any of
+    /// these requests no longer holds what it was granted.
     #[doc(hidden)]
     #[must_use]
     pub fn completions(&self) -> &[Caller] {
         self.completions
     }
 
-    /// Expels a session unless it gives back its revoked grants up to a token in time, as after an operator's
+    /// Requires a session to release its revoked locks or permits whose tokens are at most `through`. If the
+    /// session doesn't release them in time, it is expelled, just as after an operator's
     /// [revocation](crate::revocation).
     #[doc(hidden)]
     pub fn enforce_revocation(&mut self, session: SessionId, through: Index) {
@@ -389,18 +418,24 @@ fn instances(callers: impl IntoIterator<Item = Caller>) -> Instances {
     instances
 }
 
-/// The origin of a command.
+/// Identifies a command and the client that sent it.
+///
+/// Store a `Caller` in your state if you want to send that client events later with [`Context::publish`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Caller {
     /// The session that sent the command.
     pub session: SessionId,
-    /// The instance: that session's opening of the resource.
+    /// The instance through which the command was sent. An instance is one opening of the resource by a
+    /// session.
     pub instance: InstanceId,
-    /// Sequence number of the command in its session. Together, the three fields identify one command.
+    /// The sequence number of the command within its session.
     pub sequence: Sequence,
 }
 
-/// What a resource can read and do while it applies a command: a [`Context`], and the caller.
+/// A resource's access to the cluster while it applies a command.
+///
+/// This type dereferences to [`Context`], and additionally identifies the command's
+/// [caller](CommandContext::caller).
 #[derive(Debug)]
 pub struct CommandContext<'a> {
     pub(crate) context: Context<'a>,
@@ -408,19 +443,21 @@ pub struct CommandContext<'a> {
 }
 
 impl CommandContext<'_> {
-    /// Returns the session, instance and sequence number of the command.
+    /// Returns the session, instance and sequence number of the command that is being applied.
     #[must_use]
     pub fn caller(&self) -> Caller {
         self.caller
     }
 
-    /// The clients that get an event of this command acknowledge it at once. The handle waits for that if it
-    /// submits the command with [`Handle::command_delivered`](crate::Handle::command_delivered).
+    /// Asks the clients that receive this command's events to acknowledge them immediately.
+    ///
+    /// To wait for those acknowledgments, the handle must send the command with
+    /// [`Handle::command_delivered`](crate::Handle::command_delivered).
     pub fn confirm_delivery(&mut self) {
         self.context.entry.confirm_delivery();
     }
 
-    /// Reports a command that empties the resource to the audit log, unless the command has removed nothing.
+    /// Records a command that empties the resource in the audit log. Does nothing if `removed` is zero.
     #[doc(hidden)]
     pub fn audit_emptying(&mut self, act: &'static str, removed: usize) {
         if removed > 0 {
@@ -444,36 +481,42 @@ impl DerefMut for CommandContext<'_> {
     }
 }
 
-/// What a resource can read while it answers a query.
+/// The information about the cluster that is available to a resource while it answers a query.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryContext {
-    /// Index of the last applied log entry.
+    /// The index of the last log entry that this server applied.
     pub index: Index,
-    /// Cluster time of that entry. It is at most a second old, unless the disks are full or need longer for a
+    /// The cluster time of the last log entry that this server applied.
+    ///
+    /// The time is at most one second old, unless the disks are full or take longer than that to complete a
     /// write.
     pub time: ClusterTime,
     /// The session that sent the query.
     pub session: SessionId,
-    /// The instance: that session's opening of the resource.
+    /// The instance through which the query was sent. An instance is one opening of the resource by a
+    /// session.
     pub instance: InstanceId,
 }
 
-/// The same methods as in a [`CommandContext`].
+/// Accessors that match those of [`CommandContext`].
 impl QueryContext {
-    /// Returns the index of the last applied log entry.
+    /// Returns the index of the last log entry that this server applied.
     #[must_use]
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// Returns the cluster time of that entry.
+    /// Returns the cluster time of the last log entry that this server applied.
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.time
     }
 
-    /// Returns the revision on which all servers had agreed at that entry: see [`Context::revision`]. If a
-    /// test has built this context itself, the result is `u16::MAX`, so the newest behaviour applies.
+    /// Returns the code revision that all servers had agreed on as of the last applied log entry. See
+    /// [`Context::revision`] for how to use it.
+    ///
+    /// If a test builds a `QueryContext` and calls a query directly, this method returns `u16::MAX`, so the
+    /// newest behavior applies.
     #[must_use]
     pub fn revision(&self) -> u16 {
         QUERY_REVISION.get()

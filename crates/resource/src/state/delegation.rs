@@ -15,50 +15,58 @@ pub(crate) enum Absence {
     Repeated,
 }
 
-/// What a kind tells the registry, so that delegated sessions can hold its grants.
+/// What the registry needs to know about a resource type so that delegated sessions can hold its locks or
+/// permits.
 #[derive(Debug)]
 pub struct Holdable<R> {
-    /// Returns what has become of a request. The kind must publish an event to a request that stops waiting, or
-    /// whose grant is revoked.
+    /// Returns the current status of a request.
+    ///
+    /// The resource must publish an event to a request when the request stops waiting, and when what it holds
+    /// is revoked.
     pub standing: fn(&R, Caller) -> Standing,
-    /// The commands that a session may apply.
+    /// The commands that a delegated session may apply.
     pub commands: Commands,
 }
 
-/// The numbers of the commands for each step of a holding. A resource sees all of them from one [`Caller`], and
-/// relies on one request for each. So a session applies no other command, whatever a client sends.
+/// The numbers of the commands that a delegated session may use to acquire, change and release a lock or
+/// permit.
+///
+/// The resource sees all commands for one holding as coming from the same [`Caller`], and relies on each
+/// caller making only one request. The session therefore applies no other commands, regardless of what a
+/// client sends.
 #[derive(Clone, Copy, Debug)]
 pub struct Commands {
-    /// The commands that request a grant.
+    /// The commands that request a lock or permit.
     pub requests: &'static [u16],
-    /// Those that change a grant.
+    /// The commands that change what a request holds.
     pub changes: &'static [u16],
-    /// Those that end a request or a grant.
+    /// The commands that withdraw a request or release what it holds.
     pub endings: &'static [u16],
 }
 
-/// What has become of a request at a resource.
+/// The status of a request for a lock, permit or similar.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It waits for its grant.
+    /// The request is waiting in the queue.
     Waiting,
-    /// It has its grant.
+    /// The request was granted, and still holds what it asked for.
     Held(Held),
-    /// Its grant is revoked, and no other request gets it until it is given back.
+    /// What the request holds was revoked. No other request can get it until it is released.
     Revoked,
-    /// It has ended.
+    /// The request is neither waiting nor holding anything.
     Gone,
 }
 
-/// The grant of a request.
+/// Describes what a granted request holds.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Held {
-    /// Its fencing token.
+    /// The fencing token, if there is one.
     pub token: Option<Index>,
-    /// Time from which the resource may give it to another request, although the session goes on.
+    /// The time after which the resource may hand the same thing to another request, even though the session
+    /// is still open.
     pub until: Option<ClusterTime>,
-    /// A description in the kind's own encoding, which each renewal repeats.
+    /// A description in the resource type's own encoding. It is included in the response to every renewal.
     pub details: Bytes,
-    /// What was handed out. A renewal leaves it out.
+    /// The data that was handed out. It is left out of the responses to renewals.
     pub data: Bytes,
 }

@@ -11,21 +11,24 @@ use crate::wire::fencing::{FenceRefusal, FencingToken};
 /// Maximum number of locks whose tokens one resource stores.
 const MAX_LOCKS: usize = 1_024;
 
-/// An operation that has a fenced form. [`operations!`](crate::operations) implements this trait.
+/// A command that also has a [`Fenced`] form. [`operations!`](crate::operations) implements this trait for
+/// the commands in its `fenced` list.
 pub trait Fenceable: Operation {
-    /// Number of the fenced form.
+    /// The operation number of the fenced form.
     const FENCED_NUMBER: u16;
 }
 
-/// An operation that is carried out only if its fencing token is not out of date.
+/// A command together with a fencing token. The servers apply the command only if the token isn't out of
+/// date.
 ///
-/// Submit it with [`Handle::command_fenced`](crate::Handle::command_fenced). As a plain command it does not
-/// ask the lock, and is refused only after a later holder has used its token at the same resource.
+/// You should send it with [`Handle::command_fenced`](crate::Handle::command_fenced). If you send it as a
+/// plain command, the servers don't check the token with the lock. They then reject the command only if a
+/// newer holder has already used its own token on the same resource.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fenced<O> {
-    /// Token of the lock that guards the resource.
+    /// The fencing token from the lock that protects the resource.
     pub token: FencingToken,
-    /// The operation.
+    /// The command to apply.
     pub operation: O,
 }
 
@@ -34,9 +37,12 @@ impl<O: Fenceable> Operation for Fenced<O> {
     type Reply = Result<O::Reply, FenceRefusal>;
 }
 
-/// A state that can be guarded by locks.
+/// Implemented by a resource's state to support [`Fenced`] commands.
+///
+/// A state that implements both this trait and `Apply<O>` for a [`Fenceable`] command automatically
+/// implements `Apply<Fenced<O>>`.
 pub trait Guarded {
-    /// Returns the greatest tokens that the state has seen.
+    /// Returns the state's record of the highest token that it has seen from each lock.
     fn fences(&mut self) -> &mut Fences;
 }
 
@@ -47,7 +53,9 @@ impl<S: Guarded + Apply<O>, O: Fenceable> Apply<Fenced<O>> for S {
     }
 }
 
-/// The greatest token seen of each lock. Keep it in the state of the guarded resource.
+/// Records the highest fencing token that a resource has seen from each lock.
+///
+/// Keep this in the state of the resource that the locks protect, and return it from [`Guarded::fences`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fences {
     /// Invariant: the token of a lock never decreases. A deleted lock may be missing, because all its tokens
@@ -57,21 +65,22 @@ pub struct Fences {
 }
 
 impl Fences {
-    /// Returns about the memory of the tokens.
+    /// Returns an estimate of the memory that the recorded tokens use, in bytes.
     #[doc(hidden)]
     #[must_use]
     pub fn memory(&self) -> usize {
         crate::state::memory::tree::<(ResourceId, Index)>(self.greatest.len())
     }
 
-    /// Accepts a token, and from then on refuses all smaller ones of the same lock.
+    /// Checks a fencing token and records it, so that lower tokens from the same lock are rejected from now
+    /// on.
     ///
-    /// If the command came from [`Handle::command_fenced`](crate::Handle::command_fenced) and the lock was
-    /// asked, its answer decides.
+    /// If the command was sent with [`Handle::command_fenced`](crate::Handle::command_fenced) and the servers
+    /// checked the token with the lock, the result of that check is used instead of the recorded tokens.
     ///
     /// # Errors
-    /// A [`FenceRefusal`] if the command must be refused, for example because the lock has had a later
-    /// holder.
+    /// Returns a [`FenceRefusal`] if you must reject the command, for example because the lock has had a
+    /// newer holder.
     pub fn pass(&mut self, cx: &Context<'_>, token: FencingToken) -> Result<(), FenceRefusal> {
         if let Some(checked) = cx.checked.filter(|checked| checked.token == token) {
             checked.answer?;

@@ -1,26 +1,32 @@
 //! The flags of operations. [`operations!`](crate::operations) turns them into lists of numbers, at compile time.
 
-/// A flag, as the list of operations spells it.
+/// A flag that can follow an operation in [`operations!`](crate::operations). Each variant is spelled exactly
+/// as it is in the macro.
 #[expect(non_camel_case_types, reason = "the compiler names a misspelt flag as its author wrote it")]
 #[derive(Clone, Copy, Debug)]
 pub enum Flag {
-    /// See [`Resource::COMMANDS_OF_READERS`](crate::Resource::COMMANDS_OF_READERS).
+    /// The command requires only read permission. See
+    /// [`Resource::COMMANDS_OF_READERS`](crate::Resource::COMMANDS_OF_READERS).
     for_readers,
-    /// See [`Resource::COMMANDS_THAT_FREE`](crate::Resource::COMMANDS_THAT_FREE).
+    /// The command only removes data or releases something. See
+    /// [`Resource::COMMANDS_THAT_FREE`](crate::Resource::COMMANDS_THAT_FREE).
     frees,
-    /// The command adds nothing that outlasts its session, so it passes at the quota.
+    /// The command adds nothing that outlives its session, so the cluster accepts it even at the quota.
     without_data,
-    /// See [`Resource::REPEATABLE_COMMANDS`](crate::Resource::REPEATABLE_COMMANDS).
+    /// The command may appear several times in one transaction. See
+    /// [`Resource::REPEATABLE_COMMANDS`](crate::Resource::REPEATABLE_COMMANDS).
     repeatable,
-    /// The command returns its `Err` before it changes anything. So a transaction that it refuses need not undo
-    /// it.
+    /// The command has changed nothing when it returns `Err`, so a transaction that it aborts doesn't have to
+    /// undo it.
     checks_first,
-    /// A transaction may have this operation of one of Atomix's own kinds. All servers must decide alike, so a
-    /// released operation never gets or loses this flag.
+    /// This operation of a built-in resource type is allowed in transactions.
+    ///
+    /// All servers must agree on what is allowed, so you must never add this flag to a released operation or
+    /// remove it from one.
     in_transactions,
 }
 
-/// The numbers of the operations with each [`Flag`].
+/// For each [`Flag`], the numbers of the operations that have it.
 #[expect(missing_docs, reason = "each field has the name of its flag")]
 #[derive(Clone, Copy, Debug)]
 pub struct Flagged {
@@ -33,7 +39,7 @@ pub struct Flagged {
 }
 
 impl Flagged {
-    /// No operation has a flag.
+    /// The value for a resource type whose operations have no flags.
     pub const NONE: Flagged = Flagged {
         for_readers: &[],
         frees: &[],
@@ -44,14 +50,17 @@ impl Flagged {
     };
 }
 
-/// Returns how many operations have a flag, with the fenced forms. `rows` has the flags of each number, and
-/// `fenced` the number of each fenced command with that of its fenced form.
+/// Returns the number of operations that have `flag`, including their fenced forms.
+///
+/// `rows` pairs each operation number with its flags. `fenced` pairs the number of each command that has a
+/// fenced form with the number of that form.
 #[must_use]
 pub const fn count(rows: &[(u16, &[Flag])], fenced: &[(u16, u16)], flag: Flag) -> usize {
     collect(rows, fenced, flag, &mut [])
 }
 
-/// Returns the numbers of these operations. `N` is their [`count`].
+/// Returns the numbers of the operations that have `flag`, including their fenced forms. `N` must be the
+/// result of [`count`] for the same arguments.
 #[must_use]
 pub const fn select<const N: usize>(rows: &[(u16, &[Flag])], fenced: &[(u16, u16)], flag: Flag) -> [u16; N] {
     let mut numbers = [0; N];
@@ -91,7 +100,8 @@ const fn has_flag(mut rows: &[(u16, &[Flag])], number: u16, flag: Flag) -> bool 
     false
 }
 
-/// Returns the [`Flagged`] of a list of operations. [`operations!`](crate::operations) calls this.
+/// Builds the [`Flagged`] value for a list of operations. This is a helper for
+/// [`operations!`](crate::operations).
 #[doc(hidden)]
 #[macro_export]
 macro_rules! flagged {

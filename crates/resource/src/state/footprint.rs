@@ -1,23 +1,24 @@
-//! The keys that an operation reads or writes, so that a client can predict a conflict.
+//! Describes which keys an operation reads or writes, so that a client can predict conflicts.
 //!
-//! A kind without keys counts as one key. Of a program's own kind nothing is known, so the client suspects
-//! its commands only after a conflict.
+//! A resource type without keys is treated as having a single key. The client knows nothing about the keys of
+//! a custom resource type, so it suspects such a resource's commands only after a conflict has occurred.
 
 use bytes::Bytes;
 
-/// Some encoded keys of a resource.
+/// One encoded key of a resource, or a range of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Keys {
-    /// One key.
+    /// A single key.
     One(Bytes),
-    /// The keys from the first one on. They are smaller than the second one, if there is one.
+    /// The keys from the first bound (inclusive) to the second (exclusive). The range has no upper bound if
+    /// the second is `None`.
     Range(Bytes, Option<Bytes>),
 }
 
 impl Keys {
-    /// All keys.
+    /// The range that contains every key.
     pub const ALL: Keys = Keys::Range(Bytes::new(), None);
-    /// The key of a kind that has only one.
+    /// The key that represents the whole state of a resource type that has only one key.
     pub const ONLY: Keys = Keys::One(Bytes::new());
 
     pub(crate) fn overlap(&self, other: &Keys) -> bool {
@@ -35,35 +36,41 @@ impl Keys {
     }
 }
 
-/// What the reply of a query depends on.
+/// Describes the keys that a query's response depends on.
 #[derive(Clone, Debug)]
 pub struct KeysRead {
-    /// The keys.
+    /// The keys that the query reads.
     pub keys: Keys,
-    /// Whether each write of an entry changes the reply. Otherwise only a key that comes or goes does.
+    /// Whether every write to one of the keys changes the response. If this is `false`, the response changes
+    /// only when a key is added or removed.
     pub sees_entries: bool,
-    /// Whether the key is present, if the query is about one and the reply is known.
+    /// Whether the key was present. This is `None` unless the query reads a single key and its response is
+    /// known.
     pub is_present: Option<bool>,
-    /// Number of the kind's query that takes a key and replies whether it is present, both in postcard.
+    /// The number of the resource type's query that takes a key and returns whether it is present. Both the
+    /// key and the response are encoded with postcard.
     pub presence_query: Option<u16>,
-    /// The value that was read, for a kind whose commands are [`KeysWritten::Stores`].
+    /// The value that the query read, for a resource type whose commands are described by
+    /// [`KeysWritten::Stores`].
     pub value: Option<Bytes>,
 }
 
 impl KeysRead {
-    /// Describes a read of entries with their versions.
+    /// Describes a query that reads entries along with their versions, so that every write changes its
+    /// response.
     #[must_use]
     pub fn entries(keys: Keys) -> Self {
         KeysRead { keys, sees_entries: true, is_present: None, presence_query: None, value: None }
     }
 
-    /// Describes a read that depends only on which keys are present.
+    /// Describes a query whose response depends only on which keys are present.
     #[must_use]
     pub fn presence(keys: Keys) -> Self {
         KeysRead { sees_entries: false, ..Self::entries(keys) }
     }
 
-    /// Adds a reply, which is an `Option` or a `bool` in postcard if the query is about one key.
+    /// Sets `is_present` from the query's response, if the query reads a single key. The response must be an
+    /// `Option` or a `bool`, encoded with postcard.
     #[must_use]
     pub fn with_reply(self, reply: Option<&[u8]>) -> Self {
         let reply = reply.filter(|_| matches!(self.keys, Keys::One(_)));
@@ -71,31 +78,31 @@ impl KeysRead {
     }
 }
 
-/// What a command changes.
+/// Describes the keys that a command changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum KeysWritten {
-    /// Nothing that a query shows.
+    /// The command changes nothing that a query can observe.
     Nothing,
-    /// It stores this value, which has no version.
+    /// The command stores this value, which has no version.
     Stores(Bytes),
-    /// The kind does not tell.
+    /// The resource type doesn't report what the command changes.
     Unknown,
-    /// It sets these keys, if they meet the condition.
+    /// The command sets these keys if they meet the precondition.
     Sets(Keys, Precondition),
-    /// It removes these keys, if they meet the condition.
+    /// The command removes these keys if they meet the precondition.
     Removes(Keys, Precondition),
 }
 
-/// What a key must hold for a command to write it.
+/// The condition that a key must meet for a command to write it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Precondition {
-    /// Anything or nothing.
+    /// The command writes the key whether or not it is present.
     Always,
-    /// Nothing.
+    /// The key must be absent.
     Absent,
-    /// Something.
+    /// The key must be present.
     Present,
-    /// A certain entry, which the client can't compare.
+    /// The key must have a specific entry, and the client can't check whether it does.
     Matching,
 }
 
@@ -115,7 +122,7 @@ pub(crate) enum Influence {
 }
 
 impl KeysWritten {
-    /// Describes a command that sets one key, or removes it if it has no value.
+    /// Describes a command that sets one key, or that removes the key if `has_value` is `false`.
     #[must_use]
     pub fn of_key(key: Bytes, has_value: bool, condition: Precondition) -> Self {
         match has_value {

@@ -30,60 +30,80 @@ type PredictChange<R> = fn(&R, Measure, Caller, u16, &Bytes) -> Option<SizeChang
 /// Reads a state of this many bytes.
 type ReadInPieces<R> = fn(&mut dyn Read, u64) -> Result<R, &'static str>;
 
-/// The hooks of a kind. A kind sets those that it needs, and takes the rest from [`Hooks::NONE`].
+/// Optional callbacks through which a built-in resource type supports additional features of the registry and
+/// of handles.
+///
+/// A resource type sets the hooks that it needs, and takes the rest from [`Hooks::NONE`].
 #[derive(Debug)]
 pub struct Hooks<R: Resource> {
-    /// Returns the size of the state, at the cost of reading a few counters. Without it, servers measure the
-    /// state.
+    /// Returns the size of the state cheaply, from counters that the state maintains. Without this hook, the
+    /// servers measure the state by encoding it.
     pub state_size: Option<fn(&R) -> StateSize>,
-    /// Returns whether the arguments of a command make it one that only removes data.
+    /// Returns whether a command only removes data, for commands where that depends on the arguments.
     pub is_removal: fn(u16, &Bytes) -> bool,
-    /// Returns what a command would do to the size of the current state. With `None`, a command that stores
-    /// counts with its length. A command that adds memory by this answer stores, whatever its flags say. Only the
-    /// leader calls this, near a quota.
+    /// Predicts how a command would change the size of the current state. Only the leader calls this hook,
+    /// and only when the state is close to a quota.
+    ///
+    /// If the hook returns `None`, a command that stores data is assumed to add its own length. If the hook
+    /// predicts that a command adds memory, the command counts as storing data regardless of its flags.
     pub size_change: PredictChange<R>,
-    /// Returns the request that a command completes. Its reply must be whether that request had a grant.
+    /// Returns the sequence number of the request that a command completes, if any. The response of such a
+    /// command must say whether that request was still held.
     pub completed_request: fn(u16, &Bytes) -> Option<Sequence>,
-    /// No replicated state depends on this.
+    /// Returns the keys that a query's response depends on, so that a client can predict conflicts. `None`
+    /// stands for the whole state. No replicated state depends on the result.
     pub keys_read: KeysReadBy,
-    /// Returns what a command changes. No replicated state depends on this.
+    /// Returns the keys that a command changes, so that a client can predict conflicts. No replicated state
+    /// depends on the result.
     pub keys_written: fn(u16, &Bytes) -> KeysWritten,
-    /// Returns a shorter reply for the receipt of a command, if gateways need only a part of it. Replicas keep
-    /// the result, so it never changes after a release.
+    /// Shortens the response that is stored in a command's idempotency record, for cases where gateways need
+    /// only part of it. The result is replicated, so you must never change it after a release.
     pub reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
-    /// Returns whether the command with this number, which was just applied, has written to a resource that was
-    /// unwritten before. Until then, servers remove the resource when it is unused, and a client that recovers
-    /// creates it again. This is for kinds without a configuration that were released without
-    /// [`Resource::IS_REMOVED_UNUSED`].
+    /// Returns whether the command with this number, which was just applied, made the first write to the
+    /// resource.
+    ///
+    /// Until that first write, the servers remove the resource when it is unused, and a client that recovers
+    /// its session creates it again. This hook is for resource types that have no configuration and were
+    /// released without [`Resource::IS_REMOVED_UNUSED`].
     pub has_written: Option<fn(&R, u16) -> bool>,
-    /// Decides about the token of a [fenced](crate::fencing) command, if tokens are not indexes of entries.
+    /// Accepts or rejects the token of a [fenced](crate::fencing) command, for resource types whose tokens
+    /// aren't log indexes. `None` leaves the decision to [`Resource::held_tokens`].
     pub judge_token: JudgeToken<R>,
-    /// Returns the request whose grant has a token, so that a transaction can complete it for its session.
+    /// Returns the request that holds a token, so that a transaction can complete that request on behalf of
+    /// its session.
     pub request_of_token: fn(&R, Index) -> Option<Caller>,
-    /// Gets the configuration of a client that opens the resource while no session has it open. The recovery of
-    /// a client does not count. This is for a kind that was released without keeping its configuration while it
-    /// is unused.
+    /// Called with a client's configuration when the client opens the resource while no other session has it
+    /// open. It isn't called when a client reopens the resource during session recovery.
+    ///
+    /// This hook is for resource types that used to be removed while unused, and whose applications therefore
+    /// expect the next client to choose the configuration.
     pub opened_unused: Option<Reconfigure<R>>,
-    /// Learns that a client has closed its session, before [`Resource::session_ended`]. It is not called after
-    /// an expiry.
+    /// Called before [`Resource::session_ended`] when a client closes its session. It isn't called when a
+    /// session expires.
     pub session_closes: Option<fn(&mut R, SessionId)>,
-    /// Learns of the first entry of a leader, before the timers of that entry fire.
+    /// Called for the first log entry of a new leader, before any timers fire in that entry.
     pub leader_changed: Option<fn(&mut R, &mut Context<'_>)>,
-    /// Takes the place of [`Resource::cluster_restored`]. It also gets the first index of the new log.
+    /// Called instead of [`Resource::cluster_restored`], with the first index of the new log as an additional
+    /// argument.
     pub restored_at: Option<fn(&mut R, Index, u64)>,
-    /// Returns the numbers of a queue at a time, for metrics and `atomix doctor`. It must not panic.
+    /// Returns a queue's statistics at the given time, for metrics and `atomix doctor`. This hook must not
+    /// panic.
     pub queue_gauges: fn(&R, ClusterTime) -> Option<QueueGauges>,
-    /// Lets [delegated sessions](crate::delegation) hold the kind's grants.
+    /// Allows [delegated sessions](crate::delegation) to hold this resource type's locks or permits.
     pub holdable: Option<Holdable<R>>,
-    /// Learns that a waiting request has become [absent](crate::delegation), or has returned. Grants what is
-    /// possible now. A holdable kind needs it if its requests wait in [`Grants`](crate::grant::Grants).
+    /// Called when a waiting request becomes [absent](crate::delegation) or returns, so that the resource can
+    /// grant any requests that can now proceed.
+    ///
+    /// A resource type that sets `holdable` needs this hook if its requests wait in
+    /// [`Grants`](crate::grant::Grants).
     pub presence_changed: Option<fn(&mut R, &mut Context<'_>)>,
-    /// [`Hooks::IN_PIECES`] for a kind whose state can be large. It takes the place of [`Resource::restore`].
+    /// Decodes the state from a stream, in place of [`Resource::restore`]. Set this to [`Hooks::IN_PIECES`]
+    /// if the state can be large.
     pub read_in_pieces: Option<ReadInPieces<R>>,
 }
 
 impl<R: Resource> Hooks<R> {
-    /// The hooks of a program's own kind.
+    /// The default hooks, which custom resource types use.
     pub const NONE: Self = Hooks {
         state_size: None,
         is_removal: |_, _| false,
@@ -111,6 +131,6 @@ impl<R: Resource> Hooks<R> {
         read_in_pieces: None,
     };
 
-    /// Decodes the state while it is read.
+    /// A value for `read_in_pieces` that decodes the state while it is being read.
     pub const IN_PIECES: Option<ReadInPieces<R>> = Some(super::pieces::read_in_pieces::<R>);
 }

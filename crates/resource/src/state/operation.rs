@@ -1,12 +1,15 @@
-//! Operations: the commands and queries of a resource. Each is a type that names the type of its reply.
+//! The traits that describe a resource's operations, which are its commands and queries.
 //!
-//! A resource lists its operations once, with [`operations!`](crate::operations). From this list, the macro
-//! generates the code that decodes operations, calls the state and encodes the replies. The highest number in
-//! the list is the resource's level.
+//! Each operation is a type with an associated response type. You list a resource's operations once, in
+//! [`operations!`](crate::operations). The macro then generates the code that decodes each operation, passes
+//! it to the state and encodes the response. If the state doesn't implement one of the listed operations,
+//! your code doesn't compile.
 //!
-//! An operation is refused if its number is not in the list, or if its body does not decode. A command with
-//! the number of a query is refused too. All replicas refuse alike, and the state is not touched. If the
-//! state lacks an implementation of a listed operation, the code does not compile.
+//! The highest number in the list is the resource type's feature version (its *level*).
+//!
+//! The servers reject an operation if its number isn't in the list, if its body can't be decoded, or if it is
+//! sent as a command but has the number of a query. Every server makes the same decision, and the state
+//! remains unchanged.
 
 use std::fmt;
 
@@ -23,88 +26,106 @@ pub use super::flags::{Flag, Flagged, count, select};
 use crate::encoding::compact::Bounds;
 use crate::encoding::{self, Codec, Encoding};
 
-/// A command or a query. [`operations!`](crate::operations) implements this trait.
+/// A command or query that clients can send to a resource. [`operations!`](crate::operations) implements this
+/// trait for you.
 ///
-/// On the wire, an operation has the [`Encoding`] of its kind. The number, fields and reply of a released
-/// operation never change. To change what an operation does, ask for the
-/// [revision](crate::Context::revision), or add a new operation.
+/// An operation is serialized with the [`Encoding`] of its resource type. Once you have deployed an
+/// operation, you must never change its number, fields or response type. To change its behavior, check the
+/// [code revision](crate::Context::revision) or add a new operation.
 pub trait Operation: Serialize + DeserializeOwned {
-    /// Number of the operation, unique among the commands and queries of its resource.
+    /// The number that identifies the operation. It must be unique among the commands and queries of the
+    /// resource type.
     const NUMBER: u16;
-    /// Type of the reply. If the resource can refuse the operation, this type includes the refusals.
+    /// The type of the response. If the resource can reject the operation, this type must be able to express
+    /// that, for example by being a `Result`.
     type Reply: Serialize + DeserializeOwned;
 }
 
-/// A state that applies a command. The result may depend only on the state, the command and the context.
+/// Implemented by a resource's state for each command `O` that it supports.
+///
+/// The implementation must be deterministic: its result may depend only on the state, the command and the
+/// context.
 pub trait Apply<O: Operation> {
-    /// Applies the command.
+    /// Applies the command to the state, and returns the response.
     fn apply(&mut self, cx: &mut CommandContext<'_>, command: O) -> O::Reply;
 
-    /// Does the same with the encoded command, and borrows its fields. With `None`, it has done nothing.
+    /// Applies a command directly from its encoded form, which lets the implementation borrow the fields
+    /// instead of copying them.
+    ///
+    /// If this method returns `None`, it must have changed nothing. The command is then decoded and passed to
+    /// [`Apply::apply`].
     #[doc(hidden)]
     fn apply_encoded(&mut self, _cx: &mut CommandContext<'_>, _command: &[u8]) -> Option<Reply> {
         None
     }
 }
 
-/// A state that answers a query.
+/// Implemented by a resource's state for each query `O` that it supports.
 pub trait Answer<O: Operation> {
-    /// Answers the query from the current state.
+    /// Returns the response to the query, based on the current state.
     fn answer(&self, cx: &QueryContext, query: O) -> O::Reply;
 
-    /// Does the same with the encoded query, and borrows its fields.
+    /// Answers a query directly from its encoded form, which lets the implementation borrow the fields
+    /// instead of copying them.
+    ///
+    /// If this method returns `None`, the query is decoded and passed to [`Answer::answer`].
     #[doc(hidden)]
     fn answer_encoded(&self, _query: &[u8]) -> Option<Reply> {
         None
     }
 }
 
-/// All operations of a resource with the state `S`. [`operations!`](crate::operations) implements this trait.
+/// The list of all operations of a resource whose state has the type `S`. [`operations!`](crate::operations)
+/// implements this trait for you.
 pub trait Operations<S> {
-    /// Highest number of an operation.
+    /// The highest operation number, which serves as the resource type's feature version.
     const LEVEL: u16;
 
-    /// Numbers of the commands and queries.
+    /// The numbers of all commands and queries.
     const NUMBERS: &'static [u16] = &[];
 
-    /// The same numbers, each with the name of the operation's type.
+    /// The number of each command and query, paired with the name of its type.
     #[doc(hidden)]
     const NAMES: &'static [(u16, &'static str)] = &[];
 
-    /// Numbers of the operations with each flag.
+    /// For each flag, the numbers of the operations that have it.
     #[doc(hidden)]
     const FLAGGED: Flagged = Flagged::NONE;
 
-    /// Number of the operation that closes a handle's instance. Without one, an instance stays until its
-    /// session ends.
+    /// The number of the operation that a handle sends to close its instance of the resource.
+    ///
+    /// If this is `None`, an instance remains open until its session ends.
     const CLOSE: Option<u16> = None;
 
-    /// Encoding of the operations, replies, events, configuration and snapshots of this kind.
+    /// The encoding of this resource type's operations, responses, events, configuration and snapshots.
     const ENCODING: Encoding = Encoding::Postcard;
 
-    /// Decodes a command, applies it to the state and encodes the reply.
+    /// Decodes a command, applies it to the state, and returns the encoded response.
     fn apply(state: &mut S, cx: &mut CommandContext<'_>, number: u16, body: &Bytes) -> Reply;
 
-    /// Returns whether a command is so deep, or has so many empty items, that a leader must not log it.
+    /// Returns whether a command is nested so deeply, or has so many empty items, that the leader must not
+    /// write it to the log.
     #[doc(hidden)]
     fn exceeds_limits(_number: u16, _body: &Bytes) -> bool {
         false
     }
 
-    /// Decodes a query, answers it from the state and encodes the answer.
+    /// Decodes a query, answers it from the state, and returns the encoded response.
     fn answer(state: &S, cx: &QueryContext, number: u16, body: &Bytes) -> Reply;
 }
 
-/// An encoded reply: an [`OperationStatus`], followed by the operation's own reply if the status is `Ok`.
+/// The encoded response to an operation.
+///
+/// The bytes start with an [`OperationStatus`]. If the status is `Ok`, the operation's own response follows.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Reply(Bytes);
 
 impl Reply {
-    /// Creates the reply to an operation that was carried out.
+    /// Encodes the response to an operation that was carried out.
     ///
     /// # Panics
-    /// If `Serialize` fails for the reply. This is a bug in the resource, and the command has already been
-    /// applied.
+    /// Panics if the response can't be serialized, which indicates a bug in the resource. The command has
+    /// already been applied at that point.
     #[must_use]
     pub fn ok<T: Serialize + ?Sized>(reply: &T) -> Self {
         Reply(codec::to_bytes(&(OperationStatus::Ok, reply)))
@@ -120,7 +141,7 @@ impl Reply {
         }
     }
 
-    /// Creates the reply to an operation that was refused without touching the state.
+    /// Encodes the response to an operation that was rejected without changing the state.
     #[must_use]
     pub fn refused(status: OperationStatus) -> Self {
         Reply(codec::to_bytes(&status))
@@ -135,7 +156,7 @@ impl Reply {
         &self.0
     }
 
-    /// Returns the encoded reply.
+    /// Returns the bytes of the encoded response.
     #[must_use]
     pub fn into_bytes(self) -> Bytes {
         self.0
@@ -148,8 +169,8 @@ impl fmt::Debug for Reply {
     }
 }
 
-/// Decodes a command and applies it to the state. The code that [`operations!`](crate::operations) generates
-/// calls this.
+/// Decodes a command, applies it to the state, and returns the encoded response. This is a helper for
+/// [`operations!`](crate::operations).
 #[doc(hidden)]
 pub fn apply<L: Operations<S>, S: Apply<O>, O: Operation>(
     state: &mut S,
@@ -165,8 +186,8 @@ pub fn apply<L: Operations<S>, S: Apply<O>, O: Operation>(
     }
 }
 
-/// Decodes a query and answers it from the state. The code that [`operations!`](crate::operations) generates
-/// calls this.
+/// Decodes a query, answers it from the state, and returns the encoded response. This is a helper for
+/// [`operations!`](crate::operations).
 #[doc(hidden)]
 pub fn answer<L: Operations<S>, S: Answer<O>, O: Operation>(
     state: &S,
@@ -182,15 +203,17 @@ pub fn answer<L: Operations<S>, S: Answer<O>, O: Operation>(
     }
 }
 
-/// See [`Operations::exceeds_limits`]. The code that [`operations!`](crate::operations) generates calls this.
+/// Implements [`Operations::exceeds_limits`] for the command `O`. This is a helper for
+/// [`operations!`](crate::operations).
 #[doc(hidden)]
 #[must_use]
 pub fn exceeds_limits<O: Operation>(body: &Bytes) -> bool {
     encoding::exceeds_limits::<O>(body)
 }
 
-/// Returns the highest of a list of operation numbers. This runs at compile time, where zero or a number that
-/// is used twice is an error.
+/// Returns the highest of the given operation numbers.
+///
+/// This function runs at compile time, so a number that is zero or appears twice causes a compile error.
 #[doc(hidden)]
 #[must_use]
 pub const fn level(numbers: &[u16]) -> u16 {
@@ -211,35 +234,58 @@ pub const fn level(numbers: &[u16]) -> u16 {
     highest
 }
 
-/// Lists the operations of a resource, each with its number, type and reply.
+/// Declares the commands and queries of a resource, each with its number, type and response type.
 ///
-/// Numbers are part of the wire format: never change or reuse one. Give a new operation a number above all
-/// others. This raises the kind's level, and the cluster refuses the new operation until all servers know it.
+/// You need this macro only if you implement [`Resource`](crate::Resource) by hand.
 ///
-/// With parentheses, as in `1: Add(amount: u64) -> u64`, the macro declares the operation's type: a struct
-/// with these fields. A struct with one field can be created from it, by `From`. This needs the crate
-/// `serde`. Without parentheses, name a type that derives `Serialize` and `Deserialize`, by a single
-/// identifier. The optional list `fenced` gives commands a second form, which carries the fencing token of a
-/// lock (see [`fencing`](crate::fencing)). With `encoding { SelfDescribing }` at the end, the kind has that
-/// [`Encoding`]. It never changes after a release.
+/// # Numbers
 ///
-/// Flags in brackets may follow a reply. The fenced form of a command has its flags too.
+/// Operation numbers are part of the wire format, so you must never change or reuse one. Give each new
+/// operation a number that is higher than all existing ones. That raises the resource type's feature version,
+/// and the cluster rejects the new operation until all servers support it.
 ///
-/// | flag | the command |
+/// # Operation types
+///
+/// If you write an operation with parentheses, as in `1: Add(amount: u64) -> u64`, the macro declares a
+/// struct with those fields. A struct with exactly one field also implements `From` for the field's type.
+/// Your crate must depend on `serde` to use this form.
+///
+/// Without parentheses, as in `1: Add -> u64`, the name refers to an existing type that implements
+/// `Serialize` and `Deserialize`. The name must be a single identifier, not a path.
+///
+/// # Optional sections
+///
+/// These sections can follow the queries, in this order:
+///
+/// - `fenced { 64: Add }` gives commands a second form that carries a lock's fencing token. See
+///   [`fencing`](crate::fencing).
+/// - `close { 4 }` sets the number of the operation that closes a handle's instance. See
+///   [`Operations::CLOSE`].
+/// - `encoding { SelfDescribing }` selects the resource type's [`Encoding`]. The default is `Postcard`. You
+///   must never change the encoding after you deploy the resource type.
+///
+/// # Flags
+///
+/// A command can have flags, in brackets after its response type. The fenced form of a command has the same
+/// flags.
+///
+/// | Flag | Meaning |
 /// |---|---|
-/// | `for_readers` | needs only the right to read, because it begins or ends a watch, or gives something back |
-/// | `frees` | only removes data or releases something, so it passes at the quota and on a full disk |
-/// | `repeatable` | may occur several times in one transaction |
-/// | `checks_first` | returns a `Result`, and changes nothing if that is an `Err`, so a transaction need not undo it |
+/// | `for_readers` | The command requires only read permission, because it starts or stops a watch, or releases something. |
+/// | `frees` | The command only removes data or releases something, so the cluster accepts it even at the quota or when the disks are full. |
+/// | `repeatable` | The command may appear several times in one transaction. |
+/// | `checks_first` | The command returns a `Result` and has changed nothing when it returns `Err`, so a transaction doesn't have to undo it. |
+///
+/// # Examples
 ///
 /// ```
 /// atomix_resource::operations! {
 ///     /// The operations of a counter.
 ///     pub struct CounterOperations;
 ///     commands {
-///         /// Adds a number. Replies with the sum.
+///         /// Adds a number and returns the sum.
 ///         1: Add(amount: u64) -> u64 [repeatable],
-///         /// Returns to zero.
+///         /// Resets the sum to zero.
 ///         3: Reset() -> () [frees],
 ///     }
 ///     queries {
@@ -251,7 +297,7 @@ pub const fn level(numbers: &[u16]) -> u16 {
 /// assert_eq!(Add { amount: 7 }.amount, 7);
 /// ```
 ///
-/// A number that is used twice does not compile:
+/// Using the same number twice is a compile error:
 ///
 /// ```compile_fail
 /// atomix_resource::operations! {
@@ -292,7 +338,8 @@ macro_rules! operations {
         })*
 
         impl $name {
-            /// All operations, one per line: number, name and reply.
+            /// A description of all operations, with each one's number, name and response type on a separate
+            /// line.
             #[doc(hidden)]
             #[allow(dead_code, unreachable_pub, reason = "a resource need not compare its list with the released one")]
             pub const LIST: &'static str = concat!(
@@ -394,8 +441,8 @@ macro_rules! operations {
     };
 }
 
-/// Declares the type of an operation, if it has a list of fields. [`operations!`](crate::operations) calls
-/// this.
+/// Declares the struct for an operation that has a list of fields. This is a helper for
+/// [`operations!`](crate::operations).
 #[doc(hidden)]
 #[macro_export]
 macro_rules! operation_type {

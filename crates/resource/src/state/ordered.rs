@@ -1,10 +1,10 @@
-//! Serde support for persistent ordered maps: `#[serde(with = "atomix_resource::ordered")]`.
+//! Serde support for [`OrdMap`], for use as `#[serde(with = "atomix_resource::ordered")]`.
 //!
-//! Keep state that can grow large in an [`OrdMap`]. Its clone is cheap, so a snapshot does not hold up
-//! writes.
+//! You should keep any part of a resource's state that can grow large in an [`OrdMap`]. The map is cheap to
+//! clone, so taking a snapshot doesn't delay writes.
 //!
-//! Reading a map fails if its keys do not ascend. Memory is allocated only for entries that are really there,
-//! even if the bytes claim a larger length.
+//! Deserialization fails unless the keys are in ascending order. It allocates memory only for the entries
+//! that are actually present, even if corrupt input claims a larger length.
 
 use std::fmt;
 use std::marker::PhantomData;
@@ -13,10 +13,10 @@ use imbl::OrdMap;
 use serde::de::{Error, MapAccess, Visitor};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-/// Writes the entries in ascending order of their keys.
+/// Serializes a map, with its entries in ascending order of their keys.
 ///
 /// # Errors
-/// If the serializer fails.
+/// Fails if the serializer fails.
 pub fn serialize<K, V, S>(map: &OrdMap<K, V>, serializer: S) -> Result<S::Ok, S::Error>
 where
     K: Ord + Serialize,
@@ -26,10 +26,10 @@ where
     serializer.collect_map(map.iter())
 }
 
-/// Reads a map.
+/// Deserializes a map that [`serialize`] wrote.
 ///
 /// # Errors
-/// If the keys do not ascend, or the deserializer fails.
+/// Fails if the keys aren't in strictly ascending order, or if the deserializer fails.
 pub fn deserialize<'de, K, V, D>(deserializer: D) -> Result<OrdMap<K, V>, D::Error>
 where
     K: Ord + Clone + Deserialize<'de>,

@@ -18,7 +18,8 @@ use crate::wire::permissions::{
     TokenInfo, hash,
 };
 
-/// The one path at which servers look for the permissions.
+/// The path of the resource that stores the cluster's ACL rules and access tokens. The servers don't look for
+/// permissions at any other path.
 pub const PATH: &str = "/.atomix/permissions";
 
 /// Maximum number of rules, and of tokens. So a [`Listing`] fits into one frame.
@@ -28,7 +29,7 @@ const NAME_BYTES: usize = 128;
 /// About the bytes of a rule or a token in a snapshot.
 const ENTRY_BYTES: usize = 64;
 
-/// The rules and tokens of a cluster.
+/// The replicated state that stores a cluster's ACL rules and access tokens.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Permissions {
     /// Invariant: sorted, without duplicates. If there are rules, one of them gives `manage` at `/`.
@@ -62,7 +63,7 @@ impl Resource for Permissions {
     }
 }
 
-/// The hooks.
+/// The implementations of this resource type's hooks.
 impl Permissions {
     fn state_size(&self) -> StateSize {
         let entries = self.rules.len() + self.tokens.len();
@@ -76,7 +77,7 @@ impl Permissions {
         !self.rules.is_empty()
     }
 
-    /// Returns the client that a token stands for.
+    /// Returns the name of the client that an access token identifies, or `None` if the token is unknown.
     #[doc(hidden)]
     #[must_use]
     pub fn client_of(&self, token: &AccessToken) -> Option<&str> {

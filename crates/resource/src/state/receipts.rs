@@ -7,9 +7,11 @@ use serde::de::DeserializeOwned;
 use crate::state::fencing::Fenceable;
 use crate::wire::fencing::FenceRefusal;
 
-/// Changes the reply of an operation in postcard, or of its fenced form. `None` for another operation.
+/// Decodes the postcard response to the command `O` or its fenced form, passes it through `change`, and
+/// encodes the result.
 ///
-/// See [`Hooks::reply_for_receipt`](crate::Hooks::reply_for_receipt).
+/// Returns `None` if `command` is the number of another operation, or if the response can't be decoded. Use
+/// this function to implement [`Hooks::reply_for_receipt`](crate::Hooks::reply_for_receipt).
 pub fn changed_reply<O: Fenceable>(
     command: u16,
     reply: &[u8],

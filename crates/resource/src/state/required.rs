@@ -13,10 +13,14 @@ use super::resource::BadConfiguration;
 use crate::encoding::opaque::Opaque;
 use crate::error::ResourceError;
 
-/// A configuration without a default. It is encoded as `C` itself, so a later release of the program can give
-/// `C` a default.
+/// Wraps a configuration type `C` that doesn't implement `Default`, so that it can be used as a resource's
+/// configuration.
 ///
-/// The default of this type is no configuration. It opens an existing resource, and creates none.
+/// The default value of this wrapper contains no configuration. It can open an existing resource, but it
+/// can't create one.
+///
+/// The wrapper is encoded exactly like `C`, so a later version of the application can add a `Default`
+/// implementation to `C`.
 #[derive(Debug)]
 pub struct Required<C>(Option<C>);
 
@@ -47,43 +51,44 @@ impl<'de, C: Deserialize<'de>> Deserialize<'de> for Required<C> {
     }
 }
 
-/// Tells whether the concrete type `C` has `Default`. The inherent constant hides that of [`LacksDefault`]
-/// where it applies.
+/// Detects at compile time whether the concrete type `C` implements `Default`.
+///
+/// If it does, the inherent constant `HAS_DEFAULT` takes precedence over the one from [`LacksDefault`].
 #[derive(Debug)]
 pub struct Probe<C>(PhantomData<C>);
 
 impl<C: Default> Probe<C> {
-    /// The type has `Default`.
+    /// Always `true`, because this constant exists only if `C` implements `Default`.
     pub const HAS_DEFAULT: bool = true;
 }
 
-/// The answer of a [`Probe`] for all other types.
+/// Provides the result of a [`Probe`] for types that don't implement `Default`.
 pub trait LacksDefault {
-    /// The type lacks `Default`.
+    /// Always `false`, because this constant is used only if the type doesn't implement `Default`.
     const HAS_DEFAULT: bool = false;
 }
 
 impl<C> LacksDefault for Probe<C> {}
 
-/// Chooses a [`Form`] by the answer of a [`Probe`].
+/// Selects an implementation of [`Form`] based on the result of a [`Probe`].
 #[derive(Debug)]
 pub struct HasDefault<const ANSWER: bool>;
 
-/// How the author's type `C` becomes the configuration of a resource.
+/// Converts between the argument type `C` of a `#[create]` method and the resource's configuration type.
 pub trait Form<C> {
-    /// The configuration of the resource.
+    /// The resource's configuration type, which is either `C` or `Required<C>`.
     type Configuration;
 
-    /// Calls `open` with the configuration.
+    /// Converts `written` to the resource's configuration type, and calls `open` with it.
     ///
     /// # Errors
-    /// If it can't be encoded.
+    /// Fails if the configuration can't be encoded.
     fn send<T>(written: &C, open: impl FnOnce(&Self::Configuration) -> T) -> Result<T, ResourceError>;
 
-    /// Returns the argument of `#[create]`.
+    /// Converts a configuration that a client sent into the argument of the `#[create]` method.
     ///
     /// # Errors
-    /// If the client has named no configuration.
+    /// Fails if `C` has no default and the client didn't provide a configuration.
     fn received(configuration: Self::Configuration) -> Result<C, BadConfiguration>;
 }
 

@@ -14,188 +14,244 @@ use super::operation::Operations;
 use super::snapshot;
 use crate::encoding::Codec;
 
-/// The replicated state of a resource: a deterministic state machine.
+/// The replicated state of a resource, implemented as a deterministic state machine.
 ///
-/// Every replica holds a copy of the state and makes the same calls in the same order, on one thread. The
-/// result of a call may depend only on the state and the arguments. If it depends on a clock, the system's
-/// random numbers, the order of a hash map or a file, the replicas diverge. Use [`Context::time`] and
-/// [`Context::random`] instead. Servers compare their copies, and stop a resource of which no majority has
-/// equal ones.
-///
-/// A panic stops the resource on all servers, and changes nothing else. For that, a server clones the state
-/// from time to time, and after a panic replays the later calls on that clone. So a clone must share nothing
-/// mutable with its original. See [`Resource::REVISION`].
-///
-/// [`Resource::Operations`] lists the operations. The state implements [`Apply`](crate::Apply) for each
+/// The [`#[resource]`](macro@crate::resource) attribute implements this trait for you. If you implement it by
+/// hand, list your operations in [`Resource::Operations`], and implement [`Apply`](crate::Apply) for each
 /// command and [`Answer`](crate::Answer) for each query. This trait covers everything else: creation,
-/// deletion, snapshots, timers, and sessions that end.
+/// deletion, snapshots, timers and cleanup after sessions.
 ///
-/// **Snapshots** use `Clone` and serde. While a snapshot is being written, the first command to the resource
-/// has to clone the state. So keep everything that can grow large in an [`imbl::OrdMap`], which is cheap to
-/// clone (see [`ordered`](crate::ordered)). Equal states must give equal bytes, so use only containers with a
-/// defined order.
+/// # Determinism
+///
+/// Every server has its own copy of the state, and makes the same calls on it in the same order, on one
+/// thread. The result of a call must depend only on the state and the arguments. If it depends on a system
+/// clock, the operating system's random numbers, the order of a hash map or a file, the copies diverge. Use
+/// [`Context::time`] and [`Context::random`] instead.
+///
+/// The servers compare their copies. They stop the resource if there are at least three different copies and
+/// none of them can have a majority.
+///
+/// # Panics
+///
+/// A panic in a command or callback stops the resource on all servers, and has no other effect. See
+/// [`Resource::REVISION`] for how to resume a stopped resource.
+///
+/// To be able to undo a call that panics, each server clones the state from time to time, and replays the
+/// later calls on that clone. A clone therefore must not share mutable data with the original.
+///
+/// # Snapshots
+///
+/// Snapshots use `Clone` and serde. If a command arrives while a snapshot is being written, the server has to
+/// clone the state first. You should therefore keep anything that can grow large in an [`imbl::OrdMap`],
+/// which is cheap to clone (see [`ordered`](crate::ordered)).
+///
+/// Equal states must serialize to equal bytes, so you must use only containers that have a defined order.
 pub trait Resource: Clone + Serialize + DeserializeOwned + Send + Sync + 'static {
-    /// Name of the kind, as used on the wire, in snapshots and in error messages. It must be unique among the
-    /// kinds of a cluster, and must never change.
+    /// The name of the resource type, which appears in requests, snapshots and error messages.
+    ///
+    /// The name must be unique among the resource types of a cluster, and you must never change it.
     const KIND: &'static str;
 
-    /// Version of the state's form in snapshots. If you change the form, raise the version, and override
-    /// [`Resource::restore`] to read the earlier forms.
+    /// The version of the format in which the state is stored in snapshots.
+    ///
+    /// If you change the format, you must increase this version and override [`Resource::restore`] so that it
+    /// can read the older formats.
     const VERSION: u16 = 1;
 
-    /// Revision of the code. Raise it when a released operation does more than before, and guard the change
-    /// with [`Context::revision`]. Once all servers have had a revision, a server with an earlier one stops.
+    /// The code revision, which lets all servers switch to new behavior at the same log entry.
     ///
-    /// Also raise it when you have fixed what stopped the resource. A stopped resource goes on when all
-    /// servers have a later revision than when it stopped, and an operator resumes it.
+    /// Increase the revision when you change what a deployed operation does, and put the change behind a
+    /// check of [`Context::revision`]. Once all servers have run a revision, a server that has an older one
+    /// stops.
+    ///
+    /// You must also increase the revision when you fix a bug that stopped the resource. An operator can
+    /// resume a stopped resource only after all servers have a higher revision than they had when it stopped.
     const REVISION: u16 = 1;
 
-    /// Whether servers remove an unused resource, because [`Resource::is_idle`] can be true. A client that
-    /// recovers then creates it again.
+    /// Whether the servers may remove the resource while no session has it open.
+    ///
+    /// Set this to `true` if [`Resource::is_idle`] can return `true`. A client that recovers its session then
+    /// creates the resource again if it was removed.
     const IS_REMOVED_UNUSED: bool = false;
 
-    /// The right that creates the resource and sends its commands, in a cluster with
-    /// [rules](crate::permissions). Queries need [`Right::Read`].
+    /// The permission that a client needs to create the resource and to send it commands.
+    ///
+    /// Queries require only [`Right::Read`]. Permissions apply only if the cluster has [ACL
+    /// rules](crate::permissions).
     const RIGHT: Right = Right::Write;
 
-    /// Numbers of the commands that need only [`Right::Read`]. They begin or end a watch, or give back what
-    /// the caller holds.
+    /// The numbers of the commands that require only [`Right::Read`].
     ///
-    /// By default, these are the commands with the [flag](crate::operations) `for_readers`.
+    /// These should be commands that start or stop a watch, or that release something that the caller holds.
+    /// The default is the commands that have the `for_readers` [flag](crate::operations).
     const COMMANDS_OF_READERS: &'static [u16] = Self::Operations::FLAGGED.for_readers;
 
-    /// Numbers of the commands that only remove data, or release something. A cluster takes them also when its
-    /// state has reached the quota, and when its disks are full.
+    /// The numbers of the commands that only remove data or release something.
     ///
-    /// By default, these are the commands with the [flag](crate::operations) `frees`.
+    /// The cluster accepts these commands even when its state has reached the quota or its disks are full.
+    /// The default is the commands that have the `frees` [flag](crate::operations).
     const COMMANDS_THAT_FREE: &'static [u16] = Self::Operations::FLAGGED.frees;
 
-    /// Numbers of the commands that one [transaction](crate::transaction) may have several times. Of the
-    /// other commands, it takes one at most for each resource.
+    /// The numbers of the commands that may appear several times in one [transaction](crate::transaction).
+    ///
+    /// A transaction can contain at most one of the other commands for each resource.
     ///
     /// All commands of a transaction have the same [index](Context::index) and the same
-    /// [caller](crate::CommandContext::caller). So list no command that uses one of these as an id.
+    /// [caller](crate::CommandContext::caller). You must not list a command that uses either of them as a
+    /// unique ID.
     ///
-    /// By default, these are the commands with the [flag](crate::operations) `repeatable`.
+    /// The default is the commands that have the `repeatable` [flag](crate::operations).
     const REPEATABLE_COMMANDS: &'static [u16] = Self::Operations::FLAGGED.repeatable;
 
-    /// Whether commands may call [`confirm_delivery`](crate::CommandContext::confirm_delivery), so that a
-    /// writer waits for the clients that watch. A session that has such a resource open only to read it gets
-    /// the timeout of readers. Set it to `false` if no command waits for events.
+    /// Whether commands may call [`confirm_delivery`](crate::CommandContext::confirm_delivery) to make a
+    /// writer wait until clients have received its events.
+    ///
+    /// If this is `true`, a read-only client could delay writers. A session that opens the resource with only
+    /// read permission therefore has its timeout limited to the `reader-session-timeout` setting.
+    ///
+    /// The default for custom resource types is `true`. You can set it to `false` if none of your commands
+    /// waits for its events to be delivered.
     const CONFIRMS_DELIVERY: bool =
         !matches!(Self::KIND.as_bytes(), [b's', b't', b'd', b'/', ..] | b"map" | b"lock");
 
-    /// What only Atomix's own kinds need.
+    /// Additional callbacks that only the built-in resource types use.
     #[doc(hidden)]
     const HOOKS: Hooks<Self> = Hooks::NONE;
 
-    /// Commands and queries, as listed by [`operations!`](crate::operations).
+    /// The resource's commands and queries, as declared with [`operations!`](crate::operations).
     type Operations: Operations<Self>;
 
-    /// Options that are set when the resource is created, and can't be changed later. Use `()` for none.
+    /// The options that a client passes when it creates the resource. They can't be changed later.
+    ///
+    /// Use `()` if the resource has no options.
     type Configuration: Serialize + DeserializeOwned + Default;
 
-    /// Events that the resource publishes with [`Context::publish`]. Use [`NoEvent`] for none. Events are a
-    /// wire format: add new variants at the end of an enum, and never change a released one.
+    /// The type of the events that the resource publishes with [`Context::publish`].
+    ///
+    /// Use [`NoEvent`] if the resource publishes none. Events are part of the wire format, so you must add
+    /// new variants at the end of an enum, and never change a variant that you have deployed.
     type Event: Serialize + DeserializeOwned + Send + 'static;
 
-    /// Creates the state of a new resource.
+    /// Creates the initial state of a new resource.
     ///
     /// # Errors
-    /// If the configuration is invalid. The resource is then not created.
+    /// Return [`BadConfiguration`] if the configuration is invalid. The resource is then not created.
     fn create(configuration: Self::Configuration) -> Result<Self, BadConfiguration>;
 
-    /// Cleans up after an ended session that had the resource open. Each call must do a bounded amount of
-    /// work. The registry calls again at a later log entry, until this method returns [`Slice::Done`].
+    /// Called when a session that had the resource open closes or expires, so that you can release what the
+    /// session held.
     ///
-    /// Before the first call and between two calls, timers fire and commands of other sessions arrive. So ask
-    /// [`Context::has_ended`] before you grant anything to a session.
+    /// Each call must do a bounded amount of work. The servers keep calling this method in later log entries
+    /// until it returns [`Slice::Done`].
+    ///
+    /// Timers can fire, and commands from other sessions can arrive, both before the first call and between
+    /// calls. You must therefore check [`Context::has_ended`] before you grant anything to a session.
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let _ = (cx, session);
         Slice::Done
     }
 
-    /// Handles a timer that this resource set and that has fired.
+    /// Called when a timer that this resource set fires.
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         let _ = (cx, timer);
     }
 
-    /// Learns that a new cluster is formed from a backup or a data directory with this state. Clients may
-    /// have seen later states of the old cluster. If they remember a counter of this resource, such as a
-    /// version, add `skipped` to it.
+    /// Called when a new cluster is created from a backup or data directory that contains this state.
     ///
-    /// `skipped` is the number of log indexes that the new cluster leaves out. It exceeds the number of
-    /// entries that the old cluster can have added since. A later restore of the same backup gets a greater
-    /// one. The call comes once, before any server of the new cluster runs.
+    /// Clients may have seen newer states in the old cluster. If they could remember the value of one of your
+    /// counters, such as a version number, you should add `skipped` to that counter so that no value is
+    /// issued twice.
+    ///
+    /// `skipped` is the number of log indexes that the new cluster jumps over. It is larger than the number
+    /// of entries that the old cluster can have written after this state. If you restore the same backup
+    /// again later, `skipped` is larger still.
+    ///
+    /// This method is called once, before any server of the new cluster starts.
     fn cluster_restored(&mut self, skipped: u64) {
         let _ = skipped;
     }
 
-    /// Decides about a request to delete the resource. By default the resource is deleted when this method
-    /// returns. Sessions that have it open then get [`ResourceError::Deleted`](crate::ResourceError::Deleted)
-    /// from their next operation.
+    /// Called when a client asks to delete the resource, and decides whether the deletion can go ahead.
     ///
-    /// If a resource grants something, such as a lock, it must not be deleted while a grant counts. Otherwise
-    /// a later resource at the same path could grant the same thing to another session. Such a resource
-    /// returns [`Deletion::InUse`] while a grant counts.
+    /// By default, the resource is deleted as soon as this method returns. Sessions that have it open then
+    /// get [`ResourceError::Deleted`](crate::ResourceError::Deleted) from their next operation.
     ///
-    /// With `force`, it revokes its grants, grants nothing more, and returns [`Deletion::Later`]. Once all
-    /// grants are given back, it calls [`Context::finish_deletion`].
+    /// A resource that works like a lock must not be deleted while it has a holder. Otherwise, a new resource
+    /// at the same path could grant the same lock to another session. While there is a holder, such a
+    /// resource must respond as follows:
+    ///
+    /// - If `force` is `false`, return [`Deletion::InUse`].
+    /// - If `force` is `true`, revoke everything that is held, stop granting requests, and return
+    ///   [`Deletion::Later`]. When the last holder is gone, call [`Context::finish_deletion`].
     fn deletion_asked(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
         let _ = (cx, force);
         Deletion::Now
     }
 
-    /// Returns whether the resource holds nothing that a later user would miss. Then it is removed when no
-    /// session has it open any more. A kind that overrides this sets [`Resource::IS_REMOVED_UNUSED`].
+    /// Returns whether the resource contains nothing that a future client would miss.
+    ///
+    /// The servers remove an idle resource once no session has it open. If you override this method, you must
+    /// also set [`Resource::IS_REMOVED_UNUSED`].
     fn is_idle(&self) -> bool {
         false
     }
 
-    /// Returns the fencing tokens of the grants that are held now. `None` if this resource grants nothing, or
-    /// does not tell.
+    /// Returns the fencing tokens of the current holders, or `None` if the resource has no tokens or doesn't
+    /// report them.
     ///
-    /// A [fenced](crate::fencing) command passes while its token is among them.
-    /// [`serve_grants!`](crate::serve_grants) writes this method. All servers must give the same answer. So
-    /// add it to a released kind only while no client uses its tokens.
+    /// The servers accept a [fenced](crate::fencing) command as long as its token is in this list.
+    /// [`serve_grants!`](crate::serve_grants) implements this method for you.
+    ///
+    /// All servers must return the same result, even during a rolling upgrade. You can therefore add this
+    /// method to a deployed resource type only while no client uses its tokens.
     fn held_tokens(&self) -> Option<Vec<Index>> {
         None
     }
 
-    /// Lists the sessions that hold something of this resource, wait for it or watch it. Operators see them in
-    /// `atomix holders` and `atomix session show`, with their clients and durations.
+    /// Adds the sessions that hold, wait for or watch this resource to `list`, so that operators can see
+    /// them.
     ///
-    /// Only the leader calls this, and only when a client asks. So you can add the method to a released kind.
-    /// [`serve_grants!`](crate::serve_grants) writes it. [`WaitQueue`](crate::parts::WaitQueue) and
-    /// [`Watchers`](crate::parts::Watchers) have a method `list_in` for it.
+    /// `atomix holders` and `atomix session show` display these sessions along with their clients and
+    /// durations. Only the leader calls this method, and only on request, so you can safely add it to a
+    /// deployed resource type.
+    ///
+    /// [`serve_grants!`](crate::serve_grants) implements this method for you. If you implement it yourself,
+    /// you can use the `list_in` methods of [`WaitQueue`](crate::parts::WaitQueue) and
+    /// [`Watchers`](crate::parts::Watchers).
     fn participants(&self, list: &mut Participants) {
         let _ = list;
     }
 
-    /// Returns the grants that an operator can [revoke](crate::revocation), each with its request and its
-    /// token. With `session`, those of other sessions may be left out. `None` if the resource has no such
-    /// grants.
+    /// Returns the request and fencing token of each lock or permit that an operator can
+    /// [revoke](crate::revocation), or `None` if the resource doesn't support revocation.
     ///
-    /// A revoked grant counts until it is given back. [`serve_grants!`](crate::serve_grants) writes this
-    /// method and [`Resource::revoke_grants`]. All servers must give the same answer. So after you add them
-    /// to a released kind, revoke nothing until all servers have them.
+    /// If `session` is set, you may leave out what other sessions hold. A revoked lock or permit still counts
+    /// as held until its holder releases it.
+    ///
+    /// [`serve_grants!`](crate::serve_grants) implements both this method and [`Resource::revoke_grants`].
+    /// All servers must return the same result. If you add the two methods to a deployed resource type, you
+    /// must not revoke anything until every server has them.
     fn revocable_grants(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
         let _ = session;
         None
     }
 
-    /// Tells a session that an operator has revoked its grants with tokens up to `through`. The resource must
-    /// keep them until the session gives them back or ends.
+    /// Called when an operator revokes the locks or permits of `session` whose tokens are at most `through`.
+    ///
+    /// The resource must notify the session. It must also keep treating the locks or permits as held until
+    /// the session releases them or ends.
     fn revoke_grants(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
         let _ = (cx, session, through);
     }
 
-    /// Reads a state from a snapshot that has it in the form `version`.
+    /// Decodes the state from a snapshot that was written with the given [`Resource::VERSION`].
+    ///
+    /// The default implementation accepts only the current version.
     ///
     /// # Errors
-    /// If the bytes are not exactly those that a state of this version gives. With
-    /// [`Encoding::SelfDescribing`](crate::Encoding::SelfDescribing), fields that have a default may be
-    /// missing, but nothing may get lost.
+    /// Fails if the version isn't supported, or if encoding the decoded state wouldn't produce exactly the
+    /// same bytes. [`Encoding::SelfDescribing`](crate::Encoding::SelfDescribing) is more lenient: fields that
+    /// have a default may be missing, but decoding still fails if it would drop any data.
     fn restore(version: u16, state: &Bytes) -> Result<Self, RestoreError> {
         if version != Self::VERSION {
             return Err(RestoreError(format!(
@@ -218,14 +274,14 @@ pub(crate) fn kind_name(kind: &str) -> &str {
     kind.strip_prefix("std/").unwrap_or(kind)
 }
 
-/// What happens to a resource after a request to delete it.
+/// A resource's response to a request to delete it, as returned by [`Resource::deletion_asked`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Deletion {
-    /// The resource is deleted at once.
+    /// The resource is deleted immediately.
     Now,
-    /// The resource is in use and stays unchanged.
+    /// The resource is in use, so it is not deleted.
     InUse,
-    /// The resource stays until it calls [`Context::finish_deletion`].
+    /// The resource will be deleted when it calls [`Context::finish_deletion`].
     Later,
 }
 
@@ -233,7 +289,7 @@ pub enum Deletion {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum NoEvent {}
 
-/// The configuration of a new resource is invalid.
+/// The error that [`Resource::create`] returns to reject an invalid configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("the configuration is invalid")]
 pub struct BadConfiguration;

@@ -18,7 +18,7 @@ const MEASURED_BYTE: u64 = 24;
 /// Deepest level of structs, variants and options at which collections are looked for.
 const DEPTH: u8 = 8;
 
-/// The size of a state, as one of Atomix's own kinds counts it.
+/// The size of a resource's state, as reported by a built-in resource type.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StateSize {
     pub(crate) entries: u64,
@@ -28,8 +28,8 @@ pub struct StateSize {
 }
 
 impl StateSize {
-    /// Creates the size of a state with this many entries, and about this many bytes in a snapshot and in
-    /// memory.
+    /// Creates the size of a state that has `entries` entries, and that takes up roughly `bytes` bytes both
+    /// in a snapshot and in memory.
     #[must_use]
     pub fn new(entries: usize, bytes: usize) -> Self {
         StateSize { entries: entries as u64, bytes: bytes as u64, memory: bytes as u64 }
@@ -49,19 +49,19 @@ impl StateSize {
         }
     }
 
-    /// Replaces the estimate of the [`memory`].
+    /// Replaces the estimate of how much [`memory`] the state uses.
     #[must_use]
     pub fn with_memory(self, memory: usize) -> Self {
         StateSize { memory: memory as u64, ..self }
     }
 
-    /// Creates the size of a state whose entries are holders, waiters or subscribers.
+    /// Creates the size of a state whose entries are all holders, waiters or subscribers.
     #[must_use]
     pub fn of_requests(requests: usize) -> Self {
         StateSize::new(requests, 0).with_requests(requests)
     }
 
-    /// Adds the bytes of requests that are no entries, such as watches.
+    /// Adds the size of requests that don't count as entries, such as watches.
     #[must_use]
     pub fn with_requests(self, requests: usize) -> Self {
         let bytes = self.bytes + (requests * REQUEST_BYTES) as u64;
@@ -69,35 +69,37 @@ impl StateSize {
     }
 }
 
-/// What a quota counts.
+/// The way in which a quota measures the size of the state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Measure {
-    /// Bytes in a snapshot.
+    /// The number of bytes in a snapshot.
     Bytes,
-    /// Bytes in [`memory`].
+    /// The estimated number of bytes in [`memory`].
     Memory,
 }
 
-/// What a command replaces in a state, in bytes. The default changes nothing.
+/// Describes how a command would change the size of a state. The default value means no change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SizeChange {
-    /// Names the replaced data within its resource, so that a transaction counts it once. Empty for all data.
+    /// Identifies the data that the command replaces within its resource, so that a transaction counts that
+    /// data only once. An empty key stands for all of the resource's data.
     pub key: Bytes,
-    /// Size of that data.
+    /// The size of the data that the command replaces, in bytes.
     pub before: usize,
-    /// Size of what takes its place.
+    /// The size of the new data, in bytes.
     pub after: usize,
 }
 
 impl SizeChange {
-    /// Creates the change of a command that only adds this many bytes.
+    /// Describes a command that adds `after` bytes and replaces nothing.
     #[must_use]
     pub fn adding(after: usize) -> Self {
         SizeChange { after, ..SizeChange::default() }
     }
 }
 
-/// Decodes a command in postcard, if it is `O` or the fenced form of `O`.
+/// Decodes a postcard-encoded command as `O`. Returns `None` if `number` is neither that of `O` nor that of
+/// its fenced form, or if the body can't be decoded.
 #[must_use]
 pub fn decode_as<O: Fenceable + DeserializeOwned>(number: u16, body: &Bytes) -> Option<O> {
     if number == O::NUMBER {

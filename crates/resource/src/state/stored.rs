@@ -14,7 +14,10 @@ const WINDOW_BYTES: usize = 32 << 10;
 /// Fills a buffer with the bytes at an offset.
 type ReadAt = dyn Fn(u64, &mut [u8]) -> io::Result<()> + Send + Sync;
 
-/// A range of stored values in postcard, which are read from the front.
+/// A reader that decodes postcard values one at a time from a range of stored bytes.
+///
+/// The reader keeps only a window of the bytes in memory, so an export can process a state of any size
+/// without restoring it.
 #[derive(Clone)]
 pub struct Stored {
     read_at: Arc<ReadAt>,
@@ -31,7 +34,8 @@ impl std::fmt::Debug for Stored {
 }
 
 impl Stored {
-    /// `read_at` fills a buffer with the bytes at an offset.
+    /// Creates a reader for a range of bytes. `read_at` must fill its buffer with the bytes at the given
+    /// offset.
     pub fn new(
         read_at: impl Fn(u64, &mut [u8]) -> io::Result<()> + Send + Sync + 'static,
         range: Range<u64>,
@@ -39,28 +43,28 @@ impl Stored {
         Stored { read_at: Arc::new(read_at), window: Vec::new(), used: 0, unread: range }
     }
 
-    /// Returns another range of the same source.
+    /// Returns a reader for another range of the same source.
     #[must_use]
     pub fn at(&self, range: Range<u64>) -> Self {
         Stored { read_at: self.read_at.clone(), window: Vec::new(), used: 0, unread: range }
     }
 
-    /// Returns the offsets of the bytes that are not decoded yet.
+    /// Returns the range of bytes that haven't been decoded yet.
     #[must_use]
     pub fn range(&self) -> Range<u64> {
         self.unread.start - (self.window.len() - self.used) as u64..self.unread.end
     }
 
-    /// Returns whether all bytes are decoded.
+    /// Returns `true` if all bytes have been decoded.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.range().is_empty()
     }
 
-    /// Reads the next value.
+    /// Decodes the next value.
     ///
     /// # Errors
-    /// If the source fails, or has no such value.
+    /// Fails if the source can't be read, or if the next bytes aren't a valid `T`.
     pub fn read<T: DeserializeOwned>(&mut self) -> Result<T, RestoreError> {
         loop {
             match postcard::take_from_bytes(&self.window[self.used..]) {
@@ -74,10 +78,13 @@ impl Stored {
         }
     }
 
-    /// Reads a small state. Its last fields may be optional, so it needs all its bytes at once.
+    /// Loads all remaining bytes into memory and decodes them as one value.
+    ///
+    /// Use this for a small state whose last fields are optional, since such a state can be decoded only when
+    /// all its bytes are available.
     ///
     /// # Errors
-    /// The same as for [`Stored::read`].
+    /// Fails if the source can't be read, or if the bytes aren't a valid `T`.
     pub fn whole<T: DeserializeOwned>(mut self) -> Result<T, RestoreError> {
         while !self.unread.is_empty() {
             self.widen()?;
@@ -85,10 +92,10 @@ impl Stored {
         self.read()
     }
 
-    /// Moves past a list or a map, and returns its elements for reading them later.
+    /// Skips over a list or map, and returns an iterator that can read its elements later.
     ///
     /// # Errors
-    /// The same as for [`Stored::read`].
+    /// Fails if the source can't be read, or if the next bytes aren't a valid list of `T`.
     pub fn list<T: DeserializeOwned>(&mut self) -> Result<StoredList<T>, RestoreError> {
         let length: u64 = self.read()?;
         let start = self.range().start;
@@ -98,7 +105,7 @@ impl Stored {
         Ok(StoredList { rest: self.at(start..self.range().start), element: PhantomData })
     }
 
-    /// Returns a list without elements, for one that the state lacks.
+    /// Returns an empty list, to stand in for a list that the stored state doesn't have.
     #[must_use]
     pub fn no_list<T>(&self) -> StoredList<T> {
         StoredList { rest: self.at(0..0), element: PhantomData }
@@ -125,7 +132,8 @@ impl Stored {
     }
 }
 
-/// The elements of a stored list or map. Each must have at least one byte.
+/// An iterator that decodes the elements of a stored list or map. Each element must be at least one byte
+/// long.
 #[derive(Debug)]
 pub struct StoredList<T> {
     rest: Stored,

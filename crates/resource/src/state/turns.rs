@@ -20,7 +20,9 @@ const PER_SLICE: usize = 128;
 /// The smallest caller.
 const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), sequence: Sequence::ZERO };
 
-/// The requests for turns at the keys of a resource. The earliest request of each key has the turn.
+/// The queues of reservations for a resource's contended keys, as part of the replicated state.
+///
+/// For each key, the oldest request is the active reservation, which the API calls having the *turn*.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "SnapshotForm", into = "SnapshotForm")]
 pub struct Turns {
@@ -54,29 +56,32 @@ impl From<Turns> for SnapshotForm {
 }
 
 impl Turns {
-    /// Returns whether there are no requests. A snapshot then leaves the turns out, so that it has its
-    /// released form.
+    /// Returns `true` if there are no reservations. Snapshots then omit this field, which keeps their format
+    /// the same as in older versions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.requests.is_empty()
     }
 
-    /// Reads the last field of a state, which a snapshot may have left out. Corrupt bytes are still refused,
-    /// because a restored state must give the same bytes again.
+    /// Deserializes the reservations as the last field of a state, and returns an empty value if the snapshot
+    /// omits the field.
+    ///
+    /// A corrupt snapshot is still rejected, because a restored state must encode to the same bytes again.
     ///
     /// # Errors
-    /// None.
+    /// This function never fails. It returns a `Result` because serde requires one.
     pub fn read_last<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         Ok(Turns::deserialize(deserializer).unwrap_or_default())
     }
 
-    /// Returns whether a caller has the turn at a key.
+    /// Returns whether any caller has a reservation for `key`.
     #[must_use]
     pub fn is_taken(&self, key: KeyHash) -> bool {
         self.holder(key).is_some()
     }
 
-    /// Queues a request.
+    /// Adds the current command to the queue for a key. Returns whether its reservation is active
+    /// immediately, has to wait, or was rejected because the resource has too many reservations.
     pub fn take(&mut self, cx: &mut CommandContext<'_>, request: TurnRequest) -> Turn {
         if self.requests.len() >= MAX_REQUESTS {
             return Turn::Refused;
@@ -91,7 +96,8 @@ impl Turns {
         Turn::Now
     }
 
-    /// Removes the request of a command, if it is there. If it had the turn, the next request gets it.
+    /// Removes the caller from the queue for a contended key, if it is in one. If the caller was first, wakes
+    /// the next waiter.
     pub fn end(&mut self, cx: &mut Context<'_>, caller: Caller) {
         let Some((index, TurnRequest { key, .. })) = self.requests.remove(&caller) else { return };
         let had_turn = self.holder(key) == Some(caller);
@@ -110,7 +116,8 @@ impl Turns {
         }
     }
 
-    /// Ends the turns whose time is up, if the timer belongs to them.
+    /// Removes the active reservations that have timed out. Does nothing if `timer` doesn't belong to these
+    /// queues.
     pub fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(key) = self.ends.next_due(cx, timer) {
             if let Some(holder) = self.holder(key) {
@@ -119,7 +126,8 @@ impl Turns {
         }
     }
 
-    /// Removes the requests of an ended session, a limited number per call.
+    /// Removes the reservations of a session that has ended. Each call removes a limited number, so you must
+    /// call this method until it returns [`Slice::Done`].
     pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let callers = self.requests.range(Caller { session, ..FIRST }..).map(|(caller, _)| *caller);
         let ended: Vec<_> =
@@ -130,7 +138,8 @@ impl Turns {
         if ended.len() <= PER_SLICE { Slice::Done } else { Slice::More }
     }
 
-    /// Wakes all callers before the resource is deleted. Their next read reports the deletion.
+    /// Wakes all callers that have a reservation. Call this before the resource is deleted, so that their
+    /// next read reports the deletion.
     pub fn wake_all(&self, cx: &mut Context<'_>) {
         for (key, _, caller) in &self.queues {
             wake(cx, *caller, *key);

@@ -3,30 +3,37 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
-/// What can be granted at the same time.
+/// Decides which requests a resource can grant at the same time, and tracks how much is still free.
+///
+/// For example, [`Exclusive`] allows one holder at a time, and [`Permits`] shares a number of permits among
+/// several holders.
 // Implements L6 of protocol.md.
 pub trait Capacity: Clone + Serialize + DeserializeOwned {
-    /// What a request wants.
+    /// What a request asks for, such as a number of permits.
     type Wants: Clone + Serialize + DeserializeOwned;
 
-    /// Whether a grant counts until it is given back. Otherwise it is over immediately, like the passage of a
+    /// Whether a granted request holds on to its capacity until it is released.
+    ///
+    /// Set this to `false` if a request is finished as soon as it is granted, as when a client passes a
     /// barrier.
     const IS_HELD: bool = true;
 
-    /// Whether what a request wants can ever be free.
+    /// Returns whether a request could ever be granted, even if it would have to wait. The default
+    /// implementation always returns `true`.
     fn can_hold(&self, wants: &Self::Wants) -> bool {
         let _ = wants;
         true
     }
 
-    /// Takes what a request wants, if it is free now.
+    /// Takes the capacity that a request asks for, if it is currently free. Returns whether the capacity was
+    /// taken.
     fn take(&mut self, wants: &Self::Wants) -> bool;
 
-    /// Takes back what a grant had.
+    /// Frees the capacity that a granted request was holding.
     fn give_back(&mut self, wants: &Self::Wants);
 }
 
-/// Capacity for one grant at a time.
+/// A [`Capacity`] that allows one holder at a time, like a lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Exclusive {
     taken: bool,
@@ -44,7 +51,8 @@ impl Capacity for Exclusive {
     }
 }
 
-/// A number of permits. Each request wants some of them.
+/// A [`Capacity`] with a fixed number of permits, like a semaphore. Each request asks for some of the
+/// permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Permits {
     total: u32,
@@ -52,13 +60,13 @@ pub struct Permits {
 }
 
 impl Permits {
-    /// Creates `total` permits, which are all free.
+    /// Creates a capacity of `total` permits, all of which are free.
     #[must_use]
     pub fn new(total: u32) -> Self {
         Permits { total, free: total }
     }
 
-    /// Returns the number of all permits.
+    /// Returns the total number of permits, whether they are free or held.
     #[must_use]
     pub fn total(&self) -> u32 {
         self.total

@@ -18,8 +18,13 @@ use crate::wire::grant::{GrantEvent, Refusal, Verdict, Wait};
 /// How many requests are granted, and grants of an ended session removed, with one entry of the log.
 const PER_ENTRY: usize = 1_024;
 
-/// Writes the methods of [`Resource`](crate::Resource) that a state with [`Grants`] must have. `$grants` is
-/// its field. The optional `$detail` is as in [`Grants::list_in`].
+/// Implements the [`Resource`](crate::Resource) methods that a state with a [`Grants`] field needs.
+///
+/// Invoke this macro inside your `impl Resource` block. It generates `participants`, `session_ended`,
+/// `timer_fired`, `deletion_asked`, `revocable_grants`, `revoke_grants` and `held_tokens`.
+///
+/// `$grants` is the name of the field. The optional `$detail` is a closure that describes a request to
+/// operators, as in [`Grants::list_in`].
 #[macro_export]
 macro_rules! serve_grants {
     ($grants:tt) => {
@@ -68,10 +73,13 @@ macro_rules! serve_grants {
     };
 }
 
-/// What a resource has granted, and the requests that wait: first come, first served.
+/// The replicated state of a lock-like resource: its current holders and a queue of waiting requests.
 ///
-/// A request at the head of the queue that does not fit holds back smaller ones behind it, so that no request
-/// starves. `E` is the event of the resource.
+/// The [`Capacity`] `C` decides which requests can be granted at the same time, and `E` is the resource's
+/// event type.
+///
+/// Requests are granted in the order in which they arrive. If the request at the front of the queue doesn't
+/// fit, smaller requests behind it have to wait too. This ensures that no request starves.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(bound = "C: Capacity")]
 pub struct Grants<C: Capacity, E = GrantEvent<()>> {
@@ -92,7 +100,7 @@ pub struct Grants<C: Capacity, E = GrantEvent<()>> {
 }
 
 impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
-    /// Creates a state without grants or waiting requests.
+    /// Creates a `Grants` with the given capacity, and with no holders or waiting requests.
     #[must_use]
     pub fn new(capacity: C) -> Self {
         let held = OrdMap::new();
@@ -101,7 +109,10 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         Grants { capacity, held, revoked, queue, rest: None, deleting: false, event: PhantomData }
     }
 
-    /// Grants a request, lets it wait, or refuses it. The request is the command that is being applied.
+    /// Handles a new request by granting it, adding it to the queue or rejecting it.
+    ///
+    /// `request` must be the command that is being applied. If the request has to wait, its client receives
+    /// the outcome later as an event.
     // Implements L4 of protocol.md.
     pub fn request(
         &mut self,
@@ -131,8 +142,11 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         Verdict::Waiting
     }
 
-    /// Ends a grant, or the wait for one. Returns whether there was one. The next requests get theirs in the
-    /// same entry. A second call changes nothing.
+    /// Releases what a request holds, or removes the request from the queue. Returns `false` if the request
+    /// was neither holding nor waiting.
+    ///
+    /// Waiting requests that now fit are granted in the same log entry. Calling this method again for the
+    /// same request has no effect.
     // Implements L5 of protocol.md.
     pub fn leave(&mut self, cx: &mut Context<'_>, request: Caller) -> bool {
         let left = self.take_back(request) || self.queue.leave(cx, request).is_some();
@@ -142,8 +156,10 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         left
     }
 
-    /// Removes the grants and the requests of an ended session. Call this from
-    /// [`Resource::session_ended`](crate::Resource::session_ended).
+    /// Releases what an ended session held, and removes its waiting requests.
+    ///
+    /// Call this method from [`Resource::session_ended`](crate::Resource::session_ended), and return its
+    /// result.
     pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
         let grants = self.held.range(first..).map(|(request, _)| *request);
@@ -161,8 +177,9 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         slice
     }
 
-    /// Ends the waiting request whose timeout has passed. Call this from
-    /// [`Resource::timer_fired`](crate::Resource::timer_fired).
+    /// Handles a timer, for example by rejecting a waiting request whose timeout has expired.
+    ///
+    /// Call this method from [`Resource::timer_fired`](crate::Resource::timer_fired).
     pub fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         if self.rest == Some(timer) {
             self.rest = None;
@@ -172,9 +189,13 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         self.serve(cx);
     }
 
-    /// Decides whether the resource can be deleted. Call this from
-    /// [`Resource::deletion_asked`](crate::Resource::deletion_asked). What is held can only be deleted by
-    /// force: then all grants are revoked, and the resource goes when its holders have given them back.
+    /// Decides whether the resource can be deleted.
+    ///
+    /// Call this method from [`Resource::deletion_asked`](crate::Resource::deletion_asked), and return its
+    /// result.
+    ///
+    /// A resource that has holders can be deleted only with `force`. In that case, this method revokes
+    /// everything that is held, and the resource is deleted once the holders have released it.
     pub fn deletion_asked(&mut self, cx: &mut Context<'_>, force: bool) -> Deletion {
         if self.held.is_empty() {
             self.refuse_all(cx, Refusal::Deleted);
@@ -189,7 +210,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         Deletion::Later
     }
 
-    /// Ends all requests that wait.
+    /// Rejects all waiting requests, and sends `refusal` to their clients as the reason.
     pub fn refuse_all(&mut self, cx: &mut Context<'_>, refusal: Refusal) {
         while let Some((request, _)) = self.queue.first(cx) {
             self.queue.leave(cx, request);
@@ -197,22 +218,28 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         }
     }
 
-    /// Changes the capacity, and grants what fits then.
+    /// Calls `change` to modify the capacity, and then grants the waiting requests that now fit. Returns the
+    /// result of `change`.
+    ///
+    /// If the capacity may shrink, use [`Grants::resize`] instead.
     pub fn change<T>(&mut self, cx: &mut Context<'_>, change: impl FnOnce(&mut C) -> T) -> T {
         let changed = change(&mut self.capacity);
         self.serve(cx);
         changed
     }
 
-    /// As [`Grants::change`], for a capacity that may shrink. First refuses the waiting requests that can
-    /// never fit any more, with [`Refusal::TooMany`], because they would hold back all later ones. Grants
-    /// stay.
+    /// Calls `change` to modify a capacity that may shrink, and then grants the waiting requests that now
+    /// fit. Returns the result of `change`.
+    ///
+    /// Unlike [`Grants::change`], this method first rejects the waiting requests that can never fit again,
+    /// with [`Refusal::TooMany`]. Those requests would otherwise block everything behind them in the queue.
+    /// Current holders keep what they have.
     ///
     /// ```
     /// use atomix_resource::Context;
     /// use atomix_resource::grant::{Capacity, Grants};
     ///
-    /// /// Replaces the capacity. `new` must count the current grants as taken.
+    /// /// Replaces the capacity. In `new`, whatever is currently held must already be marked as taken.
     /// fn replace<C: Capacity>(grants: &mut Grants<C>, cx: &mut Context<'_>, new: C) -> C {
     ///     grants.resize(cx, |capacity| std::mem::replace(capacity, new))
     /// }
@@ -237,14 +264,17 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         &self.capacity
     }
 
-    /// Returns the size of the holders and the waiters.
+    /// Returns the estimated size of the holders and the waiting requests.
     #[doc(hidden)]
     #[must_use]
     pub fn size(&self) -> crate::state::size::StateSize {
         crate::state::size::StateSize::of_requests(self.held.len() + self.queue.len())
     }
 
-    /// Returns what has become of a request. `is_exclusive` tells whether its grant has a fencing token.
+    /// Returns the current status of a request.
+    ///
+    /// If the request holds something, the status includes its fencing token only if `is_exclusive` returns
+    /// `true`.
     #[doc(hidden)]
     #[must_use]
     pub fn standing(&self, request: Caller, is_exclusive: impl FnOnce(&C::Wants) -> bool) -> Standing {
@@ -257,16 +287,21 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         }
     }
 
-    /// Ends all present grants. Others get what they hold only after their clients have given them back, or
-    /// have lost their sessions.
+    /// Revokes everything that is currently held, and notifies the holders.
+    ///
+    /// Waiting requests get the revoked capacity only after its holders have released it or lost their
+    /// sessions.
     // Implements L3 of protocol.md.
     pub fn revoke(&mut self, cx: &mut Context<'_>) {
         self.revoked = cx.index();
         cx.publish(self.held.keys().copied(), &E::from(GrantEvent::Revoked { through: self.revoked }));
     }
 
-    /// Returns the grants that an operator can revoke. Call this from
-    /// [`Resource::revocable_grants`](crate::Resource::revocable_grants).
+    /// Returns the request and fencing token of each holder that an operator can revoke.
+    ///
+    /// Call this method from [`Resource::revocable_grants`](crate::Resource::revocable_grants). If `session`
+    /// is set, the list contains only that session's requests. The result is `None` if [`Capacity::IS_HELD`]
+    /// is `false`.
     #[must_use]
     pub fn revocable(&self, session: Option<SessionId>) -> Option<Vec<(Caller, Index)>> {
         let first = session.unwrap_or(SessionId(0));
@@ -277,10 +312,11 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         C::IS_HELD.then(|| selected.map(|(request, (token, _))| (*request, *token)).collect())
     }
 
-    /// Revokes a session's grants. Call this from
-    /// [`Resource::revoke_grants`](crate::Resource::revoke_grants). The grants count as held until they are
-    /// given back. Waiting requests of the session go behind all others, so that it does not get the same
-    /// again at once.
+    /// Notifies a session that its locks or permits with tokens up to `through` were revoked.
+    ///
+    /// Call this method from [`Resource::revoke_grants`](crate::Resource::revoke_grants). The locks or
+    /// permits count as held until the session releases them. The session's waiting requests move to the end
+    /// of the queue, so that the session doesn't immediately get the same lock back.
     pub fn revoke_from(&mut self, cx: &mut Context<'_>, session: SessionId, through: Index) {
         let grants = self.revocable(Some(session)).into_iter().flatten();
         let holders = grants.filter(|(_, token)| *token <= through).map(|(request, _)| request);
@@ -290,21 +326,28 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         }
     }
 
-    /// All grants that are not revoked: the request, its index, and what it has.
+    /// Returns an iterator over the current holders. Each item consists of the request, its fencing token and
+    /// what it holds.
+    ///
+    /// The iterator leaves out holders that were revoked by [`Grants::revoke`].
     pub fn held(&self) -> impl Iterator<Item = (Caller, Index, &C::Wants)> + '_ {
         let held = self.held.iter().map(|(request, (index, wants))| (*request, *index, wants));
         held.filter(|(_, index, _)| *index > self.revoked)
     }
 
-    /// The fencing tokens of all grants. A revoked grant counts until it is given back, because no later
-    /// holder exists before.
+    /// Returns an iterator over the fencing tokens of all current holders.
+    ///
+    /// The token of a revoked holder is included until it is released, because there can't be a newer holder
+    /// before then.
     pub fn tokens(&self) -> impl Iterator<Item = Index> + '_ {
         self.held.values().map(|(token, _)| *token)
     }
 
-    /// Lists the holders and the waiters. Call this from
-    /// [`Resource::participants`](crate::Resource::participants). `detail` says in a few words what a request
-    /// has or wants. A revoked grant is listed until it is given back.
+    /// Adds the holders and the waiting requests to `list`, so that operators can see them.
+    ///
+    /// Call this method from [`Resource::participants`](crate::Resource::participants). `detail` should
+    /// describe in a few words what a request holds or is waiting for. A revoked holder remains listed until
+    /// it releases what it holds.
     pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&C::Wants) -> D) {
         for (request, (token, wants)) in &self.held {
             let holder = list.holder(request.session).detail(detail(wants));
@@ -313,20 +356,21 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         self.queue.list_in(list, detail);
     }
 
-    /// The requests that wait.
+    /// Returns the queue of waiting requests.
     #[must_use]
     pub fn queue(&self) -> &WaitQueue<C::Wants> {
         &self.queue
     }
 
-    /// Moves a request to the head of the queue. Returns whether it waits.
+    /// Moves a waiting request to the front of the queue, and grants it if it fits. Returns `false` if the
+    /// request wasn't in the queue.
     pub fn promote(&mut self, cx: &mut Context<'_>, request: Caller) -> bool {
         let waits = self.queue.promote(request);
         self.serve(cx);
         waits
     }
 
-    /// Whether nothing is granted and no request waits.
+    /// Returns `true` if there are no holders and no waiting requests.
     #[must_use]
     pub fn is_idle(&self) -> bool {
         self.held.is_empty() && self.queue.is_empty()
@@ -344,7 +388,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         true
     }
 
-    /// Grants to the waiting requests, in their order, as long as the next one fits.
+    /// Grants waiting requests in queue order, and stops at the first one that doesn't fit.
     #[doc(hidden)]
     // Implements L1 of protocol.md.
     pub fn serve(&mut self, cx: &mut Context<'_>) {

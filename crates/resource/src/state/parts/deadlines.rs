@@ -14,9 +14,10 @@ const PER_ENTRY: usize = 8;
 /// Size of the events after which an entry handles no further deadline.
 const EVENT_BYTES_PER_ENTRY: usize = 256 << 10;
 
-/// Keys with a deadline, and one timer for all of them.
+/// A set of keys that each expire at their own deadline, for use in a resource's state.
 ///
-/// When the timer fires, take the keys that are due:
+/// All keys share a single timer. In your timer callback, call [`Deadlines::next_due`] in a loop to get the
+/// keys that have expired:
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -86,7 +87,7 @@ impl<K: Ord + Clone> Default for Deadlines<K> {
 }
 
 impl<K: Ord + Clone> Deadlines<K> {
-    /// Sets the deadline of a key. It replaces an earlier deadline of this key.
+    /// Makes `key` expire once `after` has elapsed, replacing any deadline that the key already had.
     pub fn set(&mut self, cx: &mut Context<'_>, key: K, after: Duration) {
         let deadline = cx.time().plus(after);
         if let Some(earlier) = self.deadlines.insert(key.clone(), deadline) {
@@ -96,7 +97,7 @@ impl<K: Ord + Clone> Deadlines<K> {
         self.set_timer(cx);
     }
 
-    /// Removes the deadline of a key. Returns whether it had one.
+    /// Removes the deadline of `key`, and returns whether the key had one.
     pub fn clear(&mut self, cx: &mut Context<'_>, key: &K) -> bool {
         let Some(deadline) = self.deadlines.remove(key) else { return false };
         self.by_time.remove(&(deadline, key.clone()));
@@ -111,10 +112,14 @@ impl<K: Ord + Clone> Deadlines<K> {
         self.set_timer(cx);
     }
 
-    /// Removes and returns the next key whose deadline has passed, if the timer belongs to these deadlines.
+    /// Removes and returns the next key whose deadline has passed.
     ///
-    /// One entry of the log handles 8 keys, or 256 KiB of events, so that commands do not wait for long. The
-    /// timer then fires again at once, and the next entry continues.
+    /// Call this method from your timer callback until it returns `None`. It also returns `None` if `timer`
+    /// doesn't belong to this `Deadlines`, so you can pass it every timer that fires.
+    ///
+    /// To avoid delaying commands, one log entry handles at most 8 keys, and stops early once it has
+    /// published 256 KiB of events. If more keys are due, the timer fires again immediately, and the next
+    /// entry continues with them.
     // Implements L11 of protocol.md.
     pub fn next_due(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<K> {
         if self.timer.is_some_and(|(pending, _)| pending == timer) {
@@ -137,8 +142,9 @@ impl<K: Ord + Clone> Deadlines<K> {
         due.map(|(_, key)| key)
     }
 
-    /// Returns the time from `now` until the deadline of a key: zero if it has passed, and `None` if the key
-    /// has none.
+    /// Returns the time from `now` until `key` expires, or `None` if the key has no deadline.
+    ///
+    /// The result is zero if the deadline has already passed.
     #[must_use]
     pub fn remaining(&self, key: &K, now: ClusterTime) -> Option<Duration> {
         self.deadlines.get(key).map(|deadline| Duration::from_millis(deadline.0.saturating_sub(now.0)))
@@ -150,7 +156,7 @@ impl<K: Ord + Clone> Deadlines<K> {
         self.deadlines.len()
     }
 
-    /// Returns whether no key has a deadline.
+    /// Returns `true` if there are no deadlines.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.deadlines.is_empty()

@@ -13,15 +13,16 @@ use crate::state::delegation::{Absence, Standing};
 /// How many waiting commands of an ended session are removed with one entry of the log.
 const PER_SLICE: usize = 128;
 
-/// Commands that wait for a grant: first come, first served, each with an optional timeout.
+/// A first-come, first-served queue of commands that are waiting for something, such as a lock or permits.
 ///
-/// `T` is what a command wants, such as a number of permits. Use `()` if all want the same.
+/// Keep the queue in your resource's state. Each waiting command can have a timeout. `T` describes what a
+/// command is waiting for, such as a number of permits. Use `()` if all commands wait for the same thing.
 ///
 /// ```
 /// use atomix_resource::parts::WaitQueue;
 /// use atomix_resource::Context;
 ///
-/// /// A table is free: returns the guest who gets it. Each guest waits for a table with `T` seats.
+/// /// Offers a free table to the first guest in the queue. Returns that guest if the table is large enough.
 /// fn seat(waiting: &mut WaitQueue<u8>, cx: &mut Context<'_>, seats: u8) -> Option<atomix_resource::Caller> {
 ///     let (guest, wanted) = waiting.first(cx)?;
 ///     let fits = *wanted <= seats;
@@ -79,8 +80,10 @@ impl<T: Clone> Default for WaitQueue<T> {
 }
 
 impl<T: Clone> WaitQueue<T> {
-    /// Adds the command that is being applied, at the end. When `limit` has passed, its timer fires: see
-    /// [`WaitQueue::timed_out`].
+    /// Adds the command that is being applied to the end of the queue.
+    ///
+    /// If you pass a `limit`, a timer fires when that time has elapsed. Your timer callback must pass the
+    /// timer to [`WaitQueue::timed_out`], which removes the command.
     pub fn join(&mut self, cx: &mut Context<'_>, command: Caller, wants: T, limit: Option<Duration>) {
         let timer = limit.map(|limit| cx.set_timer_after(limit));
         self.queue.insert(cx.index(), (command, wants));
@@ -90,7 +93,8 @@ impl<T: Clone> WaitQueue<T> {
         }
     }
 
-    /// Removes a command. Returns what it wanted, if it was waiting.
+    /// Removes a command from the queue and cancels its timeout. Returns what the command was waiting for, or
+    /// `None` if it wasn't in the queue.
     pub fn leave(&mut self, cx: &mut Context<'_>, command: Caller) -> Option<T> {
         let (place, timer) = self.places.remove(&command)?;
         self.arrivals.0.remove(&command);
@@ -101,7 +105,7 @@ impl<T: Clone> WaitQueue<T> {
         self.queue.remove(&place).map(|(_, wants)| wants)
     }
 
-    /// Moves a command to the head of the queue. Returns whether it waits.
+    /// Moves a command to the front of the queue. Returns `false` if the command isn't in the queue.
     pub fn promote(&mut self, command: Caller) -> bool {
         let Some((place, _)) = self.places.get(&command).copied() else { return false };
         let places: Vec<Index> = self.queue.range(..=place).map(|(place, _)| *place).collect();
@@ -119,8 +123,10 @@ impl<T: Clone> WaitQueue<T> {
         true
     }
 
-    /// First command, and what it wants. Commands of sessions that have ended are removed, because nothing
-    /// may be granted to them any more.
+    /// Returns the command at the front of the queue, along with what it is waiting for.
+    ///
+    /// This method first removes any commands at the front whose session has ended, because nothing may be
+    /// granted to them.
     // Implements S9 of protocol.md.
     pub fn first(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
         while let Some(command) = self.queue.get_min().map(|(_, (command, _))| *command) {
@@ -132,9 +138,14 @@ impl<T: Clone> WaitQueue<T> {
         self.queue.get_min().map(|(_, (command, wants))| (*command, wants))
     }
 
-    /// As [`WaitQueue::first`], and also removes the commands of [expelled](crate::revocation) sessions. Such
-    /// a session would keep a grant unused until its timeout has passed. A caller over HTTP keeps its place
-    /// between two of its requests, but is passed over meanwhile.
+    /// Returns the next command that should be granted a lock or permit, along with what it is waiting for.
+    ///
+    /// Like [`WaitQueue::first`], this method removes commands at the front whose session has ended. It also
+    /// removes those of [expelled](crate::revocation) sessions, which would hold the lock without using it
+    /// until they expire.
+    ///
+    /// An HTTP caller keeps its position in the queue between two of its requests, but this method skips it
+    /// during that time.
     pub fn next_holder(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
         self.next_holder_from(cx, &mut Index(0), |_| true)
     }
@@ -180,7 +191,8 @@ impl<T: Clone> WaitQueue<T> {
         Some((*command, wants))
     }
 
-    /// Moves the commands of a session behind all others. Returns whether it has any.
+    /// Moves all of a session's commands to the end of the queue. Returns `false` if the session has no
+    /// commands in the queue.
     pub fn demote(&mut self, session: SessionId) -> bool {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
         if self.places.get_next(&first).is_none_or(|(command, _)| command.session != session) {
@@ -199,14 +211,18 @@ impl<T: Clone> WaitQueue<T> {
         true
     }
 
-    /// Removes the command whose timeout this timer was.
+    /// Removes and returns the command that timed out when `timer` fired. Returns `None` if the timer doesn't
+    /// belong to this queue.
     pub fn timed_out(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<Caller> {
         let command = self.limited.get(&timer).copied()?;
         self.leave(cx, command);
         Some(command)
     }
 
-    /// Removes the commands of an ended session, a slice of them at a time.
+    /// Removes the commands of a session that has ended.
+    ///
+    /// Each call removes a limited number of commands. Call this method from
+    /// [`Resource::session_ended`](crate::Resource::session_ended) until it returns [`Slice::Done`].
     pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
         for _ in 0..PER_SLICE {
@@ -217,25 +233,27 @@ impl<T: Clone> WaitQueue<T> {
         Slice::More
     }
 
-    /// Number of waiting commands.
+    /// Returns the number of waiting commands.
     #[must_use]
     pub fn len(&self) -> usize {
         self.queue.len()
     }
 
-    /// Whether no command waits.
+    /// Returns `true` if no commands are waiting.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.queue.is_empty()
     }
 
-    /// All waiting commands, in their order.
+    /// Returns an iterator over the waiting commands, from the front of the queue to the back.
     pub fn commands(&self) -> impl Iterator<Item = Caller> + '_ {
         self.queue.values().map(|(command, _)| *command)
     }
 
-    /// Adds the waiting commands to the list of [`Resource::participants`](crate::Resource::participants).
-    /// `detail` says in a few words what a command wants.
+    /// Adds the waiting commands to `list`, so that operators can see them.
+    ///
+    /// Call this method from [`Resource::participants`](crate::Resource::participants). `detail` should
+    /// describe in a few words what a command is waiting for.
     pub fn list_in<D: AsRef<str>>(&self, list: &mut Participants, detail: impl Fn(&T) -> D) {
         for (place, (command, wants)) in &self.queue {
             // A command follows the opening of its instance, even if it has changed its place.
@@ -250,7 +268,7 @@ impl<T: Clone> WaitQueue<T> {
         self.queue.values().map(|(command, wants)| (*command, wants))
     }
 
-    /// Returns the standing of a command that has no grant.
+    /// Returns whether a command that holds nothing is still waiting or has left the queue.
     #[doc(hidden)]
     #[must_use]
     pub fn standing(&self, command: Caller) -> Standing {

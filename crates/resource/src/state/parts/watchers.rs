@@ -14,16 +14,19 @@ const PER_SLICE: usize = 128;
 /// The smallest caller.
 const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), sequence: Sequence::ZERO };
 
-/// The instances that watch a resource, each in a scope such as one key.
+/// Tracks which clients watch a resource for changes, and publishes events to them.
 ///
-/// If a client is too slow, it loses its watches in this resource, and their streams end as lagged. The
-/// client keeps its session, and everything else that the session holds.
+/// Keep this in your resource's state. Each watch has a *scope* of type `S`, such as a key, that determines
+/// which events it receives.
+///
+/// If a client falls too far behind its events, it loses its watches on this resource, and their streams end
+/// with a lag error. The client keeps its session and everything else that the session holds.
 ///
 /// ```
 /// use atomix_resource::parts::Watchers;
 /// use atomix_resource::{Caller, Context};
 ///
-/// /// Publishes an event to the watchers of a room, and to those of the whole house.
+/// /// Publishes an event to the clients that watch this room, and to those that watch the whole house.
 /// fn tell(watchers: &mut Watchers<Option<u32>>, cx: &mut Context<'_>, room: u32, event: &String) {
 ///     watchers.tell(cx, [None, Some(room)], event);
 /// }
@@ -57,19 +60,20 @@ impl<S: Ord + Clone> Default for Watchers<S> {
 }
 
 impl<S: Ord + Clone> Watchers<S> {
-    /// Adds a watch. The command that registers the watch identifies it.
+    /// Adds a watch on `scope`. `watcher` is the command that started the watch, and identifies the watch
+    /// from then on.
     pub fn add(&mut self, watcher: Caller, scope: S) {
         self.remove(watcher);
         self.by_scope.insert((scope.clone(), watcher));
         self.scopes.insert(watcher, scope);
     }
 
-    /// Removes a watch, if it is there.
+    /// Removes a watch. Does nothing if the watch doesn't exist.
     pub fn remove(&mut self, watcher: Caller) {
         self.take(watcher);
     }
 
-    /// Removes a watch, and returns its scope.
+    /// Removes a watch and returns its scope, or `None` if the watch doesn't exist.
     #[doc(hidden)]
     pub fn take(&mut self, watcher: Caller) -> Option<S> {
         let scope = self.scopes.remove(&watcher)?;
@@ -83,39 +87,43 @@ impl<S: Ord + Clone> Watchers<S> {
         self.scopes.len()
     }
 
-    /// Returns whether there are no watches.
+    /// Returns `true` if there are no watches.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.scopes.is_empty()
     }
 
-    /// Returns all watches. With [`Context::publish`], an event reaches every one of them.
+    /// Returns an iterator over all watches. Pass it to [`Context::publish`] to send an event to every
+    /// watcher, regardless of scope.
     pub fn all(&self) -> impl Iterator<Item = Caller> + '_ {
         self.scopes.keys().copied()
     }
 
-    /// Adds the watches to the list of [`Resource::participants`](crate::Resource::participants).
+    /// Adds the watchers to `list`, so that operators can see them. Call this method from
+    /// [`Resource::participants`](crate::Resource::participants).
     pub fn list_in(&self, list: &mut Participants) {
         list.watchers(self.all().map(|watcher| watcher.session));
     }
 
-    /// Returns the watched scopes, each once.
+    /// Returns an iterator over the distinct scopes that are being watched, in ascending order.
     pub fn scopes(&self) -> impl Iterator<Item = &S> + '_ {
         let mut last = None;
         self.by_scope.iter().map(|(scope, _)| scope).filter(move |scope| last.replace(*scope) != Some(*scope))
     }
 
-    /// Returns the watched scopes from `first` on, each once.
+    /// Returns an iterator over the distinct watched scopes that are greater than or equal to `first`, in
+    /// ascending order.
     pub fn scopes_from(&self, first: S) -> impl Iterator<Item = &S> + '_ {
         let mut last = None;
         let scopes = self.by_scope.range((first, FIRST)..).map(|(scope, _)| scope);
         scopes.filter(move |scope| last.replace(*scope) != Some(*scope))
     }
 
-    /// Publishes an event to the watchers of these scopes, once to each instance.
+    /// Publishes an event to the watchers of the given scopes.
     ///
-    /// If the session of an instance has no room for the event, the instance loses its watches. Its streams
-    /// then end as lagged.
+    /// An instance of the resource receives the event only once, even if it watches several of the scopes. If
+    /// the instance's session is too far behind to accept the event, the instance loses all its watches, and
+    /// its streams end with a lag error.
     // Implements E7 of protocol.md.
     pub fn tell<E: Serialize>(
         &mut self,
@@ -126,7 +134,8 @@ impl<S: Ord + Clone> Watchers<S> {
         self.tell_and_take(cx, scopes, event);
     }
 
-    /// As [`Watchers::tell`]. Returns the scopes of the watches that were lost.
+    /// Publishes an event to the watchers of the given scopes, as [`Watchers::tell`] does, and returns the
+    /// scopes of the watches that were removed because they lagged.
     #[doc(hidden)]
     pub fn tell_and_take<E: Serialize>(
         &mut self,
@@ -144,12 +153,16 @@ impl<S: Ord + Clone> Watchers<S> {
         lost.into_iter().filter_map(|watcher| self.take(watcher)).collect()
     }
 
-    /// Removes the watches of an ended session, a limited number per call.
+    /// Removes the watches of a session that has ended.
+    ///
+    /// Each call removes a limited number of watches. Call this method from
+    /// [`Resource::session_ended`](crate::Resource::session_ended) until it returns [`Slice::Done`].
     pub fn end_session(&mut self, session: SessionId) -> Slice {
         self.take_session(session).0
     }
 
-    /// As [`Watchers::end_session`]. Also returns the scopes of the removed watches.
+    /// Removes some of the watches of a session that has ended, as [`Watchers::end_session`] does, and also
+    /// returns their scopes.
     #[doc(hidden)]
     pub fn take_session(&mut self, session: SessionId) -> (Slice, Vec<S>) {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
@@ -160,7 +173,7 @@ impl<S: Ord + Clone> Watchers<S> {
         (if ended.len() <= PER_SLICE { Slice::Done } else { Slice::More }, scopes)
     }
 
-    /// Returns the watches of one scope.
+    /// Returns an iterator over the watches on one scope.
     #[doc(hidden)]
     pub fn of_scope(&self, scope: S) -> impl Iterator<Item = Caller> + '_ {
         let found = self.by_scope.range((scope.clone(), FIRST)..);
