@@ -1,4 +1,4 @@
-//! A message bus: a request and its reply go directly from client to client.
+//! Sends a request over a message bus. The request and its response travel directly between the two clients.
 //!
 //! Run it with `cargo run --example bus`.
 
@@ -10,11 +10,11 @@ async fn main() -> anyhow::Result<()> {
     let shop = cluster.client().await?.bus("/shop").await?;
     let customer = cluster.client().await?.bus("/shop").await?;
 
-    // Each client listens at an address of its own. In a container, use `open_advertising`.
+    // Each client listens on its own address. In a container, use `open_advertising` instead.
     println!("the shop listens at {}", shop.open("127.0.0.1:0").await?);
     println!("the customer listens at {}", customer.open("127.0.0.1:0").await?);
 
-    // When `consumer` completes, all other clients know the name.
+    // By the time `consumer` returns, all other clients know about this consumer.
     let mut requests = shop.consumer::<String, u32>("price").await?;
     tokio::spawn(async move {
         while let Ok(request) = requests.next().await {

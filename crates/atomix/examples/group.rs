@@ -1,5 +1,5 @@
-//! A membership group, as for service discovery: a coordinator sees members come and go, and has each new
-//! member run a task.
+//! Uses a group for service discovery. A coordinator watches members join and leave, and asks each new member
+//! to run a task.
 //!
 //! Run it with `cargo run --example group`.
 
@@ -8,7 +8,7 @@ use std::time::Duration;
 use atomix::{Cluster, Task, Tasks};
 use serde::{Deserialize, Serialize};
 
-/// Code can't travel, so caller and member both know this type.
+/// The task to run. Only its data is sent, so the caller and the member must both know this type.
 #[derive(Serialize, Deserialize)]
 struct Greet(String);
 
@@ -28,7 +28,7 @@ async fn main() -> anyhow::Result<()> {
         let worker = cluster.client().await?;
         let group = worker.group::<String>("/workers").await?;
         let tasks = Tasks::new().on(move |Greet(text)| async move { format!("{name} has heard {text:?}") });
-        // Serve first, because a task can arrive as soon as the others see the member.
+        // Start serving before joining, because tasks can arrive as soon as other clients see the member.
         tokio::spawn(group.serve(tasks));
         let _membership = group.join_with(&name.to_owned()).await?;
 
@@ -38,7 +38,7 @@ async fn main() -> anyhow::Result<()> {
         let later = member.schedule(Duration::from_millis(100), &Greet("goodbye".into())).await?;
         println!("{}", later.result().await?);
 
-        // A member that crashes leaves too, after its session timeout.
+        // A member that crashes also leaves the group, but only once its session times out.
         worker.close().await?;
         println!("{} has left", left.next().await?.data()?);
     }

@@ -1,4 +1,4 @@
-//! A distributed lock: three clients take turns at a job, and lose no update.
+//! Uses a distributed lock to make three clients take turns at a job, so that none of their updates is lost.
 //!
 //! Run it with `cargo run --example lock`.
 
@@ -21,7 +21,7 @@ async fn run_job(atomix: &Atomix, name: &str) -> anyhow::Result<()> {
     println!("{name} has the lock, with fencing token {}", guard.token());
 
     let run = runs.get("nightly").await?.unwrap_or(0) + 1;
-    // If this client stalls and another one gets the lock, the servers refuse the fenced write.
+    // If this client stalls and another one acquires the lock, the cluster rejects this fenced write.
     runs.fenced(&guard).put("nightly", &run).await?;
     println!("{name} has recorded run {run}, and unlocks");
     Ok(guard.unlock().await?)

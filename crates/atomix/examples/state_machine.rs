@@ -1,4 +1,4 @@
-//! A replicated state machine of your own: accounts, transfers, and an event if an account lacks money.
+//! Implements a custom resource: a ledger with accounts, transfers, and an event for each overdraft attempt.
 //!
 //! Run it with `cargo run --example state_machine`.
 
@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 const MAX_ACCOUNTS: usize = 100_000;
 const MAX_WATCHES: usize = 1_000;
 
-/// The state that every server holds.
+/// The ledger's state, which is replicated to the servers.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct LedgerState {
     #[serde(with = "atomix::resource::ordered")]
@@ -18,38 +18,38 @@ pub struct LedgerState {
     watchers: Watchers<()>,
 }
 
-/// Why an operation was refused. Nothing was changed.
+/// The reason why the ledger rejected an operation. A rejected operation doesn't change any balance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 pub enum Refusal {
-    /// The account has less money than was wanted.
+    /// The account doesn't have enough money for the transfer.
     #[error("the account has only {balance} cents")]
     Overdrawn {
-        /// The money in the account, in cents.
+        /// The account's balance, in cents.
         balance: u64,
     },
-    /// The sum does not fit into an account.
+    /// The new balance would overflow.
     #[error("the sum is too large for an account")]
     TooMuch,
-    /// The ledger has as many accounts as it can hold.
+    /// The ledger already has the maximum number of accounts.
     #[error("there are too many accounts")]
     Full,
 }
 
-/// A transfer was refused because the account has too little money.
+/// The event that is published when a transfer is rejected for insufficient funds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Overdraft {
-    /// The account.
+    /// The account that the money would have come from.
     pub account: String,
-    /// The money in the account, in cents.
+    /// The account's balance, in cents.
     pub balance: u64,
-    /// The money that was wanted, in cents.
+    /// The amount of the rejected transfer, in cents.
     pub wanted: u64,
 }
 
-/// Accounts, shared by all clients that open the same path.
+/// A set of accounts that is shared by all clients that open the same path.
 #[resource(kind = "example/ledger", handle = Ledger, event = Overdraft)]
 impl LedgerState {
-    /// Puts money into an account, and creates the account if there is none. Returns the balance.
+    /// Adds money to an account, creating the account if it doesn't exist. Returns the new balance.
     #[command(1)]
     fn deposit(&mut self, account: String, cents: u64) -> Result<u64, Refusal> {
         let held = self.accounts.get(&account).copied();
@@ -61,7 +61,7 @@ impl LedgerState {
         Ok(balance)
     }
 
-    /// Moves money between accounts. Returns what is left in the first.
+    /// Moves money from one account to another. Returns the remaining balance of `from`.
     #[command(2)]
     fn transfer(
         &mut self,
@@ -83,7 +83,7 @@ impl LedgerState {
         Ok(left)
     }
 
-    /// Publishes overdrafts to this client from now on.
+    /// Subscribes the calling client to overdraft events.
     #[command(3)]
     fn watch(&mut self, cx: &mut CommandContext<'_>) {
         if self.watchers.len() < MAX_WATCHES {
@@ -91,7 +91,7 @@ impl LedgerState {
         }
     }
 
-    /// Returns the money in an account, if there is one.
+    /// Returns an account's balance, or `None` if the account doesn't exist.
     #[query(4)]
     fn balance(&self, account: String) -> Option<u64> {
         self.accounts.get(&account).copied()
@@ -105,7 +105,7 @@ impl LedgerState {
 
 #[tokio::main]
 async fn main() -> anyhow::Result<()> {
-    // Three servers in this process. Each needs the code of the state machine.
+    // Start three servers in this process, and register the custom resource type on each of them.
     let mut cluster = Cluster::dev(3).registry(|kinds| kinds.with::<LedgerState>()).await?;
     let bank: Ledger = cluster.client().await?.get("/ledger").await?;
     let mut overdrafts = bank.events();

@@ -1,4 +1,5 @@
-//! A task queue: a worker sends mails, a failed attempt is retried, and a hopeless task becomes a dead letter.
+//! Sends emails through a task queue. Failed attempts are retried, and a task that keeps failing ends up in
+//! the dead-letter queue.
 //!
 //! Run it with `cargo run --example tasks`.
 
@@ -13,7 +14,7 @@ async fn main() -> anyhow::Result<()> {
     let settings = QueueSettings::default().attempts(3);
     let mails = cluster.client().await?.task_queue::<String>("/mails", settings).await?;
 
-    // A service would stop its worker at a signal.
+    // This example stops the worker through a channel. A real service would stop it on a signal.
     let (stop, stopped) = oneshot::channel::<()>();
     let handler = |to: String, attempt: Attempt| async move { Ok(send(&to, &attempt)?) };
     let worker = tokio::spawn(mails.worker().run_spawned_until(stopped, handler));
@@ -27,7 +28,8 @@ async fn main() -> anyhow::Result<()> {
     Ok(cluster.shutdown().await?)
 }
 
-/// A task can run twice, so a real sender would pass `attempt.id()` on as an idempotency key.
+/// Pretends to send an email. A task can run more than once, so real code should pass `attempt.id()` to the
+/// mail service as an idempotency key.
 fn send(to: &str, attempt: &Attempt) -> anyhow::Result<()> {
     println!("attempt {} to mail {to}", attempt.number());
     ensure!(to.contains('@'), "this is no address");

@@ -1,4 +1,4 @@
-//! A topic, for pub/sub: each subscriber gets each message, and all get them in the same order.
+//! Publishes messages to a topic. Every subscriber receives every message, in the same order.
 //!
 //! Run it with `cargo run --example topic`.
 
@@ -14,9 +14,9 @@ async fn main() -> anyhow::Result<()> {
     }
 
     let news = cluster.client().await?.topic::<String>("/news").await?;
-    // This completes when the message is in the log.
+    // By default, `publish` returns once the message is in the cluster's log.
     println!("published to {} subscribers", news.publish("hello").await?);
-    // This completes when each live subscriber has the message.
+    // With atomic delivery, `publish` returns once every live subscriber has received the message.
     news.with(Delivery::Atomic).publish("hello again").await?;
 
     for (name, mut messages) in subscribers {

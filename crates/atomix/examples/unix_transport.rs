@@ -1,4 +1,5 @@
-//! A transport of your own: a cluster over Unix sockets. An address is a path, and each frame follows its length.
+//! Implements a custom transport and runs a cluster over Unix sockets. Addresses are file paths, and each
+//! frame is prefixed with its length.
 //!
 //! Run it with `cargo run --example unix_transport`.
 
@@ -15,7 +16,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{UnixListener, UnixStream};
 
-/// The default of [`Transport::frame_bytes`].
+/// The maximum size of a frame, which matches the default of [`Transport::frame_bytes`].
 const MAX_FRAME_BYTES: usize = 4 << 20;
 const HEADER_BYTES: usize = size_of::<u32>();
 
@@ -41,7 +42,7 @@ impl Transport for UnixTransport {
         }
     }
 
-    /// Lets servers run on their own threads, where the program can't delay their heartbeats.
+    /// Lets the servers run on their own threads, where the application can't delay their heartbeats.
     fn suits_any_runtime(&self) -> bool {
         true
     }
@@ -54,7 +55,8 @@ struct Socket {
 }
 
 impl Socket {
-    /// A socket's file outlasts its process. The lock does not, so its holder may replace that file.
+    /// Listens on `path`, replacing any socket file that a previous process left behind. A file lock is
+    /// released when its process exits, so holding the lock proves that the old socket is no longer in use.
     fn bind(path: &str) -> io::Result<Self> {
         let lock = fs::File::options().append(true).create(true).open(format!("{path}.lock"))?;
         lock.try_lock().map_err(|error| io::Error::other(format!("the address may be in use: {error}")))?;
@@ -71,7 +73,8 @@ impl Listener for Socket {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) => return Ok(connection(stream, "a local process")),
-                // An error would end the listener for good, but a lack of file descriptors passes.
+                // Returning an error would close the listener permanently. Retry instead, because a problem
+                // such as running out of file descriptors is temporary.
                 Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
             }
         }
@@ -104,7 +107,7 @@ impl FrameSender for Sender {
 
 struct Receiver {
     reader: OwnedReadHalf,
-    /// Keeps an incomplete frame between calls, which makes `receive` cancel-safe.
+    /// Holds a partially received frame between calls, which makes `receive` cancel safe.
     buffer: BytesMut,
 }
 
@@ -115,7 +118,8 @@ impl Receiver {
         if self.buffer.len() < HEADER_BYTES + length {
             return Ok(None);
         }
-        // A copy, because a server may keep a small frame for long, and a slice would keep the whole buffer.
+        // Copy the frame, because the server may hold on to it for a long time, and a slice would keep the
+        // whole buffer alive.
         let frame = Bytes::copy_from_slice(&self.buffer[HEADER_BYTES..][..length]);
         self.buffer.advance(HEADER_BYTES + length);
         Ok(Some(frame))
@@ -128,7 +132,7 @@ impl FrameReceiver for Receiver {
         loop {
             if let Some(first) = self.take_frame()? {
                 frames.push(first);
-                // A bad frame stays in the buffer, so the next call reports it.
+                // An invalid frame remains in the buffer, so the next call reports the error.
                 while let Ok(Some(frame)) = self.take_frame() {
                     frames.push(frame);
                 }

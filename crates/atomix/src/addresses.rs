@@ -5,11 +5,11 @@ use atomix_protocol::text::brief;
 
 use crate::Error;
 
-/// Parses a list of servers, for example from a configuration file.
+/// Parses a list of server addresses, such as one from a configuration file.
 ///
-/// Each text holds any number of addresses `host:port`, separated by commas, semicolons or spaces. Empty
-/// items and repeated addresses are dropped. [`Atomix::connect`](crate::Atomix::connect) and
-/// [`ReplicaBuilder`](crate::ReplicaBuilder) parse their lists in the same way.
+/// Each string can contain any number of `host:port` addresses, separated by commas, semicolons or spaces.
+/// Empty items and duplicates are ignored. [`Atomix::connect`](crate::Atomix::connect) and
+/// [`ReplicaBuilder`](crate::ReplicaBuilder) parse their server lists in the same way.
 ///
 /// ```
 /// use atomix::parse_addresses;
@@ -20,7 +20,8 @@ use crate::Error;
 /// ```
 ///
 /// # Errors
-/// [`Error::Settings`] names the first item that is no address, and suggests a correction.
+/// Returns [`Error::Settings`] if an item isn't a valid address. The message identifies the first such item
+/// and suggests a correction.
 pub fn parse_addresses<A: AsRef<str>>(written: impl IntoIterator<Item = A>) -> Result<Vec<Address>, Error> {
     let written: Vec<A> = written.into_iter().collect();
     let addresses = atomix_transport_tcp::addresses(&written);

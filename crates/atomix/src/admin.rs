@@ -1,13 +1,14 @@
-//! The status of servers, their limits, and changes of the members and of the leader.
+//! Cluster administration: server status, limits, membership changes and leadership transfers.
 //!
-//! | to | use |
+//! | Task | API |
 //! |---|---|
-//! | read the [`Status`] of a server, as `atomix status` does | [`cluster_status`]; with TLS or a token, [`cluster_status_over`] |
-//! | change the members or the leader, as `atomix member` does | [`manage`]; with TLS or a token, [`manage_over`] |
-//! | set a quota, or limit each client | [`Limit`], with [`ReplicaBuilder::limit`](crate::ReplicaBuilder::limit) |
-//! | reach all members through one tunnel or load balancer | [`with_relays`] |
+//! | Get a server's [`Status`], like `atomix status` | [`cluster_status`], or [`cluster_status_over`] with TLS or an access token |
+//! | Change the membership or transfer leadership, like `atomix member` | [`manage`], or [`manage_over`] with TLS or an access token |
+//! | Set a quota or a per-client limit | [`Limit`], with [`ReplicaBuilder::limit`](crate::ReplicaBuilder::limit) |
+//! | Reach every member through a single tunnel or load balancer | [`with_relays`] |
 //!
-//! These requests need no session. [`ManageAction`] lists the possible changes.
+//! The functions in this module don't need a session. [`ManageAction`] lists the changes that you can
+//! request.
 
 use std::collections::BTreeSet;
 use std::net::{SocketAddr, ToSocketAddrs};
@@ -36,17 +37,17 @@ pub use crate::status::{cluster_counters_over, cluster_status_over};
 /// Maximum wait for the resolver.
 const RESOLVING: Duration = Duration::from_secs(2);
 
-/// Asks the leader to plan or make a change of the members, or to hand leadership over.
+/// Asks the leader to preview or make a membership change, or to transfer leadership.
 ///
-/// The call looks for the leader over TCP, at the given addresses and at those that the servers name, and
-/// waits for the answer for at most `timeout`.
+/// This function connects over TCP. It looks for the leader at the given addresses and at any addresses that
+/// those servers report. `timeout` limits both the search and the wait for the response.
 ///
-/// If the answer is lost, the call does not retry, and returns [`ManageOutcome::Unknown`]. Read the leader's
-/// [`Status`] to see whether the change was made.
+/// If the response to a change is lost, the function doesn't retry and returns [`ManageOutcome::Unknown`].
+/// You should then read the leader's [`Status`] to see whether the change was made.
 ///
 /// # Errors
-/// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed.
-/// [`Error::Settings`] if no address is given.
+/// Returns [`Error::Unreachable`] if the leader couldn't be reached in time, in which case nothing was
+/// changed. Returns [`Error::Settings`] if `servers` is empty.
 #[cfg(feature = "tcp")]
 pub async fn manage<A>(
     servers: impl IntoAddresses<A>,
@@ -56,12 +57,15 @@ pub async fn manage<A>(
     manage_over(crate::credentials::default_transport()?, servers, action, timeout).await
 }
 
-/// Prefer this to `manage` when the cluster needs TLS, a token or a custom transport.
-/// [`Credentials`](crate::Credentials) makes the transport.
+/// Asks the leader to preview or make a membership change, or to transfer leadership, using the given
+/// transport.
+///
+/// Use this function instead of `manage` if the cluster requires TLS, an access token or a custom transport.
+/// You can create the transport with [`Credentials`](crate::Credentials).
 ///
 /// # Errors
-/// [`Error::Unreachable`] if no server that leads was reached in time: nothing was changed.
-/// [`Error::Settings`] if no address is given.
+/// Returns [`Error::Unreachable`] if the leader couldn't be reached in time, in which case nothing was
+/// changed. Returns [`Error::Settings`] if `servers` is empty.
 pub async fn manage_over<A>(
     transport: Arc<dyn Transport>,
     servers: impl IntoAddresses<A>,
@@ -72,11 +76,15 @@ pub async fn manage_over<A>(
     Ok(atomix_client::manage(transport, &servers, action, timeout).await?)
 }
 
-/// Prefer this to [`manage_over`] for addresses that servers have reported, because behind a tunnel such an
-/// address may lead to another cluster. Only a server of `cluster` gets the request.
+/// Sends a membership or leadership request to the leader of `cluster`, ignoring servers of any other
+/// cluster.
+///
+/// Use this function instead of [`manage_over`] if you got the addresses from a server. When you connect
+/// through a tunnel, an address that a server reports may lead to a different cluster on your side of the
+/// tunnel.
 ///
 /// # Errors
-/// Those of [`manage_over`].
+/// Fails for the same reasons as [`manage_over`].
 pub async fn manage_cluster_over<A>(
     transport: Arc<dyn Transport>,
     servers: impl IntoAddresses<A>,
@@ -88,11 +96,15 @@ pub async fn manage_cluster_over<A>(
     Ok(atomix_client::manage_cluster(transport, &servers, cluster, action, timeout).await?)
 }
 
-/// Returns the members that have this address. No server is asked, so the members may be down.
+/// Finds the cluster members that have the given address.
 ///
-/// If no member has this very address, the call compares the socket addresses to which the names resolve.
-/// So `localhost:8701` finds the member at `127.0.0.1:8701`, and a name with several addresses may find
-/// several members. A member that is leaving counts only if no other one is found.
+/// This function doesn't contact any server, so it also finds members that are down.
+///
+/// If no member has exactly this address, the function resolves the host names and compares the resulting
+/// socket addresses. For example, `localhost:8701` matches the member at `127.0.0.1:8701`. A host name that
+/// resolves to several addresses can match several members.
+///
+/// Members that are leaving the cluster are returned only if no other member matches.
 ///
 /// ```
 /// # tokio::runtime::Runtime::new()?.block_on(async {

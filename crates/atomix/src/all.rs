@@ -1,7 +1,8 @@
-//! An index of the further names that a program can import from the root, such as `atomix::Ttl`.
+//! An index of the additional items that you can import directly from the crate root, such as `atomix::Ttl`.
 //!
-//! Each name has its page in the module of its subject, and both paths name the same item. For example,
-//! `atomix::Status` is `atomix::admin::Status`. A program never needs to name this module.
+//! Each item is documented in the module that it belongs to, and both paths refer to the same item. For
+//! example, `atomix::Status` is the same type as `atomix::admin::Status`. You never need to import from this
+//! module.
 
 #[cfg(feature = "tcp")]
 #[doc(no_inline)]

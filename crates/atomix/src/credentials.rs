@@ -12,9 +12,10 @@ use atomix_transport_tls::{TlsFiles, TlsTransport};
 
 use crate::Error;
 
-/// Certificates and a token, for functions that take a transport.
+/// Builds a transport that authenticates with TLS certificates, an access token, or both.
 ///
-/// A client or a replica needs no `Credentials`, because the builders have `tls` and `token` themselves.
+/// Use this type with functions that take a transport, as in the example. You don't need it for a client or a
+/// replica, because their builders have their own `tls` and `token` methods.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -60,25 +61,27 @@ impl Credentials {
         self.inner.is_some()
     }
 
-    /// Returns credentials without certificates and without a token.
+    /// Creates credentials that have no certificates and no access token.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Uses TLS with these files.
+    /// Enables TLS with the given certificate files.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, files: TlsFiles) -> Self {
         self.tls = Some(files);
         self
     }
 
-    /// Authenticates with an access token.
+    /// Sets the access token to authenticate with.
     pub fn token(mut self, token: AccessToken) -> Self {
         self.token = Some(token);
         self
     }
 
-    /// Connects only to a cluster of this name. See [`AtomixBuilder::cluster_name`](crate::AtomixBuilder::cluster_name).
+    /// Makes the transport connect only to a cluster with the given name.
+    ///
+    /// See [`AtomixBuilder::cluster_name`](crate::AtomixBuilder::cluster_name) for details.
     ///
     /// ```
     /// let credentials = atomix::Credentials::new().cluster_name("shop-production");
@@ -93,16 +96,16 @@ impl Credentials {
         Ok(name.map(|name| ExpectedName { name, accepts_unnamed: false }))
     }
 
-    /// Replaces TCP with a custom transport.
+    /// Uses a custom transport instead of TCP for the underlying connections.
     pub fn over(mut self, transport: Arc<dyn Transport>) -> Self {
         self.inner = Some(OwnTransport(transport));
         self
     }
 
-    /// Returns a transport that authenticates with these credentials.
+    /// Builds a transport that authenticates with these credentials.
     ///
     /// # Errors
-    /// [`Error::Settings`] if a certificate, a key or the cluster's name can't be used.
+    /// Returns [`Error::Settings`] if a certificate or key can't be used, or if the cluster name is invalid.
     pub fn transport(self) -> Result<Arc<dyn Transport>, Error> {
         Ok(self.renewable()?.0)
     }
@@ -143,11 +146,11 @@ impl Credentials {
     }
 }
 
-/// Generates a random token for
+/// Generates a random access token, which you can register with
 /// [`DistributedPermissions::add_token`](crate::DistributedPermissions::add_token).
 ///
 /// # Errors
-/// If the operating system provides no random numbers.
+/// Fails if the operating system can't provide random numbers.
 pub fn new_token() -> Result<AccessToken, Error> {
     Ok(atomix_client::new_token()?)
 }

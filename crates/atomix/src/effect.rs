@@ -13,9 +13,12 @@ type AnyError = dyn StdError + 'static;
 const MAX_DEPTH: usize = 64;
 
 impl Error {
-    /// Returns the effect of a failed call whose error is behind `anyhow::Error`, a `Box<dyn Error>`, or the
-    /// `source()` of your own error. The outermost error of Atomix decides. It speaks only for its own call,
-    /// and not for earlier calls of the same function.
+    /// Returns the effect of an Atomix error that is wrapped in another error, such as `anyhow::Error` or
+    /// `Box<dyn Error>`.
+    ///
+    /// This function follows the error's `source()` chain, so it also works with custom error types. It
+    /// returns the effect of the outermost Atomix error in the chain. That effect describes only the call
+    /// that failed, and says nothing about calls that your function made before it.
     ///
     /// ```
     /// use atomix::{Effect, Error, NotDone, ResourceError};
@@ -25,8 +28,10 @@ impl Error {
     /// assert_eq!(Error::effect_of(&*anyhow::anyhow!("the printer is on fire")), None);
     /// ```
     ///
-    /// `None` means that no error of Atomix was found, so don't take it for *not done*. An error behind
-    /// thiserror's `#[error(transparent)]` can't be found, so write `#[source]` instead.
+    /// A result of `None` means that the chain contains no Atomix error. You must not treat it as *not done*.
+    ///
+    /// If you use thiserror, mark the wrapped Atomix error with `#[source]`. This function can't find an
+    /// error that is hidden behind `#[error(transparent)]`.
     #[must_use]
     pub fn effect_of(error: &(dyn StdError + 'static)) -> Option<Effect> {
         successors(Some(error), |error| cause_of(*error)).take(MAX_DEPTH).find_map(own_effect)

@@ -17,17 +17,19 @@ use atomix_server::ServerError;
 #[cfg(unix)]
 use atomix_storage::StorageError;
 
-/// Any error of a client, a handle or an embedded server.
+/// An error from a client, a resource handle or an embedded server.
 ///
-/// `?` converts the errors of all handles to this type, and can also convert them to [your own error
-/// type](#your-own-error-type). The conversion keeps the [`Effect`], which tells what to do next:
+/// The `?` operator converts the errors of all handles to this type, and you can make it convert them to
+/// [a custom error type](#custom-error-types) too. The conversion preserves the error's [`Effect`], which
+/// tells you whether the failed call changed anything:
 ///
-/// - [*Not done*](Error::is_not_done): the call has changed nothing, and never will. It is safe to repeat.
-/// - [*Unknown*](Error::is_unknown): the call may have taken effect, or may yet. After a write, a
-///   linearizable read by the same client settles the question.
-/// - *Done*: the call has taken effect, and only its result is missing.
+/// - [*Not done*](Error::is_not_done): the call had no effect and won't take effect later, so you can safely
+///   retry it.
+/// - [*Unknown*](Error::is_unknown): the call may have taken effect, or may still do so. To find out whether
+///   a write was applied, make a linearizable read with the same client.
+/// - *Done*: the call took effect, but its result is missing.
 ///
-/// To decide whether to retry a call, use the effect, and not the variant.
+/// When you decide whether to retry a call, you should check the effect instead of matching on the variant.
 ///
 /// ```
 /// use atomix::{Effect, Error, HasEffect, ResourceError};
@@ -43,11 +45,12 @@ use atomix_storage::StorageError;
 /// assert_eq!(advice(&ResourceError::Undecodable.into()), "do not repeat it");
 /// ```
 ///
-/// # Your own error type
+/// # Custom error types
 ///
-/// A handle returns an error of its own, such as `MapError`, and a transaction returns [`TransactionError`].
-/// Because `?` converts only once, `From<atomix::Error>` alone fits neither. Write one generic conversion
-/// instead. Your type then fits `?` on every call, and also [`try_run`](crate::Transaction::try_run):
+/// Each handle has its own error type, such as `MapError`, and transactions return [`TransactionError`].
+/// Implementing `From<atomix::Error>` for your error type doesn't cover these, because `?` performs only one
+/// conversion. Write a generic `From` implementation instead. You can then use `?` on every Atomix call, and
+/// return your error type from [`try_run`](crate::Transaction::try_run):
 ///
 /// ```
 /// # #[cfg(all(unix, feature = "tcp", feature = "collections"))]
@@ -60,7 +63,7 @@ use atomix_storage::StorageError;
 ///     #[error("sold out")]
 ///     SoldOut,
 ///     #[error(transparent)]
-///     Atomix(atomix::Error), // without `#[from]`
+///     Atomix(atomix::Error), // don't add `#[from]` here
 /// }
 ///
 /// impl<E: Into<atomix::Error>> From<E> for ShopError {
@@ -97,9 +100,10 @@ use atomix_storage::StorageError;
 /// # fn main() {}
 /// ```
 ///
-/// If your type also converts from another crate's error, such as `std::io::Error`, the compiler refuses the
-/// generic conversion as a conflicting implementation (E0119). In that case, write one conversion for each error
-/// that your calls return. `try_run` and the reads in its closure need only this one:
+/// If your type also converts from another crate's error, such as `std::io::Error`, the compiler rejects the
+/// generic implementation as conflicting (E0119). In that case, implement `From` for each error type that
+/// your calls return. For `try_run` and the reads in its closure, you only need the implementation for
+/// `TransactionError`:
 ///
 /// ```
 /// #[derive(Debug, thiserror::Error)]
@@ -117,64 +121,69 @@ use atomix_storage::StorageError;
 /// }
 /// ```
 ///
-/// For a single call, `.map_err(atomix::Error::from)?` is shorter. `anyhow::Error` and
-/// `Box<dyn std::error::Error + Send + Sync>` need no conversion, and [`Error::effect_of`] finds the effect in them.
+/// For a single call, it is shorter to write `.map_err(atomix::Error::from)?`.
+///
+/// If you use `anyhow::Error` or `Box<dyn std::error::Error + Send + Sync>`, you don't need to write any
+/// conversions. Call [`Error::effect_of`] to get the effect of such an error.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Error {
-    /// Settings that can't work, or do not go together.
+    /// A setting is invalid, or conflicts with another setting.
     Settings(String),
     /// The data directory can't be used.
     DataDirectory {
-        /// The directory.
+        /// The path of the data directory.
         path: PathBuf,
-        /// What is wrong with it.
+        /// What is wrong with the directory.
         problem: DirectoryProblem,
-        /// The details, such as the error of the operating system.
+        /// Details about the problem, such as the operating system's error message.
         reason: String,
     },
-    /// A custom storage failed to open or to read.
+    /// A custom storage couldn't be opened or read.
     Storage(String),
-    /// Another live process uses this server's identity. Its data directory is a copy.
+    /// Another running process has the same identity as this server, because one data directory is a copy of
+    /// the other.
     DuplicateIdentity(String),
-    /// The server can't listen at this address.
+    /// The server can't listen on its address.
     CannotListen {
-        /// The address.
+        /// The address that the server tried to listen on.
         address: String,
-        /// The error of the operating system.
+        /// The operating system's error message.
         reason: String,
     },
-    /// No server of the cluster was reached, or none that knows a leader, in time.
+    /// The client couldn't reach any server in time, or none of the servers that it reached knew of a leader.
     Unreachable {
-        /// The addresses tried.
+        /// The addresses that the client tried.
         tried: Vec<String>,
-        /// The last problem that the client met.
+        /// The last problem that the client encountered.
         reason: String,
     },
-    /// The servers listed belong to different clusters.
+    /// The listed servers belong to different clusters.
     DifferentClusters(DifferentClusters),
-    /// The disk of this process's server failed, so the server has stopped serving. Until the process ends,
-    /// the server still answers status requests. The rest of the cluster goes on. To recover, repair the disk
-    /// and restart the process.
+    /// The embedded server's disk failed, so the server no longer serves clients.
+    ///
+    /// The rest of the cluster keeps running, and the server still responds to status requests until its
+    /// process exits. To recover, repair the disk and restart the process.
     DiskFailed(String),
-    /// The server in this process has stopped, for example because an invariant was broken. The program
-    /// decides whether to restart it.
+    /// The embedded server stopped, for example because it detected a broken invariant. It is up to your
+    /// application whether to restart it.
     Stopped(String),
-    /// The session has ended. Commands that were in progress may have taken effect.
+    /// The client's session ended. Commands that were in progress may have taken effect.
     SessionEnded,
-    /// A resource refused an operation. Nothing was changed.
+    /// A resource rejected the operation, so nothing was changed.
     Refused(String),
-    /// The program has lost a lock, a leadership or a permit. The work that needed it was cancelled, and may
-    /// be partly done.
+    /// A lock, leadership or permit was lost. The work that depended on it was canceled, and may be partly
+    /// done.
     Lost(Lost),
-    /// A stream of events has ended.
+    /// An event stream ended.
     StreamEnded(StreamEnd),
-    /// An operation has no result. [`ResourceError`] tells *not done*, *unknown* and *done* apart.
+    /// An operation on a resource failed to return a result. The [`ResourceError`] tells you whether the
+    /// operation was *not done*, *unknown* or *done*.
     Resource(ResourceError),
-    /// The cluster does not serve this client: it lacks a right, a certificate or a token, or has reached a
-    /// limit.
+    /// The cluster rejected this client because it is missing a permission, certificate or access token, or
+    /// because it reached a limit.
     Denied(Denial),
-    /// A part of a transaction has failed, so the transaction has changed nothing.
+    /// One part of a transaction failed, so none of the transaction's changes were applied.
     Transaction(TransactionError),
 }
 
@@ -245,13 +254,14 @@ impl From<ResourceError> for Error {
 }
 
 impl Error {
-    /// Returns whether the operation certainly was not done, and never will be.
+    /// Returns `true` if the operation had no effect and won't take effect later, so that it is safe to
+    /// retry.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the operation was done, or may yet be.
+    /// Returns `true` if the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
@@ -288,32 +298,35 @@ impl HasEffect for Error {
     }
 }
 
-/// What is wrong with a data directory.
+/// The reason why a data directory can't be used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DirectoryProblem {
-    /// Another process uses the directory.
+    /// Another process is using the directory.
     InUse,
     /// The directory can't be created, opened or written.
     Unusable,
-    /// The operating system failed to read or write a file in the directory.
+    /// Reading or writing a file in the directory failed with an I/O error.
     Failing,
-    /// The data is corrupt, so the server can't start. With an empty directory, the server can join as a new
-    /// member.
+    /// The data is corrupt, so the server can't start. If you give the server an empty directory, it can join
+    /// the cluster as a new member.
     Corrupt,
-    /// The log is corrupt, and this server is the only voter, so no other server can restore the lost
-    /// entries.
+    /// The log is corrupt, and the lost entries can't be fetched from another server because this server is
+    /// the only voter.
     Irreparable,
-    /// The directory contains files of another program.
+    /// The directory contains files that belong to another program.
     Foreign,
-    /// The data is intact, but has the format of another version of Atomix, which this version can't read.
+    /// The data is intact, but another version of Atomix wrote it in a format that this version can't read.
     OtherVersion,
-    /// The directory belongs to another cluster than the listed servers.
+    /// The directory belongs to a different cluster than the listed servers do.
     OtherCluster,
-    /// The data is intact, but this program can't decode the state of one of the resources.
+    /// The data is intact, but this application can't decode the state of one of the resources.
     Unreadable,
-    /// The data is intact, and has committed writes that a leader lacked. No server starts with it any more. Restore
-    /// the cluster from it, or give those writes up and start with an empty directory.
+    /// The data is intact, but it contains committed writes that a leader was missing, so no server will
+    /// start with it.
+    ///
+    /// You can either restore the cluster from this directory, or give up those writes and start the server
+    /// with an empty directory.
     Sealed,
 }
 

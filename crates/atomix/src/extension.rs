@@ -1,16 +1,17 @@
-//! Extension points: a custom storage or transport, and direct reads of a replica's state.
+//! Extension points for custom storage and transports, and for reading an embedded server's state directly.
 //!
-//! | to | implement | and pass it to |
+//! | Task | Implement | Pass it to |
 //! |---|---|---|
-//! | add a kind of resource | a state, as the module [`resource`](mod@crate::resource) shows | [`ReplicaBuilder::registry`](crate::ReplicaBuilder::registry) |
-//! | keep the log and the snapshots in your own database | [`Storage`] | [`ReplicaBuilder::storage`](crate::ReplicaBuilder::storage) |
-//! | replace TCP | [`Transport`] | `transport` of the builders |
-//! | replace the clock, random numbers and threads | [`Host`](crate::host::Host) | `host` of the builders of clients and replicas |
+//! | Add a resource type | A state machine, as described in the [`resource`](mod@crate::resource) module | [`ReplicaBuilder::registry`](crate::ReplicaBuilder::registry) |
+//! | Store the log and snapshots in your own database | [`Storage`] | [`ReplicaBuilder::storage`](crate::ReplicaBuilder::storage) |
+//! | Replace TCP | [`Transport`] | The `transport` method of the client and replica builders |
+//! | Replace the clock, random numbers and threads | [`Host`](crate::host::Host) | The `host` method of the client and replica builders |
 //!
-//! The crates `atomix-storage` and `atomix-transport` have the other types that an implementation needs. This
-//! crate's example `unix_transport` is a whole transport.
+//! The other types that your implementation needs are in the `atomix-storage` and `atomix-transport` crates.
+//! For a complete transport, see this crate's `unix_transport` example.
 //!
-//! A [`LocalReader`] reads the state of your own resource from the replica in this process, without a request.
+//! A [`LocalReader`] lets you read a custom resource's state directly from the embedded server, without
+//! sending a request.
 
 pub use atomix_storage::{Space, Storage};
 pub use atomix_transport::Transport;

@@ -1,6 +1,6 @@
-//! Reads the data directory of a stopped server, and reports its content and its corruption.
+//! Examines the data directory of a stopped server, and reports its contents and any corruption.
 //!
-//! This module repairs nothing. A server repairs its directory when it starts.
+//! This module never repairs anything. A server repairs its own directory when it starts.
 //!
 //! ```no_run
 //! # fn main() -> Result<(), atomix::Error> {
@@ -24,19 +24,21 @@ pub use atomix_storage_file::inspect::{
 
 use crate::{Error, Index};
 
-/// Opens a data directory read-only, so the call needs no permission to write. No server can start in the
-/// directory until the result is dropped.
+/// Opens a data directory for inspection.
+///
+/// The directory is opened read-only, so you don't need write permission. No server can start in the
+/// directory until you drop the returned value.
 ///
 /// # Errors
-/// [`Error::DataDirectory`] if a server uses the directory, if it can't be read, or if it has no files of a
-/// server.
+/// Returns [`Error::DataDirectory`] if a server is using the directory, if the directory can't be read, or if
+/// it doesn't contain a server's files.
 pub fn directory(path: impl AsRef<Path>) -> Result<Inspection, Error> {
     let path = path.as_ref();
     let inner = inspect::Inspection::of_directory(path).map_err(|error| Error::reading(path, error))?;
     Ok(Inspection { path: path.into(), inner })
 }
 
-/// An open data directory.
+/// A data directory that is open for inspection. Create one with [`directory`].
 #[derive(Debug)]
 pub struct Inspection {
     path: PathBuf,
@@ -44,19 +46,22 @@ pub struct Inspection {
 }
 
 impl Inspection {
-    /// Reads all files, also every snapshot, and returns what they contain.
+    /// Reads every file in the directory, including all snapshots, and returns a report of their contents.
     ///
     /// # Errors
-    /// [`Error::DataDirectory`] if the system refused a read.
+    /// Returns [`Error::DataDirectory`] if a file can't be read.
     pub fn report(&mut self) -> Result<Report, Error> {
         self.inner.report().map_err(|error| Error::reading(&self.path, error))
     }
 
-    /// Passes the records from index `from` to `through` to `each`, segment by segment, in the order of the
-    /// files. Records that a server would not use are marked as such. Only one record is in memory at a time.
+    /// Calls `each` for every log record whose index is between `from` and `through`, inclusive.
+    ///
+    /// Records are read one segment at a time, in the order in which they appear in the files, and only one
+    /// record is held in memory at a time. Records that a server would ignore are included and marked as
+    /// such.
     ///
     /// # Errors
-    /// [`Error::DataDirectory`] if the system refused a read.
+    /// Returns [`Error::DataDirectory`] if a file can't be read.
     pub fn records(
         &mut self,
         from: Index,

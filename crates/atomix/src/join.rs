@@ -10,13 +10,14 @@ use atomix_resource::ResourceError;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::coop;
 
-/// Waits for a call, in a program without async code.
+/// An extension trait for calling Atomix from synchronous code.
 ///
-/// `join` takes the place of `.await` for all calls of Atomix whose error type can contain a
-/// [`ResourceError`]. Futures without an error have [a `join` of their own](atomix_resource::Joinable).
+/// Write `.join()` wherever you would otherwise write `.await`. This works for every Atomix call whose error
+/// type can contain a [`ResourceError`]. Futures that can't fail have
+/// [their own `join` method](atomix_resource::Joinable).
 ///
-/// If a client was connected with `join`, dropping the client or one of its guards blocks briefly, until the
-/// release is sent. So a program frees its locks when `main` returns.
+/// If you connect a client with `join`, dropping the client or one of its guards blocks briefly until the
+/// release has been sent. This ensures that your locks are released when `main` returns.
 ///
 /// ```no_run
 /// use atomix::{Atomix, Join};
@@ -24,26 +25,29 @@ use tokio::task::coop;
 /// fn main() -> Result<(), Box<dyn std::error::Error>> {
 ///     let atomix = Atomix::connect(["127.0.0.1:8701"]).join()?;
 ///     let guard = atomix.lock("/jobs/nightly").join()?.lock().join()?;
-///     // Work that only one client may do at a time.
+///     // Do the work that only one client may do at a time.
 ///     guard.unlock().join()?;
 ///     Ok(())
 /// }
 /// ```
 pub trait Join<T, E>: Future<Output = Result<T, E>> + Sized {
-    /// Blocks this thread until the future is ready.
+    /// Blocks the current thread until the future completes, and returns its result.
     ///
-    /// The first call starts one thread that drives all clients that were connected with `join`, and a worker
-    /// thread for each core. The workers run the tasks that the future spawns, such as the handlers of
-    /// `run_spawned`, so a busy task delays no keep-alive.
+    /// The first call starts one background thread that drives all clients connected with `join`, plus one
+    /// worker thread per core. Tasks that the future spawns, such as the handlers of `run_spawned`, run on
+    /// the worker threads, so a busy task can't delay the keep-alives.
     ///
     /// # Errors
-    /// The errors of the call. [`ResourceError::Unknown`] in async code, because blocking would stop other
-    /// tasks. The operation may then have been submitted, but its outcome is lost. Use `.await` there. A job
-    /// of [`spawn_blocking`](tokio::task::spawn_blocking) is no async code.
+    /// Returns the call's own error if it fails.
+    ///
+    /// If you call this method from async code, it returns [`ResourceError::Unknown`], because blocking would
+    /// stall other tasks. The operation may already have been submitted in that case, but its outcome is
+    /// lost. Use `.await` in async code. It is safe to call `join` inside
+    /// [`spawn_blocking`](tokio::task::spawn_blocking).
     ///
     /// # Panics
-    /// In async code within [`unconstrained`](tokio::task::coop::unconstrained), as [`Handle::block_on`]
-    /// does.
+    /// Like [`Handle::block_on`], this method panics if you call it from async code inside
+    /// [`unconstrained`](tokio::task::coop::unconstrained).
     fn join(self) -> Result<T, E>;
 }
 

@@ -1,10 +1,10 @@
-//! Checks of JSON that a parser accepts, but would store as something else than was written.
+//! Checks for JSON that parses successfully, but that wouldn't be stored exactly as it was written.
 
 use std::collections::HashSet;
 
 use atomix_resource::encoding::Any;
 
-/// Returns a key that an object has twice.
+/// Returns a key that appears twice in the same object, at any depth of `value`.
 #[must_use]
 pub fn repeated_key(value: &Any) -> Option<&str> {
     match value {
@@ -20,8 +20,9 @@ pub fn repeated_key(value: &Any) -> Option<&str> {
     }
 }
 
-/// Returns whether a program could not read a value any more after it was printed as JSON and stored again. JSON
-/// has no NaN, no infinity, and no keys that are tuples or structs.
+/// Returns `true` if an application could no longer read `value` after a round trip through JSON.
+///
+/// For example, JSON can't represent NaN, infinity, or map keys that are tuples or structs.
 #[must_use]
 pub fn is_lossy(value: &Any) -> bool {
     match value {
@@ -38,14 +39,14 @@ pub fn is_lossy(value: &Any) -> bool {
     }
 }
 
-/// Returns an integer of the JSON that fits neither an `i128` nor a `u128`.
+/// Returns the first integer in `json` that fits in neither an `i128` nor a `u128`.
 #[must_use]
 pub fn too_long_integer(json: &str) -> Option<&str> {
     numbers(json).find(|number| is_integer(number) && integer(number).is_none())
 }
 
-/// Puts the integers of more than 64 bits back into a value that was parsed from `json`. The parser has rounded
-/// them to floats.
+/// Restores the integers wider than 64 bits in a value that was parsed from `json`. The parser rounds such
+/// integers to floats.
 pub fn restore_integers(value: &mut Any, json: &str) {
     // The exact search is slow, and each such integer has 19 digits or more.
     if has_long_number(json) {
@@ -53,7 +54,7 @@ pub fn restore_integers(value: &mut Any, json: &str) {
     }
 }
 
-/// Returns whether the text has enough digits in a row for an integer of more than 64 bits.
+/// Returns `true` if `json` contains enough consecutive digits to form an integer wider than 64 bits.
 #[must_use]
 pub fn has_long_number(json: &str) -> bool {
     json.as_bytes().split(|byte| !byte.is_ascii_digit()).any(|digits| digits.len() >= 19)

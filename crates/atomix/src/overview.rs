@@ -1,11 +1,11 @@
-//! Which clients use the cluster, and what they hold, wait for and watch.
+//! Shows which clients are using the cluster, and what each of them holds, waits for and watches.
 //!
-//! | to find | call |
+//! | To find | Call |
 //! |---|---|
-//! | the busiest client | [`Atomix::sessions`] |
-//! | all that one client holds | [`Atomix::session_details`] |
-//! | the holder of a lock, and the clients that wait | [`Atomix::participants_at`], [`Atomix::participants`] |
-//! | the clients that this one waits for | [`Atomix::wait_at`], [`Atomix::late_watchers`] |
+//! | The busiest client | [`Atomix::sessions`] |
+//! | Everything that one client holds | [`Atomix::session_details`] |
+//! | A lock's holder and waiters | [`Atomix::participants_at`], [`Atomix::participants`] |
+//! | The clients that this client is waiting for | [`Atomix::wait_at`], [`Atomix::late_watchers`] |
 //!
 //! ```
 //! # #[cfg(all(unix, feature = "tcp", feature = "coordination"))]
@@ -28,8 +28,9 @@
 //! # fn main() {}
 //! ```
 //!
-//! The leader answers, with a linearizable read for each part of a long list. A leader of an earlier version
-//! gives [`ResourceError::NotUnderstood`].
+//! The leader responds to these calls. A long list is fetched in pages, and each page is a separate
+//! linearizable read. If the leader's version is too old to support these calls, they fail with
+//! [`ResourceError::NotUnderstood`].
 
 use atomix_protocol::handshake::OPERATORS;
 pub use atomix_protocol::introduction::{Introduction, TEXT_BYTES, quoted};
@@ -40,23 +41,25 @@ use atomix_resource::{Bytes, is_valid_path};
 
 use crate::{Atomix, Consistency, Error, ResourceError, ResourceSize, SessionId, legacy};
 
-/// An open session, with all that it holds, waits for and watches.
+/// An open session, together with everything that it holds, waits for and watches.
 #[derive(Clone, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct SessionDetails {
-    /// The session.
+    /// General information about the session.
     pub summary: SessionSummary,
-    /// What it holds, then what it waits for, then what it watches. Each group is ordered by path.
+    /// What the session holds, followed by what it waits for and then what it watches. Each of the three
+    /// groups is sorted by path.
     pub participants: Vec<Participant>,
 }
 
-/// A request of this client that waits, and the clients that it waits for.
+/// One of this client's waiting requests, together with the clients that are ahead of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Wait {
-    /// The request.
+    /// This client's waiting request.
     pub request: Participant,
-    /// The holders, then the earlier waiters, at most ten in all. This client's own entries are left out.
+    /// The holders, followed by the earlier waiters, up to ten in total. This client's own entries are
+    /// omitted.
     pub ahead: Vec<Participant>,
 }
 
@@ -64,32 +67,33 @@ const TOO_OLD: ResourceError = ResourceError::NotUnderstood { kind: "list of cli
 
 /// # Other clients, holders and waiters
 impl Atomix {
-    /// Returns the open sessions in the order of their ids, this client's among them.
+    /// Lists the open sessions, including this client's, sorted by ID.
     ///
-    /// In a cluster with permission rules, only a client with the right `manage` at `/` sees all sessions.
-    /// Any other client sees only the sessions that have authenticated with the same name.
+    /// If the cluster has ACL rules, you need the `manage` permission at `/` to see all sessions. Without it,
+    /// you see only the sessions that authenticated with the same name as this client.
     ///
     /// # Errors
-    /// If the cluster can't be reached, or its leader has an earlier version.
+    /// Fails if the cluster can't be reached, or if the leader's version is too old to list sessions.
     pub async fn sessions(&self) -> Result<Vec<SessionSummary>, Error> {
         self.sessions_between(SessionId(0), SessionId(u64::MAX)).await
     }
 
-    /// Returns whether this client may see the sessions of all clients in [`Atomix::sessions`].
+    /// Returns `true` if [`Atomix::sessions`] shows this client the sessions of all clients.
     ///
     /// # Errors
-    /// As [`Atomix::sessions`].
+    /// Fails for the same reasons as [`Atomix::sessions`].
     pub async fn sees_all_sessions(&self) -> Result<bool, Error> {
         let none = ListSessions::new(SessionId(0), SessionId(0)).encode();
         let page = self.read_page::<SessionSummary, SessionId>(none, Page::decode).await?;
         Ok(!page.is_filtered)
     }
 
-    /// Returns one session with all that it holds, waits for and watches. `None` if it is not among
-    /// [`Atomix::sessions`].
+    /// Returns the details of one session, including everything that it holds, waits for and watches.
+    ///
+    /// Returns `None` if the session isn't among those that [`Atomix::sessions`] lists.
     ///
     /// # Errors
-    /// As [`Atomix::sessions`].
+    /// Fails for the same reasons as [`Atomix::sessions`].
     pub async fn session_details(&self, session: SessionId) -> Result<Option<SessionDetails>, Error> {
         let mut participants = self.select(Selection::Session(session)).await?;
         participants.sort_by(|a, b| (a.role, &a.path).cmp(&(b.role, &b.path)));
@@ -98,39 +102,46 @@ impl Atomix {
         Ok(summary.map(|summary| SessionDetails { summary, participants }))
     }
 
-    /// Returns the holders and waiters of all resources at a path and below it. `/` stands for all.
+    /// Lists the holders and waiters of all resources at and below the path `under`. Pass `/` to include
+    /// every resource.
     ///
-    /// The list is ordered by path. The holders of a resource come first, and then its waiters in their order.
+    /// The list is sorted by path. For each resource, the holders come first, followed by the waiters in
+    /// queue order.
     ///
     /// # Errors
-    /// As [`Atomix::sessions`], and if the path is malformed or this client may not read it.
+    /// Fails if the path is malformed or this client isn't allowed to read it, and for the same reasons as
+    /// [`Atomix::sessions`].
     pub async fn participants(&self, under: &str) -> Result<Vec<Participant>, Error> {
         self.select(Selection::Below(folder(under)?)).await
     }
 
-    /// Returns the holders and waiters of the resource at `path`, without those of resources below it.
+    /// Lists the holders and waiters of the resource at `path`, excluding any resources below that path.
     ///
     /// # Errors
-    /// As [`Atomix::participants`].
+    /// Fails for the same reasons as [`Atomix::participants`].
     pub async fn participants_at(&self, path: &str) -> Result<Vec<Participant>, Error> {
         self.select(Selection::At(full_path(path)?)).await
     }
 
-    /// Returns this client's first waiting request at `path`, with the clients that it waits for. `None` if
-    /// this client does not wait there.
+    /// Returns this client's first waiting request at `path`, together with the clients that are ahead of it.
+    ///
+    /// Returns `None` if this client isn't waiting for the resource.
     ///
     /// # Errors
-    /// As [`Atomix::participants`].
+    /// Fails for the same reasons as [`Atomix::participants`].
     pub async fn wait_at(&self, path: &str) -> Result<Option<Wait>, Error> {
         let mut found = self.select(Selection::Awaited(full_path(path)?)).await?;
         Ok(found.pop().map(|request| Wait { request, ahead: found }))
     }
 
-    /// Returns up to ten watchers of the resource at `path` that have left an event unacknowledged for 300 ms
-    /// or more. Such a watcher delays an atomic publication to a topic, or a member that joins a group.
+    /// Lists up to ten watchers of the resource at `path` that have left an event unacknowledged for at least
+    /// 300 ms.
+    ///
+    /// Use this method to find out who is delaying an atomic publish to a topic, or a new member that is
+    /// joining a group.
     ///
     /// # Errors
-    /// As [`Atomix::participants`].
+    /// Fails for the same reasons as [`Atomix::participants`].
     pub async fn late_watchers(&self, path: &str) -> Result<Vec<Participant>, Error> {
         self.select(Selection::LateWatchers(full_path(path)?)).await
     }
@@ -189,8 +200,9 @@ impl Atomix {
     }
 }
 
-/// Returns the next part of [`Atomix::sizes`] after the path `after`, and whether more follows. The first part
-/// follows the empty path.
+/// Returns one page of the list that [`Atomix::sizes`] returns, and whether more pages follow.
+///
+/// The page starts after the path `after`. Pass an empty string to get the first page.
 ///
 /// ```
 /// # async fn example(atomix: atomix::Atomix) -> Result<(), atomix::Error> {
@@ -202,7 +214,7 @@ impl Atomix {
 /// ```
 ///
 /// # Errors
-/// As [`Atomix::sizes`].
+/// Fails for the same reasons as [`Atomix::sizes`].
 pub async fn sizes_after(
     atomix: &Atomix,
     under: &str,

@@ -7,13 +7,15 @@ use atomix_transport::Transport;
 
 use crate::{Address, Error, IntoAddresses, Status};
 
-/// Returns a transport that reaches each member, also from behind a mapped port, a tunnel or a load balancer.
+/// Wraps a transport so that it can reach every cluster member, even through a mapped port, a tunnel or a
+/// load balancer.
 ///
-/// If a member's address fails, leads to another cluster, or is silent for 250 ms, one of `servers` relays
-/// the connection. The member sees the certificate and the token of `transport`.
+/// The returned transport first tries to connect to the member directly. If that fails, leads to a different
+/// cluster, or gets no response for 250 ms, it asks one of `servers` to relay the connection. The member
+/// still sees the certificate and access token of `transport`.
 ///
-/// Only requests to a particular server, such as for its status, need this transport. Sessions, backups and
-/// changes of the members find a relay by themselves.
+/// You only need this for requests to a specific server, such as a status request. Sessions, backups and
+/// membership changes use a relay automatically.
 ///
 /// ```no_run
 /// use atomix::{Credentials, cluster_status_over, with_relays};
@@ -30,8 +32,12 @@ pub fn with_relays<A>(transport: Arc<dyn Transport>, servers: impl IntoAddresses
     atomix_client::with_relays(transport, &servers.into_addresses())
 }
 
-/// Requests the status of a server that is to be added to a cluster, through one of `servers` and the leader.
-/// So only the leader must reach `address`. A server that is no member never gets the token of `transport`.
+/// Returns the status of a server that you want to add to a cluster, even if you can't reach that server
+/// directly.
+///
+/// The request is relayed through one of `servers` and then through the leader, so only the leader has to be
+/// able to reach `address`. The access token of `transport` is never sent to a server that isn't a cluster
+/// member.
 ///
 /// ```no_run
 /// use atomix::{Credentials, newcomer_status_through};
@@ -44,8 +50,9 @@ pub fn with_relays<A>(transport: Arc<dyn Transport>, servers: impl IntoAddresses
 /// ```
 ///
 /// # Errors
-/// [`Error::Denied`] without the right `manage` at `/`. [`Error::Unreachable`] without a leader, or if
-/// neither a member nor a server with an empty data directory answers within 5 s.
+/// - Returns [`Error::Denied`] if the client doesn't have the `manage` permission at `/`.
+/// - Returns [`Error::Unreachable`] if the cluster has no leader, or if there is no response from `address`
+///   within 5 seconds. The server there must be either a member or a server with an empty data directory.
 pub async fn newcomer_status_through<A>(
     transport: Arc<dyn Transport>,
     servers: impl IntoAddresses<A>,

@@ -4,11 +4,13 @@ use std::net::SocketAddr;
 
 use atomix_protocol::Address;
 
-/// The servers of a cluster: one address, or a list of addresses.
+/// A value that can be converted to a list of server addresses.
 ///
-/// One text may hold several addresses, separated by commas.
+/// You can pass either a single address or a list of addresses wherever this trait is expected. A single
+/// string can also contain several addresses, separated by commas.
 ///
-/// The compiler infers `A`. It is the type of a list's items, or [`OneAddress`].
+/// You don't need to specify `A`, because the compiler infers it. It is the item type for a list, and
+/// [`OneAddress`] for a single address.
 ///
 /// ```
 /// use atomix::{Address, IntoAddresses};
@@ -24,7 +26,7 @@ use atomix_protocol::Address;
     label = "pass an address such as \"host:port\", or a list of them"
 )]
 pub trait IntoAddresses<A> {
-    /// Returns the addresses, unchecked.
+    /// Converts this value to a list of addresses, without validating them.
     fn into_addresses(self) -> Vec<Address>;
 }
 
@@ -34,7 +36,8 @@ impl<A: Into<Address>, I: IntoIterator<Item = A>> IntoAddresses<A> for I {
     }
 }
 
-/// Marks the implementations of [`IntoAddresses`] for a single address. A program never names it.
+/// A marker type for the [`IntoAddresses`] implementations that take a single address. You never need to use
+/// it directly.
 #[derive(Debug)]
 pub enum OneAddress {}
 

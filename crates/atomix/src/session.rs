@@ -1,15 +1,15 @@
-//! How a client reaches the cluster, and the state of its session.
+//! Types for connecting a client to the cluster and for monitoring its session.
 //!
-//! The [front page](crate#sessions) explains sessions, and [`AtomixBuilder`](crate::AtomixBuilder) has their
-//! settings.
+//! The [crate documentation](crate#sessions) explains sessions, and you configure them with
+//! [`AtomixBuilder`](crate::AtomixBuilder).
 //!
-//! | to | use |
+//! | Task | Types |
 //! |---|---|
-//! | name the servers | [`IntoAddresses`], [`Address`] |
-//! | authenticate a client | [`AccessToken`], [`Credentials`] |
-//! | see whether the client is connected | [`ClientState`], from [`Atomix::states`](crate::Atomix::states) |
-//! | learn why a session has ended | [`SessionEnd`], from [`Atomix::session_end`](crate::Atomix::session_end) |
-//! | learn why a call or a client was refused | [`NotDone`], [`Denial`], [`MissingRight`] |
+//! | Specify the servers | [`IntoAddresses`], [`Address`] |
+//! | Authenticate a client | [`AccessToken`], [`Credentials`] |
+//! | Check whether the client is connected | [`ClientState`], from [`Atomix::states`](crate::Atomix::states) |
+//! | Find out why a session ended | [`SessionEnd`], from [`Atomix::session_end`](crate::Atomix::session_end) |
+//! | Find out why a call or a client was rejected | [`NotDone`], [`Denial`], [`MissingRight`] |
 
 pub use atomix_client::{AccessToken, Denial, DifferentClusters};
 pub use atomix_protocol::missing_right::MissingRight;

@@ -8,20 +8,24 @@ use atomix_transport::Transport;
 
 use crate::Error;
 
-/// Returns the status of one server, over TCP. This needs neither a session nor a leader.
+/// Returns the status of the server at `address`, connecting over TCP.
+///
+/// This function doesn't open a session, and it works even if the cluster has no leader.
 ///
 /// # Errors
-/// [`Error::Unreachable`] if the server does not answer within 5 s.
+/// Returns [`Error::Unreachable`] if the server doesn't respond within 5 seconds.
 #[cfg(feature = "tcp")]
 pub async fn cluster_status(address: impl Into<Address>) -> Result<Status, Error> {
     cluster_status_over(crate::credentials::default_transport()?, address).await
 }
 
-/// Returns the status of one server that needs TLS, a token or a custom transport.
-/// [`Credentials`](crate::Credentials) makes the transport.
+/// Returns the status of the server at `address`, connecting over the given transport.
+///
+/// Use this function if the server requires TLS, an access token or a custom transport. You can create the
+/// transport with [`Credentials`](crate::Credentials).
 ///
 /// # Errors
-/// [`Error::Unreachable`] if the server does not answer within 5 s.
+/// Returns [`Error::Unreachable`] if the server doesn't respond within 5 seconds.
 pub async fn cluster_status_over(
     transport: Arc<dyn Transport>,
     address: impl Into<Address>,
@@ -29,12 +33,12 @@ pub async fn cluster_status_over(
     Ok(atomix_client::status(transport, &address.into(), limits::HANDSHAKE_TIMEOUT).await?)
 }
 
-/// Returns the names and values of one server's counters that [`Status`] lacks.
+/// Returns the names and values of a server's additional counters, which aren't part of its [`Status`].
 ///
-/// A server of an earlier version has none.
+/// The list is empty if the server's version is too old to report them.
 ///
 /// # Errors
-/// As [`cluster_status_over`].
+/// Fails for the same reasons as [`cluster_status_over`].
 pub async fn cluster_counters_over(
     transport: Arc<dyn Transport>,
     address: impl Into<Address>,

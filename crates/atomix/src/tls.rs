@@ -1,14 +1,15 @@
-//! TLS 1.3 with mutual certificates, between servers and their clients.
+//! Mutual TLS 1.3 for the connections between servers and clients.
 //!
-//! [`TlsFiles`] names a certificate, its key and the trusted authority. Pass it to
-//! [`AtomixBuilder::tls`](crate::AtomixBuilder::tls) or [`ReplicaBuilder::tls`](crate::ReplicaBuilder::tls).
+//! [`TlsFiles`] holds the paths of a certificate, its key and the trusted certificate authority. To enable
+//! TLS, pass it to [`AtomixBuilder::tls`](crate::AtomixBuilder::tls) or
+//! [`ReplicaBuilder::tls`](crate::ReplicaBuilder::tls).
 //!
-//! A certificate names its holder with a URI among its subject alternative names:
-//! `atomix://CLUSTER/server/NAME` or `atomix://CLUSTER/client/NAME`. The [permissions](crate::permissions)
-//! refer to a client by that name. The command `atomix cert` issues such certificates, and so does
-//! `Authority`, with the feature `certificates`.
+//! A certificate identifies its owner with a URI in its subject alternative names, either
+//! `atomix://CLUSTER/server/NAME` or `atomix://CLUSTER/client/NAME`. [ACL rules](crate::permissions) refer to
+//! a client by that name. You can issue such certificates with the `atomix cert` command, or with `Authority`
+//! if you enable the `certificates` feature.
 //!
-//! The page `docs/operations/tls.md` of the manual has the procedures for operators.
+//! For the operational procedures, see `docs/operations/tls.md` in the repository.
 
 // Without `no_inline`, rustdoc copies all of rustls into this reference.
 #[doc(no_inline)]

@@ -1,9 +1,11 @@
-//! Holds an upgrade open for a rollback, and finishes it, as `atomix upgrade` does.
+//! Holding an upgrade so that you can roll it back, and finishing it, like the `atomix upgrade` command.
 //!
-//! When all voters and learners run a new release, the leader switches its features, operations and revisions
-//! on. From then on the previous release may be unable to run. A hold delays that moment. Set one for each
-//! upgrade with [`ReplicaBuilder::hold_upgrades`](crate::ReplicaBuilder::hold_upgrades), or for one upgrade with
-//! [`UpgradeAction::Hold`].
+//! Once all voters and standbys run a new version, the leader enables that version's features, operations and
+//! code revisions. After that, the previous version may no longer be able to run. An *upgrade hold* postpones
+//! this step, which gives you time to roll back.
+//!
+//! To hold every upgrade, use [`ReplicaBuilder::hold_upgrades`](crate::ReplicaBuilder::hold_upgrades). To
+//! hold a single upgrade, use [`UpgradeAction::Hold`]:
 //!
 //! ```
 //! # tokio::runtime::Runtime::new()?.block_on(async {
@@ -13,7 +15,7 @@
 //!
 //! let status = atomix.upgrade(UpgradeAction::Hold(Hold::UntilFinished)).await?;
 //! assert!(status.hold.is_some());
-//! // Deploy the new release, and watch it. Then:
+//! // Deploy the new version and make sure that it works. Then finish the upgrade.
 //! let status = atomix.upgrade(UpgradeAction::Finish).await?;
 //! assert!(status.hold.is_none() && status.waiting_for.is_empty());
 //! # Ok::<(), atomix::Error>(())
@@ -29,12 +31,17 @@ use atomix_transport::Transport;
 
 use crate::{Atomix, Error, IntoAddresses, ResourceError};
 
-/// Sends a request to the leader without a session, and waits for the answer for at most `timeout`.
+/// Asks the leader to hold or finish an upgrade, or to report its status, without opening a session.
+///
+/// The function waits for up to `timeout` for the response.
 ///
 /// # Errors
-/// [`Error::Unreachable`] if no leader was reached in time. [`ResourceError::Unknown`] if the request may have
-/// been carried out; it is safe to retry. [`Error::Denied`] if the client lacks the right `manage` at `/`.
-/// [`ResourceError::NotUnderstood`] if the leader has a version before 0.1.3, which knows no holds.
+/// - Returns [`Error::Unreachable`] if the leader couldn't be reached in time.
+/// - Fails with [`ResourceError::Unknown`] if the request may have been carried out. It is safe to retry the
+///   request.
+/// - Returns [`Error::Denied`] if the client doesn't have the `manage` permission at `/`.
+/// - Fails with [`ResourceError::NotUnderstood`] if the leader runs a version older than 0.1.3, which doesn't
+///   support holds.
 pub async fn request_over<A>(
     transport: Arc<dyn Transport>,
     servers: impl IntoAddresses<A>,
@@ -48,10 +55,13 @@ pub async fn request_over<A>(
 
 /// # Upgrades
 impl Atomix {
-    /// Holds or finishes an [upgrade](crate::upgrade) of this client's cluster, or returns its state.
+    /// Holds or finishes an [upgrade](crate::upgrade) of this client's cluster, or just queries it, and
+    /// returns the upgrade's status.
+    ///
+    /// The method waits for up to the client's connect timeout for the response.
     ///
     /// # Errors
-    /// As [`request_over`]. The timeout is the client's connect timeout.
+    /// Fails for the same reasons as [`request_over`].
     pub async fn upgrade(&self, action: UpgradeAction) -> Result<UpgradeStatus, Error> {
         let (options, transport) = self.reach();
         request_over(transport, options.with_present_members().servers, action, options.connect_timeout).await

@@ -20,23 +20,27 @@ use crate::status::{connect_to_best, status_on};
 /// Pause between two requests while the server takes the snapshot.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Reads a snapshot of one server's state. A reserve member has none, and relays to a voter.
+/// Downloads a snapshot of one server's state, piece by piece.
+///
+/// A reserve member has no state, so it relays the download to a voter.
 #[derive(Debug)]
 pub struct Backup {
     rpc: RpcConnection,
     address: Address,
     timeout: Duration,
-    /// Description of the snapshot.
+    /// The snapshot's metadata.
     pub meta: SnapshotMeta,
     offset: u64,
 }
 
 impl Backup {
-    /// Requests a snapshot that includes all entries through `index`. The server takes one if necessary.
+    /// Starts downloading a snapshot that includes all log entries up to and including `index`.
+    ///
+    /// The server takes a new snapshot if necessary.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] if the server has no such snapshot or does not answer within
-    /// `timeout`. Servers of earlier versions do not answer.
+    /// Returns [`ClientError::Unreachable`] if the server can't provide such a snapshot or doesn't respond
+    /// within `timeout`. Servers that are too old to support backups don't respond.
     pub async fn begin(
         transport: Arc<dyn Transport>,
         address: &Address,
@@ -72,11 +76,11 @@ impl Backup {
         }
     }
 
-    /// Returns the next bytes of the snapshot, and `None` at its end.
+    /// Returns the next piece of the snapshot, or `None` when the download is complete.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] if the server does not answer in time, or if this snapshot is replaced
-    /// or corrupt. The caller must then begin again.
+    /// Returns [`ClientError::Unreachable`] if the server doesn't respond in time, if a newer snapshot
+    /// replaced this one, or if the snapshot is corrupt. You must then start the download again.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         if self.offset == self.meta.size {
             return Ok(None);
@@ -95,10 +99,11 @@ impl Backup {
     }
 }
 
-/// Tells the leader of a cluster that a backup is complete. A leader before 0.1.3 keeps no such record.
+/// Tells the cluster's leader that a backup was completed. Leaders older than version 0.1.3 don't record
+/// this.
 ///
 /// # Errors
-/// As [`manage()`](crate::manage()).
+/// Fails for the same reasons as [`manage()`](crate::manage()).
 #[doc(hidden)]
 pub async fn report_backup(
     transport: Arc<dyn Transport>,

@@ -13,17 +13,19 @@ use bytes::Bytes;
 /// The error of a connection without the question, if its server could have answered that.
 pub(crate) const NAME_NOT_TOLD: &str = "the server has not told its cluster's name";
 
-/// The name that a client expects of its cluster.
+/// The cluster name that a client requires of the servers that it connects to.
 #[derive(Clone, Debug)]
 pub struct ExpectedName {
-    /// The result of [`parse_name`](atomix_protocol::nameplate::parse_name).
+    /// The name, as returned by [`parse_name`](atomix_protocol::nameplate::parse_name).
     pub name: String,
-    /// Whether servers without a name pass. That suits a replica's clients, which also compare the cluster id.
+    /// Whether to accept servers whose cluster has no name. A replica's clients can do so because they also
+    /// check the cluster ID.
     pub accepts_unnamed: bool,
 }
 
 impl ExpectedName {
-    /// Returns a transport that first asks each server for its name, which takes one round trip.
+    /// Wraps a transport so that it checks the cluster name on each new connection, at the cost of one extra
+    /// round trip.
     #[must_use]
     pub fn guard(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
         Arc::new(WithName { inner, expected: self.clone() })

@@ -8,31 +8,32 @@ use atomix_protocol::text::brief;
 use atomix_protocol::{Address, ClusterId, Effect, HasEffect};
 use thiserror::Error;
 
-/// Why a client has no session, or no answer to a request.
+/// An error from opening a session or from sending a request to a server.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ClientError {
-    /// The settings can't work.
+    /// A setting is invalid.
     #[error("{0}")]
     Settings(String),
-    /// No suitable server was reached in time.
+    /// The client couldn't reach a suitable server in time.
     #[error("no server could be reached in time (tried {}): {}", brief(list(tried)), brief(reason))]
     Unreachable {
-        /// The addresses tried.
+        /// The addresses that the client tried.
         tried: Vec<Address>,
-        /// The latest failure.
+        /// The last problem that the client encountered.
         reason: String,
     },
     /// The configured servers belong to different clusters.
     #[error(transparent)]
     DifferentClusters(#[from] DifferentClusters),
-    /// The session has ended. Commands that were in progress may have taken effect.
+    /// The session ended. Commands that were in progress may have taken effect.
     #[error("the session has ended")]
     SessionEnded,
-    /// The cluster does not serve this client.
+    /// The cluster rejected this client, for example because it is missing a permission.
     #[error(transparent)]
     Denied(Denial),
-    /// A leader has got the request, but no answer has come in time. The string is the latest failure.
+    /// A leader received the request but didn't respond in time, so the request may have taken effect. The
+    /// string describes the last problem that the client encountered.
     #[error("the leader may have carried the request out, but has not answered: {}", brief(.0))]
     Unanswered(String),
 }
@@ -59,12 +60,13 @@ fn list(addresses: &[Address]) -> String {
     addresses.iter().map(Address::as_str).collect::<Vec<_>>().join(", ")
 }
 
-/// The configured servers, which should belong to one cluster, belong to several.
+/// An error indicating that the configured servers belong to more than one cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub struct DifferentClusters(BTreeMap<ClusterId, Vec<Address>>);
 
 impl DifferentClusters {
-    /// Compares the clusters of servers. Returns `None` if all are the same.
+    /// Checks whether the given servers belong to the same cluster. Returns `None` if they do, and the error
+    /// otherwise.
     pub fn among(servers: impl IntoIterator<Item = (Address, ClusterId)>) -> Option<Self> {
         let mut clusters: BTreeMap<ClusterId, Vec<Address>> = BTreeMap::new();
         for (server, cluster) in servers {
@@ -73,7 +75,7 @@ impl DifferentClusters {
         (clusters.len() > 1).then_some(DifferentClusters(clusters))
     }
 
-    /// Returns the servers of each cluster.
+    /// Returns the servers' addresses, grouped by cluster.
     #[must_use]
     pub fn clusters(&self) -> &BTreeMap<ClusterId, Vec<Address>> {
         &self.0

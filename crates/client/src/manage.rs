@@ -16,25 +16,35 @@ use crate::rpc::{Failure, RpcConnection};
 /// Ticket of the request. Each connection carries only one at a time.
 const TICKET: u64 = 1;
 
-/// Sends a request to the leader: preview or make a membership change, or transfer leadership. Needs no
+/// Asks the leader to preview or make a membership change, or to transfer leadership, without opening a
 /// session.
 ///
-/// Searches for the leader at `addresses`, and at the addresses that these servers name. If the leader's
-/// address does not answer, one of `addresses` relays the request. `timeout` bounds the search and the
-/// wait for the answer.
+/// The function looks for the leader at `addresses` and at any addresses that those servers report. If the
+/// leader can't be reached directly, one of `addresses` relays the request. `timeout` limits both the search
+/// and the wait for the response.
 ///
-/// - A change or transfer is sent again only after a server has reported that it did not do it. If an answer
-///   is lost, the outcome is [`ManageOutcome::Unknown`], and the caller must look at the configuration. A
-///   preview changes nothing, so it is always sent again.
-/// - Temporary refusals are returned like others, for example while another change is in progress. The caller
-///   may retry. Two of them usually end within milliseconds, so this function first repeats the request
-///   for half a second: a leader that has committed nothing yet, and a transfer during a change.
-/// - If the future is dropped, the leader may or may not carry the request out.
+/// # Retries
+///
+/// A change or transfer is sent again only if a server reported that it didn't carry it out. If the response
+/// is lost, the function returns [`ManageOutcome::Unknown`], and you must check the cluster's configuration
+/// to see what happened. A preview changes nothing, so it is always retried.
+///
+/// The leader can reject a request temporarily, for example while another change is in progress. The function
+/// returns such a rejection like any other, and you can retry later. Two situations usually resolve within
+/// milliseconds, so the function first retries for half a second in these cases:
+///
+/// - The leader is new and hasn't committed anything yet.
+/// - You requested a leadership transfer during a membership change.
+///
+/// # Cancel safety
+///
+/// If you drop the future, the leader may or may not carry out the request.
 ///
 /// # Errors
-/// [`ClientError::Unreachable`] if no leader was reached in time. Then nothing was changed.
-/// [`ClientError::Denied`] if the client lacks the right `manage` at `/`.
-/// [`ClientError::Settings`] if there are no addresses, or if the transport can't read one.
+/// - Returns [`ClientError::Unreachable`] if the leader couldn't be reached in time, in which case nothing
+///   was changed.
+/// - Returns [`ClientError::Denied`] if the client doesn't have the `manage` permission at `/`.
+/// - Returns [`ClientError::Settings`] if `addresses` is empty, or if the transport can't parse an address.
 pub async fn manage(
     transport: Arc<dyn Transport>,
     addresses: &[Address],
@@ -44,10 +54,13 @@ pub async fn manage(
     search(transport, addresses, None, action, timeout).await
 }
 
-/// Does the same as [`manage()`], but only a server of this cluster gets the request.
+/// Sends a membership or leadership request to the leader of `cluster`, ignoring servers of any other
+/// cluster.
+///
+/// In every other respect, this function behaves like [`manage()`].
 ///
 /// # Errors
-/// Those of [`manage()`].
+/// Fails for the same reasons as [`manage()`].
 pub async fn manage_cluster(
     transport: Arc<dyn Transport>,
     addresses: &[Address],

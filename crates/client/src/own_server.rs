@@ -20,14 +20,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Pause before the listed servers are asked for their cluster again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(250);
 
-/// The server of a replica.
+/// What a replica's clients know about the embedded server that they belong to.
 #[derive(Clone)]
 pub struct OwnServer {
-    /// Reads its status. A channel of statuses would block while the program borrows one.
+    /// Returns the server's current status. This is a function because a watch channel would block while the
+    /// application borrows a status from it.
     pub read_status: Arc<dyn Fn() -> Status + Send + Sync>,
-    /// The list with which it forms a cluster, if it neither joins nor has seeds.
+    /// The fixed list of servers that the server forms a cluster with. The list is empty if the server joins
+    /// a cluster or starts from seeds.
     pub bootstrap: Arc<[Address]>,
-    /// Whether the program has been told to stop.
+    /// Whether the application has been asked to stop.
     pub is_stopping: Arc<AtomicBool>,
 }
 
@@ -42,7 +44,10 @@ impl fmt::Debug for OwnServer {
 }
 
 impl ClientOptions {
-    /// Returns these settings with the cluster and the members that the own server knows now, if there is one.
+    /// Returns a copy of these settings with the cluster ID and members that the client's embedded server
+    /// currently knows.
+    ///
+    /// If the client doesn't belong to an embedded server, the copy is unchanged.
     #[doc(hidden)]
     #[must_use]
     pub fn with_present_members(&self) -> Self {

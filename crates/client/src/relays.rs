@@ -30,12 +30,15 @@ const STAGGER: Duration = Duration::from_millis(100);
 /// Timeout for the handshake of such a server.
 const HANDSHAKE: Duration = Duration::from_millis(1_500);
 
-/// Returns a transport that reaches each member of a cluster, also from behind a mapped port, a tunnel or a
-/// load balancer. It is for requests to single servers, such as [`status`](crate::status()). Sessions and
-/// [`manage`](crate::manage()) find a relay by themselves.
+/// Wraps a transport so that it can reach every cluster member, even through a mapped port, a tunnel or a
+/// load balancer.
 ///
-/// If a member's address fails, leads to another cluster, or is silent for 250 ms, one of `servers` relays
-/// the connection. The member sees the certificate and the token of `transport`, so add the token first.
+/// The returned transport first tries to connect to the member directly. If that fails, leads to a different
+/// cluster, or gets no response for 250 ms, it asks one of `servers` to relay the connection. The member sees
+/// the certificate and access token of `transport`, so you must add the token before you call this function.
+///
+/// You only need this for requests to a specific server, such as [`status`](crate::status()). Sessions and
+/// [`manage`](crate::manage()) use a relay automatically.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -50,13 +53,17 @@ pub fn with_relays(transport: Arc<dyn Transport>, servers: &[Address]) -> Arc<dy
     Arc::new(WithRelays { inner, servers, clusters: Arc::default(), relayed: Mutex::default() })
 }
 
-/// Requests the status of a server that an operator wants to add, through one of `servers` and the leader. So
-/// `address` must be reachable only for the leader. A server that is no member never gets the client's token.
+/// Returns the status of a server that you want to add to a cluster, even if you can't reach that server
+/// directly.
+///
+/// The request is relayed through one of `servers` and then through the leader, so only the leader has to be
+/// able to reach `address`. The client's access token is never sent to a server that isn't a cluster member.
 ///
 /// # Errors
-/// [`ClientError::Denied`] if the client lacks the right `manage` at `/`. [`ClientError::Unreachable`]
-/// without a leader, or if neither a member nor a server with an empty data directory answers within
-/// `timeout`.
+/// - Returns [`ClientError::Denied`] if the client doesn't have the `manage` permission at `/`.
+/// - Returns [`ClientError::Unreachable`] if the cluster has no leader, or if there is no response from
+///   `address` within `timeout`. The server there must be either a member or a server with an empty data
+///   directory.
 pub async fn newcomer_status(
     transport: Arc<dyn Transport>,
     servers: &[Address],

@@ -18,10 +18,10 @@ const MIN_WAIT: Duration = Duration::from_millis(50);
 /// A slow connection extends the wait by its own duration, up to this limit.
 const MAX_EXTRA_WAIT: Duration = Duration::from_millis(200);
 
-/// Reads server addresses in the notation of the transport: see [`Transport::addresses`].
+/// Parses server addresses using the transport's address format. See [`Transport::addresses`] for details.
 ///
 /// # Errors
-/// [`ClientError::Settings`] if the transport can't read an address.
+/// Returns [`ClientError::Settings`] if the transport can't parse an address.
 pub fn read_addresses(transport: &dyn Transport, written: &[Address]) -> Result<Vec<Address>, ClientError> {
     let written: Vec<String> = written.iter().map(ToString::to_string).collect();
     let addresses = transport.addresses(&written).map_err(|error| ClientError::Settings(brief(error)))?;

@@ -9,7 +9,10 @@ use parking_lot::Mutex;
 
 use crate::with_token;
 
-/// A transport that shows a token, as [`with_token`] does. The token can be replaced. Clones share it.
+/// A transport that authenticates with an access token that you can replace at runtime.
+///
+/// The token is presented in the same way as by [`with_token`]. All clones of a `TokenSlot` share the same
+/// token.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -26,12 +29,12 @@ pub struct TokenSlot {
 }
 
 impl TokenSlot {
-    /// Wraps a transport.
+    /// Wraps a transport so that its connections authenticate with `token`.
     pub fn new(inner: Arc<dyn Transport>, token: AccessToken) -> Self {
         TokenSlot { inner, token: Arc::new(Mutex::new(token)) }
     }
 
-    /// Shows this token on new connections.
+    /// Replaces the token for new connections. Existing connections aren't affected.
     pub fn replace(&self, token: AccessToken) {
         *self.token.lock() = token;
     }

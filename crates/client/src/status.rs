@@ -17,14 +17,14 @@ use crate::rpc::{Failure, RpcConnection, is_name};
 /// Maximum wait for a better answer from another server of a name.
 const FURTHER_SERVER: Duration = Duration::from_secs(1);
 
-/// Requests the [`Status`] of one server. Needs neither a session nor a leader.
+/// Returns the [`Status`] of the server at `address`.
 ///
-/// If a host name stands for several servers, the status is that of a server that has caught up with a
-/// leader, if there is one.
+/// This function doesn't open a session, and it works even if the cluster has no leader. If the host name
+/// resolves to several servers, the function prefers one that has caught up with the leader.
 ///
 /// # Errors
-/// [`ClientError::Unreachable`] if the server refuses or does not answer within `timeout`.
-/// [`ClientError::Denied`] if the client has no rights.
+/// Returns [`ClientError::Unreachable`] if the server refuses the connection or doesn't respond within
+/// `timeout`. Returns [`ClientError::Denied`] if the client has no permissions.
 pub async fn status(
     transport: Arc<dyn Transport>,
     address: &Address,
@@ -76,11 +76,12 @@ pub(crate) async fn status_on(rpc: &mut RpcConnection) -> Result<Status, Failure
     rpc.ask(ClientRequest::Status, pick).await
 }
 
-/// Requests the names and values of the counters that [`Status`] lacks. A server of an earlier version has
-/// none.
+/// Returns the names and values of a server's additional counters, which aren't part of its [`Status`].
+///
+/// The list is empty if the server's version is too old to report them.
 ///
 /// # Errors
-/// As [`status`].
+/// Fails for the same reasons as [`status`].
 pub async fn counters(
     transport: Arc<dyn Transport>,
     address: &Address,
@@ -90,10 +91,10 @@ pub async fn counters(
         .await
 }
 
-/// Requests the version and the settings of one server. `None` if it has an earlier version that can't tell.
+/// Returns a server's version and settings, or `None` if the server is too old to report them.
 ///
 /// # Errors
-/// As [`status`]. The client needs the right `manage` at `/`.
+/// Fails if the client doesn't have the `manage` permission at `/`, and for the same reasons as [`status`].
 pub async fn setup(
     transport: Arc<dyn Transport>,
     address: &Address,
@@ -102,10 +103,11 @@ pub async fn setup(
     within(address, timeout, async { StatusLink::dial(&*transport, address).await?.ask_setup().await }).await
 }
 
-/// A connection to one server, for a program that requests its status again and again. It needs neither a
-/// session nor a leader.
+/// A reusable connection for polling the status of one server.
 ///
-/// The calls have no timeout. After one has failed or was dropped, open a new link.
+/// The connection doesn't use a session, and it works even if the cluster has no leader.
+///
+/// The methods have no timeout. If a call fails or you drop its future, you must open a new `StatusLink`.
 ///
 /// ```no_run
 /// # async fn example(transport: &dyn atomix_transport::Transport) -> Result<(), atomix_client::ClientError> {
@@ -123,35 +125,38 @@ pub struct StatusLink {
 }
 
 impl StatusLink {
-    /// Connects to a server.
+    /// Connects to the server at `address`.
     ///
     /// # Errors
-    /// [`ClientError::Unreachable`] if the connection fails. [`ClientError::Denied`] if the client has no
-    /// rights.
+    /// Returns [`ClientError::Unreachable`] if the connection fails, and [`ClientError::Denied`] if the
+    /// client has no permissions.
     pub async fn open(transport: &dyn Transport, address: &Address) -> Result<Self, ClientError> {
         Self::dial(transport, address).await.map_err(|failure| failure.at(address))
     }
 
-    /// Requests the server's status.
+    /// Returns the server's current status.
     ///
     /// # Errors
-    /// As [`StatusLink::open`].
+    /// Fails for the same reasons as [`StatusLink::open`].
     pub async fn status(&mut self) -> Result<Status, ClientError> {
         status_on(&mut self.rpc).await.map_err(|failure| failure.at(&self.address))
     }
 
-    /// Requests the counters that [`Status`] lacks. A server of an earlier version has none.
+    /// Returns the names and values of the server's additional counters, which aren't part of its [`Status`].
+    ///
+    /// The list is empty if the server's version is too old to report them.
     ///
     /// # Errors
-    /// As [`StatusLink::open`].
+    /// Fails for the same reasons as [`StatusLink::open`].
     pub async fn counters(&mut self) -> Result<Vec<(String, u64)>, ClientError> {
         self.ask_counters().await.map_err(|failure| failure.at(&self.address))
     }
 
-    /// Requests the server's version and settings. `None` if it has an earlier version that can't tell.
+    /// Returns the server's version and settings, or `None` if the server is too old to report them.
     ///
     /// # Errors
-    /// As [`StatusLink::open`]. The client needs the right `manage` at `/`.
+    /// Fails if the client doesn't have the `manage` permission at `/`, and for the same reasons as
+    /// [`StatusLink::open`].
     pub async fn setup(&mut self) -> Result<Option<Setup>, ClientError> {
         self.ask_setup().await.map_err(|failure| failure.at(&self.address))
     }

@@ -14,12 +14,14 @@ use crate::leader_search::{Answer, Request, search};
 use crate::rpc::{Failure, RpcConnection};
 use crate::status::status_on;
 
-/// Sends a request about an upgrade to the leader, which it finds as [`manage()`](crate::manage()) does. Needs no
-/// session. Returns `None` if the leader has a version before 0.1.3, which knows no holds.
+/// Asks the leader to hold or finish an upgrade, or to report its status, without opening a session.
+///
+/// The function finds the leader in the same way as [`manage()`](crate::manage()). It returns `None` if the
+/// leader runs a version older than 0.1.3, which doesn't support holds.
 ///
 /// # Errors
-/// [`ClientError::Unanswered`] if a leader has got a request that changes something, and no answer has come in
-/// time. Otherwise as [`manage()`](crate::manage()).
+/// Returns [`ClientError::Unanswered`] if a leader received a request to hold or finish the upgrade but
+/// didn't respond in time. Also fails for the same reasons as [`manage()`](crate::manage()).
 pub async fn upgrade(
     transport: Arc<dyn Transport>,
     addresses: &[Address],

@@ -24,16 +24,16 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Maximum size of a request head.
 const REQUEST_BYTES: usize = 16 << 10;
 
-/// The server at the admin address.
+/// The HTTP server that serves health checks and metrics on the `admin` address.
 #[derive(Debug)]
 pub struct Admin {
-    /// The address at which it listens.
+    /// The address that the server listens on.
     pub address: SocketAddr,
     _server: Server,
 }
 
 impl Admin {
-    /// Installs the recorder of metrics, and listens.
+    /// Installs the metrics recorder and starts listening on `address`.
     pub fn start(address: &str, health: &Arc<Health>) -> Result<Self> {
         let listener = TcpListener::bind(address).map_err(|error| {
             ServiceError::System(format!("can't listen at {address}: {error}; choose another --admin"))

@@ -22,7 +22,9 @@ use crate::settings::check::ValidSettings;
 use crate::settings::flags::Flags;
 use crate::{Service, ServiceError, Settings};
 
-/// What a program adds to the settings of its [`Service`].
+/// Configures the parts of a [`Service`] that don't come from its [`Settings`], and starts it.
+///
+/// Create a builder with [`Service::builder`].
 #[must_use]
 pub struct ServiceBuilder {
     settings: Box<ValidSettings>,
@@ -37,37 +39,50 @@ impl ServiceBuilder {
         ServiceBuilder { settings, replica, storage: None }
     }
 
-    /// Adds kinds of resources to those of Atomix. All instances should have the same kinds.
+    /// Registers custom resource types in addition to the built-in ones.
+    ///
+    /// You should register the same types on every instance.
     pub fn registry(self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.replica(|replica| replica.registry(add))
     }
 
-    /// Sets another storage than the files of a data directory. Open it at [`Settings::data_dir`].
+    /// Makes the server use a custom storage instead of the default files in its data directory.
+    ///
+    /// You should open the storage at [`Settings::data_dir`].
     pub fn storage(mut self, storage: Box<dyn Storage>) -> Self {
         self.storage = Some(storage);
         self
     }
 
-    /// Changes what has no setting, such as the [session timeout](ReplicaBuilder::session_timeout) of the
-    /// replica's client. The closure overrides the settings.
+    /// Customizes the underlying replica with a closure.
+    ///
+    /// Use this method for options that have no corresponding setting, such as the
+    /// [session timeout](ReplicaBuilder::session_timeout) of the replica's client. Anything that the closure
+    /// sets overrides the settings from the file and the environment.
     pub fn replica(mut self, change: impl FnOnce(ReplicaBuilder) -> ReplicaBuilder) -> Self {
         self.replica = change(self.replica);
         self
     }
 
-    /// Starts the replica, and the addresses `admin` and `http` if they are set. The call returns when the server
-    /// has recovered its data and listens. Those addresses answer probes meanwhile.
+    /// Starts the replica, and listens on the `admin` and `http` addresses if they are configured.
     ///
-    /// It also installs a recorder for the crate `metrics`, unless the program has installed its own before.
+    /// This method returns once the server has loaded its data and is listening. The `admin` and `http`
+    /// addresses already respond to health checks while the data is loading.
+    ///
+    /// The method also installs a recorder for the `metrics` crate, unless your application already installed
+    /// one.
     ///
     /// # Errors
-    /// If the data directory can't be used, or the server can't listen at an address.
+    /// Fails if the data directory can't be used, or if the server can't listen on one of its addresses.
     pub async fn start(mut self) -> Result<Service, ServiceError> {
         let storage = self.storage.take();
         Box::pin(self.start_over(|_| Ok(storage))).await
     }
 
-    /// As [`ServiceBuilder::start`]. Opens the storage only when probes are answered and metrics are recorded.
+    /// Starts the service with a storage that the `open` closure provides.
+    ///
+    /// This method behaves like [`ServiceBuilder::start`], but opens the storage only after health checks and
+    /// the metrics recorder are running.
     #[doc(hidden)]
     pub async fn start_over<E: From<ServiceError> + From<atomix::Error>>(
         self,
@@ -197,7 +212,8 @@ fn configure(builder: ReplicaBuilder, args: &Flags) -> ReplicaBuilder {
     if args.require_auth { builder.require_auth() } else { builder }
 }
 
-/// Applies a setting if it is given.
+/// Calls `apply` to set an option on a builder if `value` is `Some`. Otherwise, returns the builder
+/// unchanged.
 pub fn set<B, T>(builder: B, value: Option<T>, apply: impl Fn(B, T) -> B) -> B {
     match value {
         Some(value) => apply(builder, value),

@@ -1,16 +1,19 @@
 //! Why a service did not start, or did not stop cleanly.
 
-/// Why a service did not start, or did not stop cleanly. Each text names the cause and the remedy.
+/// An error that prevented a service from starting or from stopping cleanly.
+///
+/// The messages describe the cause and suggest a fix.
 #[derive(Clone, Debug, thiserror::Error)]
 #[non_exhaustive]
 pub enum ServiceError {
-    /// A setting is missing, malformed, or contradicts another one. The text begins with its source.
+    /// A setting is missing, is malformed, or conflicts with another setting. The message starts with the
+    /// file or environment variable that the setting came from.
     #[error("{0}")]
     Settings(String),
-    /// The operating system has refused an address or a thread.
+    /// An operating system call failed, such as listening on an address or starting a thread.
     #[error("{0}")]
     System(String),
-    /// The replica did not start, or has stopped by itself.
+    /// The replica failed to start, or stopped on its own.
     #[error(transparent)]
     Replica(#[from] atomix::Error),
 }

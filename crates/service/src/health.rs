@@ -24,7 +24,7 @@ const SECONDS: &[f64] = &[
 /// The metrics of this process. Not set if the program has its own recorder, or if no address serves metrics.
 static METRICS: OnceLock<PrometheusHandle> = OnceLock::new();
 
-/// The health of this process.
+/// Tracks whether this process is ready, and responds to health checks and requests for metrics.
 #[derive(Debug, Default)]
 pub struct Health {
     /// Not set while the servers recover.
@@ -40,7 +40,7 @@ enum Servers {
 }
 
 impl Health {
-    /// Returns the health of a process that still recovers its data.
+    /// Creates the health state for a process that is still loading its data, and therefore isn't ready yet.
     pub fn new() -> Arc<Self> {
         Arc::default()
     }
@@ -54,7 +54,9 @@ impl Health {
         _ = self.is_stopping.subscribe().wait_for(|is_stopping| *is_stopping).await;
     }
 
-    /// Installs the recorder of metrics, once. Metrics that were registered earlier are not recorded.
+    /// Installs the metrics recorder, unless this function already did so.
+    ///
+    /// Metrics that were registered before the recorder was installed aren't recorded.
     pub fn record() -> io::Result<()> {
         if METRICS.get().is_some() {
             return Ok(());
@@ -73,12 +75,13 @@ impl Health {
         thread::Builder::new().name("atomix-metrics".into()).spawn(upkeep).map(drop)
     }
 
-    /// From now on, the process is ready while one of these servers is.
+    /// Makes the process report that it is ready whenever at least one of these replicas is ready.
     pub fn watch<'a>(&self, replicas: impl IntoIterator<Item = &'a Replica>) {
         self.servers.get_or_init(|| Servers::Fixed(replicas.into_iter().map(Replica::statuses).collect()));
     }
 
-    /// From now on, the process is ready while one of the servers that clients can reach is.
+    /// Makes the process report that it is ready whenever at least one of the servers in `controls` is both
+    /// ready and reachable by clients.
     pub fn watch_controlled(&self, controls: Controls) {
         self.servers.get_or_init(|| Servers::Controlled(controls));
     }

@@ -32,7 +32,7 @@ const THREADS: usize = 8;
 /// The files of a certificate for HTTPS, and of its key.
 pub(crate) type Identity = (PathBuf, PathBuf);
 
-/// The certificates of the HTTPS address.
+/// The TLS certificates that the `http` address uses to serve HTTPS.
 #[derive(Clone, Debug)]
 pub struct Certificates {
     /// It reads the same files as the server's transport, which exists only after the recovery.
@@ -55,7 +55,7 @@ impl Certificates {
         Ok(Some(Certificates { https: https.map_err(usage)?, cluster }))
     }
 
-    /// Uses these files for new connections. It blocks.
+    /// Switches to the given certificate files for new connections. This method blocks while it reads them.
     pub fn replace(&self, cluster: Option<TlsFiles>, identity: Option<Identity>) -> Result {
         if let Some((transport, files)) = self.cluster.as_ref().zip(cluster) {
             transport.replace(files).map_err(usage)?;
@@ -75,7 +75,8 @@ fn usage(error: atomix::tls::TlsError) -> ServiceError {
     invalid!("{error}")
 }
 
-/// The server at the HTTP address. Until it has a gateway, it answers only probes.
+/// The server for the HTTP API and the dashboard. It only responds to health checks until you give it a
+/// gateway.
 #[derive(Debug)]
 pub struct Http {
     server: Server,
@@ -90,14 +91,16 @@ struct Site {
     api: OnceLock<(Gateway, Router)>,
 }
 
-/// Returns the listener for `--http`.
+/// Binds a listener to the `--http` address.
 pub fn bind(address: &str) -> Result<TcpListener> {
     TcpListener::bind(address).map_err(|error| {
         ServiceError::System(format!("can't listen at {address}: {error}; choose another --http"))
     })
 }
 
-/// Warns or refuses if other machines can use an API of a cluster without TLS.
+/// Checks whether a listener would expose an API to other machines in a cluster that doesn't use TLS.
+///
+/// If so, this function logs a warning, or fails if `requires_auth` is set.
 pub fn check_exposure(listener: &TcpListener, api: &str, requires_auth: bool) -> Result {
     let address = listener.local_addr()?;
     if address.ip().to_canonical().is_loopback() {
@@ -113,14 +116,14 @@ pub fn check_exposure(listener: &TcpListener, api: &str, requires_auth: bool) ->
     Ok(())
 }
 
-/// Starts the threads of one listener.
+/// Starts a dedicated runtime for handling the requests of one listener.
 pub fn request_threads(name: &str) -> Result<&'static Runtime> {
     let processors = thread::available_parallelism().map_or(1, NonZero::get);
     Ok(threads(name, (processors / 2).clamp(1, THREADS))?)
 }
 
 impl Http {
-    /// Listens, and answers probes.
+    /// Starts serving on `listener`. Initially, the server only responds to health checks.
     pub fn start(
         listener: TcpListener,
         certificates: Option<&Certificates>,
@@ -136,12 +139,12 @@ impl Http {
         Ok(Http { server, site })
     }
 
-    /// Returns the URL of the address.
+    /// Returns the URL at which the server can be reached.
     pub fn url(&self) -> String {
         self.server.url()
     }
 
-    /// Serves `router`, which has the routes of `gateway`.
+    /// Starts serving the API through `router`, which must contain the routes of `gateway`.
     pub fn open(&self, gateway: Gateway, router: Router) {
         let health = &self.site.health;
         let metrics = any(async move |method: Method| health.answer(&method, "/metrics"));
@@ -150,7 +153,10 @@ impl Http {
         self.site.api.get_or_init(|| (gateway, router));
     }
 
-    /// Ends streams and waits, and answers the requests in flight. The cluster must still run for that.
+    /// Stops the server gracefully by ending open streams and long polls and finishing the requests in
+    /// flight.
+    ///
+    /// You must call this method while the cluster is still running.
     pub async fn stop(self) {
         let stopped = self.server.stop();
         if let Some((gateway, _)) = self.site.api.get() {

@@ -1,11 +1,17 @@
-//! An Atomix server inside your service, with what `atomix serve` has around its own: settings from a file and the
-//! environment, probes, metrics, and a graceful stop.
+//! Embeds an Atomix server in your service, with configuration, health checks, metrics and graceful shutdown.
+//!
+//! This crate gives an embedded server the same operational features as the standalone `atomix serve`
+//! command. [`Settings`] reads the configuration from a TOML file and environment variables, and [`Service`]
+//! runs the server.
+//!
+//! This example starts a server, adds `/live`, `/ready` and `/metrics` to an axum application, and shuts both
+//! down gracefully on SIGTERM or SIGINT:
 //!
 //! ```no_run
 //! use atomix_service::{Service, Settings};
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
-//! // For example ATOMIX_LISTEN=10.0.0.7:8701 ATOMIX_SEEDS=shop.internal:8701 ATOMIX_DATA_DIR=/data
+//! // For example: ATOMIX_LISTEN=10.0.0.7:8701 ATOMIX_SEEDS=shop.internal:8701 ATOMIX_DATA_DIR=/data
 //! let service = Service::builder(Settings::from_env()?).start().await?;
 //! let app = axum::Router::new().merge(service.routes());
 //! let listener = tokio::net::TcpListener::bind("0.0.0.0:8080").await?;
@@ -15,8 +21,8 @@
 //! # }
 //! ```
 //!
-//! The manual follows such a service through its life, in `docs/guide/embedding.md`. Backups and restores are in
-//! [`atomix::backup`].
+//! For a walkthrough from startup to shutdown, see `docs/guide/embedding.md` in the repository. To back up
+//! and restore the cluster's data, see [`atomix::backup`].
 
 #![cfg(unix)]
 #![forbid(unsafe_code)]
@@ -34,7 +40,7 @@ pub use crate::error::ServiceError;
 pub use crate::service::Service;
 pub use crate::settings::Settings;
 
-/// The parts that the command line shares. They change without notice.
+/// Internal items that are shared with the `atomix` command. They can change without notice.
 #[doc(hidden)]
 pub mod internal {
     pub use crate::admin::Admin;

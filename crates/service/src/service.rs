@@ -25,7 +25,9 @@ pub(crate) const LOG_TARGET: &str = "atomix_cli::serve";
 /// Maximum time of a clean end, beyond the wait for the successor of a vote.
 const SHUTDOWN: Duration = Duration::from_secs(5);
 
-/// A [`Replica`] with probes, metrics and a graceful stop. The [crate's page](crate) has an example.
+/// A running [`Replica`] with health checks, metrics and graceful shutdown.
+///
+/// See the [crate documentation](crate) for an example.
 #[derive(Debug)]
 #[must_use = "dropping it stops its server"]
 pub struct Service {
@@ -39,22 +41,25 @@ pub struct Service {
 }
 
 impl Service {
-    /// Returns a builder for a service with these settings.
+    /// Returns a builder for a service with the given settings.
     pub fn builder(settings: Settings) -> ServiceBuilder {
         ServiceBuilder::new(settings)
     }
 
-    /// Returns the replica. [`Replica::atomix`] is the program's client.
+    /// Returns the service's replica. Call [`Replica::atomix`] on it to get a client for your application.
     #[must_use = "it only returns the replica"]
     pub fn replica(&self) -> &Replica {
         &self.replica
     }
 
-    /// Returns `/live`, `/ready` and `/metrics`, to merge into the program's router. They ask for no
-    /// authentication. The setting `admin` serves the same at an address of its own.
+    /// Returns the `/live`, `/ready` and `/metrics` routes, which you can merge into your application's
+    /// router.
     ///
-    /// `/ready` answers with 503 and the reason while the replica is not [ready](atomix::Status::is_ready), and
-    /// once the service stops. `/metrics` answers with 404 if the program has its own recorder.
+    /// The routes don't require authentication. To serve them on a separate address, use the `admin` setting.
+    ///
+    /// `/ready` responds with status 503 and the reason if the replica isn't
+    /// [ready](atomix::Status::is_ready), or once the service is stopping. `/metrics` responds with status
+    /// 404 if your application installed its own metrics recorder.
     pub fn routes<S: Clone + Send + Sync + 'static>(&self) -> Router<S> {
         PROBES.into_iter().chain(["/metrics"]).fold(Router::new(), |router, path| {
             let health = self.health.clone();
@@ -62,14 +67,19 @@ impl Service {
         })
     }
 
-    /// Returns a future that resolves at SIGTERM or SIGINT, or when the server has stopped by itself. The program
-    /// should then finish its requests, and call [`Service::shutdown`]. [`Service::shutdown_after`] does both.
+    /// Returns a future that completes when the process receives SIGTERM or SIGINT, or when the server stops
+    /// on its own.
     ///
-    /// From this call on, these signals no longer end the process. After a failure of the disk, the future keeps
-    /// waiting: the instance is not ready, and operators can still read the cause in its status.
+    /// When the future completes, your application should finish its requests and then call
+    /// [`Service::shutdown`]. [`Service::shutdown_after`] does both for you.
+    ///
+    /// Calling this method installs signal handlers, so SIGTERM and SIGINT no longer terminate the process.
+    ///
+    /// A disk failure doesn't complete the future. The instance instead keeps running and reports that it
+    /// isn't ready, so that operators can read the cause in its status.
     ///
     /// # Panics
-    /// Outside of a tokio runtime with I/O.
+    /// Panics if it is called outside a tokio runtime that has I/O enabled.
     pub fn stopping(&self) -> impl Future<Output = ()> + Send + use<> {
         // `main` may still wait for late peers, and would then never poll the future.
         self.signal_task.get_or_init(|| {
@@ -93,22 +103,28 @@ impl Service {
         }
     }
 
-    /// Answers the requests in flight at the address `http`, and then [shuts the replica down](Replica::shutdown),
-    /// which hands over its vote and its leadership. That usually takes milliseconds, and at most five seconds more
-    /// than the setting `hand-over-timeout`.
+    /// Stops the service gracefully.
+    ///
+    /// This method finishes the requests in flight on the `http` address, and then
+    /// [shuts down the replica](Replica::shutdown), which hands off its vote and leadership. That usually
+    /// takes milliseconds. At most, it takes five seconds longer than the `hand-over-timeout` setting.
     ///
     /// # Errors
-    /// The reason, if the server has stopped by itself.
+    /// If the server had already stopped on its own, returns the reason.
     pub async fn shutdown(self) -> Result<(), ServiceError> {
         self.stop(Replica::shutdown).await
     }
 
-    /// Runs the program's server, and then [shuts down](Service::shutdown). Once the service is
-    /// [stopping](Service::stopping), the server has the time `drain` to finish its requests. So a long request
-    /// can't use up the grace period that the hand-over of the vote needs.
+    /// Runs your application's server, such as an axum server, and [shuts down](Service::shutdown) the
+    /// service when it finishes.
+    ///
+    /// Once the service is [stopping](Service::stopping), your server gets up to `drain` to finish its
+    /// requests. This limit keeps a slow request from using up the termination grace period that the replica
+    /// needs to hand off its vote.
     ///
     /// # Errors
-    /// As [`Service::shutdown`], or else the error of the program's server: an [`io::Error`] or an [`Error`].
+    /// Fails for the same reasons as [`Service::shutdown`]. If the shutdown succeeds but your server failed,
+    /// returns your server's error, which can be an [`io::Error`] or an [`Error`].
     pub async fn shutdown_after<E: Into<ServiceError>>(
         self,
         server: impl IntoFuture<Output = Result<(), E>>,
@@ -128,22 +144,24 @@ impl Service {
         served.map_err(Into::into)
     }
 
-    /// As [`Service::shutdown`], but the replica also [leaves](Replica::leave) the cluster for good.
+    /// Stops the service gracefully, and permanently [removes](Replica::leave) its replica from the cluster.
+    ///
+    /// Use this method instead of [`Service::shutdown`] if the instance won't come back.
     ///
     /// # Errors
-    /// As [`Replica::leave`].
+    /// Fails for the same reasons as [`Replica::leave`].
     pub async fn leave(self) -> Result<(), ServiceError> {
         self.stop(Replica::leave).await
     }
 
-    /// Returns the certificates of the address `http`, if it serves HTTPS.
+    /// Returns the certificates of the `http` address, or `None` if it doesn't serve HTTPS.
     #[doc(hidden)]
     #[must_use]
     pub fn certificates(&self) -> Option<Certificates> {
         self.certificates.clone()
     }
 
-    /// Answers the requests in flight at the address `http`, and closes it.
+    /// Finishes the requests in flight on the `http` address, and stops listening on it.
     #[doc(hidden)]
     pub async fn stop_http(&mut self) {
         self.health.note_stop();

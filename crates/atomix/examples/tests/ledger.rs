@@ -1,4 +1,4 @@
-//! The ledger against a naive model, without a cluster.
+//! Tests the ledger against a simple model, without starting a cluster.
 
 use std::collections::BTreeMap;
 

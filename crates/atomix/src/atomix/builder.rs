@@ -14,10 +14,11 @@ use crate::guests::GuestRoutes;
 use crate::overview::Introduction;
 use crate::{AccessToken, Atomix, Credentials, Error, Host, IntoAddresses};
 
-/// Settings of a client: timeouts, credentials, and recovery after a lost session.
+/// Configures and connects a client, including its timeouts, credentials and session recovery.
 ///
-/// Begin with [`Atomix::builder`], and end with [`connect`](AtomixBuilder::connect). A service also calls
-/// [`recover`](AtomixBuilder::recover). The other defaults suit most programs.
+/// Create a builder with [`Atomix::builder`], and finish by calling [`connect`](AtomixBuilder::connect). A
+/// long-running service should also call [`recover`](AtomixBuilder::recover). The other defaults work for
+/// most applications.
 #[derive(Clone)]
 #[must_use]
 pub struct AtomixBuilder {
@@ -26,22 +27,28 @@ pub struct AtomixBuilder {
     pub(crate) first_connection: FirstConnection,
 }
 
-/// # Everyday settings
+/// # Common settings
 impl AtomixBuilder {
-    /// Lets the client open a new session when the last one has ended, for example after a network failure.
-    /// Set this in every long-running service. The program's handles work again in the new session:
+    /// Makes the client open a new session automatically when its session is lost, for example after a long
+    /// network outage.
     ///
-    /// - Nothing is sent twice. Pending operations end as *not done* or *unknown*. Calls between two sessions
-    ///   end as *not done*, unless they [wait](AtomixBuilder::wait_for_recovery).
-    /// - Guards, such as that of a lock, are lost. The new session opens after the program has dropped them,
-    ///   unless the client [ignores them](AtomixBuilder::recover_despite_guards). The log and the errors of
-    ///   calls name such guards.
-    /// - Streams end, unless the program has asked for `resubscribing()` ones. Views catch up. A candidate of
-    ///   an election registers again, behind the others.
-    /// - If another cluster runs at the addresses for five seconds, the client ends with
-    ///   [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
+    /// You should enable this in every long-running service. Your existing handles keep working in the new
+    /// session, and [`Atomix::states`] reports the progress of the recovery.
     ///
-    /// [`Atomix::states`] reports the progress.
+    /// Losing a session has the following consequences:
+    ///
+    /// - **Pending operations fail** as *not done* or *unknown*. The client never sends them again in the new
+    ///   session.
+    /// - **New calls fail** as *not done* until the new session is open, unless you enable
+    ///   [`wait_for_recovery`](AtomixBuilder::wait_for_recovery).
+    /// - **Guards are lost**, including those of locks. The client opens the new session only after you drop
+    ///   them, unless you enable [`recover_despite_guards`](AtomixBuilder::recover_despite_guards). The log
+    ///   and the errors of failed calls identify the guards that you still have to drop.
+    /// - **Streams end**, unless you made them `resubscribing()`. Views catch up automatically.
+    /// - **Election candidates lose their position.** They register again, behind the other candidates.
+    ///
+    /// If the client finds a different cluster at the servers' addresses for five seconds, it stops trying to
+    /// recover and reports [`SessionEnd::ClusterReplaced`](crate::SessionEnd::ClusterReplaced).
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -65,9 +72,11 @@ impl AtomixBuilder {
         self
     }
 
-    /// Connects only to servers that have this cluster name. For example, a staging client with a stale
-    /// address then can't write to production. Give the servers their name before the clients. By default the
-    /// client accepts any cluster.
+    /// Makes the client connect only to a cluster with the given name.
+    ///
+    /// This protects you from mistakes such as a staging client that writes to production because of a stale
+    /// address. You must set the name on the servers before you set it on the clients. By default, the client
+    /// accepts any cluster.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().cluster_name("shop-production");
@@ -77,8 +86,10 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets a text that [operators see](crate::overview) with this client's sessions, beside the program,
-    /// host and process id. Only the first 200 bytes are shown. The label gives no rights.
+    /// Sets a label that helps [operators](crate::overview) identify this client's sessions.
+    ///
+    /// The first 200 bytes of the label are shown alongside the program name, host and process ID. The label
+    /// has no effect on the client's permissions.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().label("invoices, shard 3");
@@ -88,11 +99,11 @@ impl AtomixBuilder {
         self
     }
 
-    /// Connects. Returns once the session is open.
+    /// Connects to the cluster, and returns the client once its session is open.
     ///
     /// # Errors
-    /// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
-    /// belong to different clusters.
+    /// Fails if the client can't find a leader within the connect timeout, if an address is malformed, or if
+    /// the listed servers belong to different clusters.
     pub async fn connect<A>(self, servers: impl IntoAddresses<A>) -> Result<Atomix, Error> {
         let atomix = self.lazy(servers.into_addresses())?;
         atomix.client().await?;
@@ -118,14 +129,19 @@ impl AtomixBuilder {
 
 /// # Security
 impl AtomixBuilder {
-    /// Connects with TLS. The client needs a certificate or a [token](AtomixBuilder::token).
+    /// Makes the client connect over TLS.
+    ///
+    /// To authenticate, the client needs either a certificate in `files` or an
+    /// [access token](AtomixBuilder::token).
     #[cfg(feature = "tls")]
     pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
         self.credentials = self.credentials.tls(files);
         self
     }
 
-    /// Sets the access token that authenticates this client. Without TLS, the token is sent unencrypted.
+    /// Sets the access token that the client authenticates with.
+    ///
+    /// Unless you also enable TLS, the token is sent unencrypted.
     pub fn token(mut self, token: AccessToken) -> Self {
         self.credentials = self.credentials.token(token);
         self
@@ -134,36 +150,44 @@ impl AtomixBuilder {
 
 /// # Timeouts and limits
 impl AtomixBuilder {
-    /// Sets the session timeout, 5 seconds by default. The cluster may raise or lower it to its own limits.
+    /// Sets how long the leader waits without hearing from this client before the session expires. The
+    /// default is 5 seconds.
     ///
-    /// A shorter timeout frees the locks of a crashed process sooner. But a shorter pause then costs a live
-    /// process its session.
+    /// With a shorter timeout, the locks of a crashed process are released sooner, but a healthy process is
+    /// more likely to lose its session during a brief pause. The cluster raises or lowers the timeout if it
+    /// is outside the range that the servers allow.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.options.session_timeout = timeout;
         self
     }
 
-    /// Sets the timeout of [`AtomixBuilder::connect`], 10 seconds by default. Unless you set it, a client of a
-    /// replica also waits until the replica's server is ready.
+    /// Sets how long [`AtomixBuilder::connect`] tries to open a session. The default is 10 seconds.
+    ///
+    /// By default, a client of an embedded server additionally waits until that server is ready. Setting a
+    /// connect timeout disables this extra wait.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.connect_timeout = timeout;
         self.first_connection = FirstConnection::Timed;
         self
     }
 
-    /// Sets the timeout of each operation, 30 seconds by default. After the timeout, a write ends as
-    /// *unknown*, and a read as timed out. A write that is still queued in the client ends as *not done*.
+    /// Sets how long each operation can take before it fails. The default is 30 seconds.
+    ///
+    /// A read that exceeds the timeout fails with a timeout error. A write fails as *unknown* if it was
+    /// already sent, and as *not done* if it was still queued in the client.
     pub fn operation_timeout(mut self, timeout: Duration) -> Self {
         self.options.operation_timeout = Some(timeout);
         self
     }
 
-    /// Limits the bytes of calls that are queued in the client under backpressure, to 1 GiB by default. Each
-    /// call counts as its encoded arguments plus 256 bytes.
+    /// Limits the total size of the calls that can be queued in the client under backpressure. The default is
+    /// 1 GiB.
     ///
-    /// Beyond the limit, calls fail with [`NotDone::Busy`](crate::NotDone::Busy). With a limit of zero, they
-    /// fail as soon as 1,024 calls are in flight. The library's own requests, such as the release of a lock,
-    /// are always queued.
+    /// Each call counts as the size of its encoded arguments plus 256 bytes. When the limit is reached, new
+    /// calls fail with [`NotDone::Busy`](crate::NotDone::Busy). With a limit of zero, calls fail as soon as
+    /// 1,024 of them are in flight.
+    ///
+    /// The limit doesn't apply to requests that Atomix makes internally, such as releasing a lock.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().waiting_bytes(16 << 20);
@@ -173,9 +197,10 @@ impl AtomixBuilder {
         self
     }
 
-    /// Sets the maximum size of a command or query that this client sends, from 1 MiB, the default, to 1,664
-    /// KiB. The servers need the same setting. A longer one ends as
-    /// [`NotDone::TooLarge`](crate::NotDone::TooLarge).
+    /// Sets the maximum size of a command or query that this client sends.
+    ///
+    /// The size must be between 1 MiB, which is the default, and 1,664 KiB. You must configure the same limit
+    /// on the servers. Larger calls fail with [`NotDone::TooLarge`](crate::NotDone::TooLarge).
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().command_bytes(1_536 << 10);
@@ -186,21 +211,24 @@ impl AtomixBuilder {
     }
 }
 
-/// # Other ways to recover
+/// # Recovery options
 impl AtomixBuilder {
-    /// Prefer this to [`recover`](AtomixBuilder::recover) when calls should wait during a recovery instead of
-    /// failing, as in a batch job. This setting includes `recover`.
+    /// Enables [session recovery](AtomixBuilder::recover), and makes calls wait for the new session instead
+    /// of failing.
     ///
-    /// A call between two sessions waits for the next session, within the [operation
-    /// timeout](AtomixBuilder::operation_timeout). Reads and writes keep their order. Calls that begin
-    /// something in the session, such as a watch or a lock request, are sent after the reads and writes.
+    /// This is useful in a batch job, for example. A call that you make between two sessions waits for up to
+    /// the [operation timeout](AtomixBuilder::operation_timeout). So does a call that the client hadn't sent
+    /// yet when the session ended. A command that was already sent still fails as *unknown*.
     ///
-    /// A call that was still unsent when the session ended also waits. A command that was already sent ends
-    /// as *unknown*.
+    /// Once the new session is open, the client sends the waiting reads and writes in their original order.
+    /// Calls that start something in the session, such as a watch or a lock request, are sent after those.
     ///
-    /// Locks still protect writes. A fenced command ends with its session, and so does each command that is
-    /// made while the client holds a guard. If a lost guard delays the recovery for a second, all calls fail
-    /// with an error that names the guard.
+    /// To make sure that locks still protect your writes, calls fail instead of waiting in these cases:
+    ///
+    /// - A fenced command fails when its session ends.
+    /// - Any command that you made while the client held a guard fails when that session ends.
+    /// - If a lost guard blocks the recovery for one second, all calls fail with an error that identifies the
+    ///   guard.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().wait_for_recovery();
@@ -210,12 +238,14 @@ impl AtomixBuilder {
         self.recover()
     }
 
-    /// Prefer this to [`recover`](AtomixBuilder::recover) when a task that keeps a lost guard, such as a long
-    /// download, must not block the rest of a service. This setting includes `recover`, and the next session
-    /// opens without waiting for the program to drop its guards.
+    /// Enables [session recovery](AtomixBuilder::recover), and opens the new session without waiting for you
+    /// to drop lost guards.
     ///
-    /// The guards are lost all the same. But the plain writes of their holder succeed again in the new
-    /// session. So write through `fenced` handles where a lock must protect the data.
+    /// Use this if a task that holds on to a lost guard, such as a long download, must not block the rest of
+    /// your service.
+    ///
+    /// The guards are still lost, but a task that ignores the loss can write again through the new session.
+    /// You must therefore use `fenced` handles for any data that a lock protects.
     ///
     /// ```
     /// let builder = atomix::Atomix::builder().recover_despite_guards();
@@ -226,27 +256,34 @@ impl AtomixBuilder {
     }
 }
 
-/// # Rare settings
+/// # Advanced settings
 impl AtomixBuilder {
-    /// Sends reads to this server instead of the leader. Linearizable reads stay linearizable, because the server
-    /// asks the leader for a read index. The leader still answers the reads that this server would delay, such as
-    /// one behind a write in flight.
+    /// Sends this client's reads to the given server instead of the leader.
+    ///
+    /// Linearizable reads remain linearizable, because the server first asks the leader which log index it
+    /// must have applied. Reads that this server would have to delay, such as one that follows a write in
+    /// flight, still go to the leader.
     pub fn read_from(mut self, server: impl Into<Address>) -> Self {
         self.options.read_from = Some(server.into());
         self
     }
 
-    /// Sets the client's id across its sessions. By default it is random.
+    /// Sets the ID that identifies this client across its sessions. By default, the ID is random.
+    ///
+    /// A new session with the same client ID replaces the previous one, so clients that run at the same time
+    /// must have different IDs.
     pub fn client_id(mut self, client: ClientId) -> Self {
         self.options.client = Some(client);
         self
     }
 
-    /// Reports the program, host, process id and version of `caller` instead of those of this process. Fields
-    /// that `caller` leaves empty are not reported. The label comes from [`AtomixBuilder::label`].
+    /// Makes the client report the program, host, process ID and version of `caller` instead of its own.
     ///
-    /// A gateway needs this setting, because an operator may stop the process that is listed as a lock's
-    /// holder. By default, the clients of a [`Reception`](crate::guests::Reception) report no process.
+    /// A gateway should use this setting, because an operator might stop the process that is listed as a
+    /// lock's holder. By default, clients created by a [`Reception`](crate::guests::Reception) don't report
+    /// any process.
+    ///
+    /// Fields that are empty in `caller` aren't reported. To set the label, use [`AtomixBuilder::label`].
     ///
     /// ```
     /// let mut caller = atomix::overview::Introduction::default();
@@ -259,13 +296,14 @@ impl AtomixBuilder {
         self
     }
 
-    /// Replaces TCP with a custom transport.
+    /// Makes the client connect over a custom transport instead of TCP.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.credentials = self.credentials.over(transport);
         self
     }
 
-    /// Replaces the operating system's clock and random numbers, for example in a simulation.
+    /// Replaces the operating system as the client's source of time and random numbers, for example in a
+    /// simulation.
     pub fn host(mut self, host: Arc<dyn Host>) -> Self {
         self.options.host = host;
         self

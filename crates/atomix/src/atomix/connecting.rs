@@ -7,8 +7,10 @@ use crate::{Atomix, AtomixBuilder, Error, IntoAddresses};
 
 /// # Connecting and closing
 impl Atomix {
-    /// Returns a builder for a client. A service sets [`recover`](AtomixBuilder::recover), so that its client
-    /// works again after an outage that outlasts the session.
+    /// Returns a builder for configuring and connecting a client.
+    ///
+    /// A long-running service should enable [`recover`](AtomixBuilder::recover), so that its client keeps
+    /// working after an outage in which the session expired.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -23,11 +25,14 @@ impl Atomix {
         AtomixBuilder::with_options(ClientOptions::new::<Address>([]))
     }
 
-    /// Connects a script or a short job, whose client may end with its session. A service uses
-    /// [`Atomix::builder`] with [`recover`](AtomixBuilder::recover) instead.
+    /// Connects to a cluster over TCP with the default settings, and returns the client once its session is
+    /// open.
     ///
-    /// The client has the default settings, and uses TCP. `servers` is one address, or a list. The call
-    /// returns once the session is open.
+    /// `servers` can be a single address or a list of addresses.
+    ///
+    /// The client stops working if its session is lost, which is fine for a script or a short job. A
+    /// long-running service should use [`Atomix::builder`] and enable [`recover`](AtomixBuilder::recover)
+    /// instead.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -41,18 +46,20 @@ impl Atomix {
     /// ```
     ///
     /// # Errors
-    /// If the client reaches no server with a leader in time, an address is malformed, or the listed servers
-    /// belong to different clusters.
+    /// Fails if the client can't find a leader within the connect timeout, if an address is malformed, or if
+    /// the listed servers belong to different clusters.
     pub async fn connect<A>(servers: impl IntoAddresses<A>) -> Result<Self, Error> {
         Self::builder().connect(servers).await
     }
 
-    /// Closes the session, and so releases the client's locks, after all submitted operations are answered.
-    /// Later operations are refused. If the cluster makes no progress for a session timeout, the call
-    /// returns, and the cluster lets the session expire.
+    /// Closes the client's session, which releases all of its locks.
+    ///
+    /// The client first waits for the responses to operations that were already submitted, and rejects any
+    /// new ones. If the cluster makes no progress for one session timeout, this method stops waiting and
+    /// leaves the session to expire.
     ///
     /// # Errors
-    /// If the session has already ended.
+    /// Fails if the session already ended for another reason, for example because it expired.
     pub async fn close(&self) -> Result<(), Error> {
         match self.inner.client.get() {
             Some(client) => Ok(client.close().await?),

@@ -16,10 +16,10 @@ mod collections {
 
     /// # Collections
     impl Atomix {
-        /// Opens the [map](crate::collections::map) at `path`, and creates it if there is none.
+        /// Opens the [map](crate::collections::map) at `path`, creating it if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn map<K, V>(&self, path: &str) -> Result<DistributedMap<K, V>, Error>
         where
             K: Serialize + DeserializeOwned,
@@ -28,39 +28,42 @@ mod collections {
             self.get(path).await
         }
 
-        /// Opens the [set](crate::collections::set) at `path`, and creates it if there is none.
+        /// Opens the [set](crate::collections::set) at `path`, creating it if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn set<T>(&self, path: &str) -> Result<DistributedSet<T>, Error> {
             self.get(path).await
         }
 
-        /// Opens the [multimap](crate::collections::multimap) at `path`, and creates it if there is none.
+        /// Opens the [multimap](crate::collections::multimap) at `path`, creating it if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn multimap<K, V>(&self, path: &str) -> Result<DistributedMultiMap<K, V>, Error> {
             self.get(path).await
         }
 
-        /// Opens the [queue](crate::queue) at `path`, for items that your own loop takes out, and creates the
-        /// queue if there is none. For jobs that workers run and retry, use [`Atomix::task_queue`].
+        /// Opens the [queue](crate::queue) at `path`, creating it if it doesn't exist.
+        ///
+        /// You take items from this queue in your own loop. If you want workers that run and retry jobs for
+        /// you, use [`Atomix::task_queue`] instead.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn queue<T>(&self, path: &str) -> Result<DistributedQueue<T>, Error> {
             self.get(path).await
         }
 
-        /// Opens the [task queue](crate::queue) at `path`, and creates it with these settings if there is
-        /// none.
+        /// Opens the [task queue](crate::queue) at `path`, creating it with the given settings if it doesn't
+        /// exist.
         ///
-        /// To change the settings of a queue that is in use, open it with [`Atomix::get`], and call
+        /// To change the settings of an existing queue, open it with [`Atomix::get`] and call
         /// [`DistributedTaskQueue::configure`].
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if the queue exists with other settings.
+        /// Fails if the queue already exists with different settings, and for the same reasons as
+        /// [`Atomix::get`].
         pub async fn task_queue<T>(
             &self,
             path: &str,
@@ -119,30 +122,35 @@ mod coordination {
 
     /// # Coordination
     impl Atomix {
-        /// Opens the [lock](crate::coordination::lock) at `path`, and creates it if there is none.
+        /// Opens the [lock](crate::coordination::lock) at `path`, creating it if it doesn't exist.
+        ///
+        /// Opening a lock doesn't acquire it. To do that, call [`DistributedLock::lock`] on the returned
+        /// handle.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn lock(&self, path: &str) -> Result<DistributedLock, Error> {
             self.get(path).await
         }
 
-        /// Opens the [election](crate::coordination::election) at `path`, and creates it if there is none.
+        /// Opens the [election](crate::coordination::election) at `path`, creating it if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn election(&self, path: &str) -> Result<DistributedLeaderElection, Error> {
             self.get(path).await
         }
 
-        /// Opens the [shards](crate::coordination::shards) at `path`, and creates them if there are none.
-        /// `layout` is their number, or [their names](Layout::names). Members have data of the type `M`.
+        /// Opens the [shards](crate::coordination::shards) at `path`, creating them if they don't exist.
         ///
-        /// [`Atomix::get`] opens existing shards with the layout that they have.
+        /// `layout` is either the number of shards or [a list of their names](Layout::names). `M` is the type
+        /// of the data that each shard member provides. To open existing shards without specifying their
+        /// layout, use [`Atomix::get`].
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if the shards were created with another layout, unless the layout was
-        /// [set](DistributedShards::set_layout) since.
+        /// Fails if the shards were created with a different layout. This check no longer applies once the
+        /// layout has been [changed](DistributedShards::set_layout). Also fails for the same reasons as
+        /// [`Atomix::get`].
         pub async fn shards<M>(
             &self,
             path: &str,
@@ -152,11 +160,12 @@ mod coordination {
             self.open_with(|session| DistributedShards::open(session, path, layout.clone())).await
         }
 
-        /// Opens the [group](crate::coordination::group) at `path`, and creates it if there is none. Its
-        /// members have data of the type `M`.
+        /// Opens the [group](crate::coordination::group) at `path`, creating it if it doesn't exist.
+        ///
+        /// `M` is the type of the data that each group member provides.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn group<M>(&self, path: &str) -> Result<DistributedMembershipGroup<M>, Error>
         where
             M: Serialize + DeserializeOwned,
@@ -164,29 +173,32 @@ mod coordination {
             self.get(path).await
         }
 
-        /// Opens the [read-write lock](crate::coordination::read_write_lock) at `path`, and creates it if
-        /// there is none.
+        /// Opens the [read-write lock](crate::coordination::read_write_lock) at `path`, creating it if it
+        /// doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn read_write_lock(&self, path: &str) -> Result<DistributedReadWriteLock, Error> {
             self.get(path).await
         }
 
-        /// Opens the [semaphore](crate::coordination::semaphore) at `path`, and creates it with this number
-        /// of permits if there is none.
+        /// Opens the [semaphore](crate::coordination::semaphore) at `path`, creating it with the given number
+        /// of permits if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if the semaphore was created with another number of permits, unless the
-        /// number was [set](DistributedSemaphore::set_permits) since.
+        /// Fails if the semaphore was created with a different number of permits. This check no longer
+        /// applies once the number has been [changed](DistributedSemaphore::set_permits). Also fails for the
+        /// same reasons as [`Atomix::get`].
         pub async fn semaphore(&self, path: &str, permits: u32) -> Result<DistributedSemaphore, Error> {
             self.open(path, &Some(permits), Sharing::Shared).await
         }
 
-        /// Prefer this to [`Atomix::semaphore`] in a release that changes the number of permits. The call
-        /// opens an existing semaphore with any number, and uses `permits` only to create a missing one.
+        /// Opens the semaphore at `path` regardless of how many permits it has, creating it with `permits`
+        /// permits if it doesn't exist.
         ///
-        /// The new release starts with these two lines, while instances of the former release still run:
+        /// Use this method instead of [`Atomix::semaphore`] when a new version of your application changes
+        /// the number of permits. The new version can run these two lines at startup, even while instances of
+        /// the old version are still running:
         ///
         /// ```
         /// # #[tokio::main] async fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -200,25 +212,27 @@ mod coordination {
         /// ```
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn semaphore_as_is(&self, path: &str, permits: u32) -> Result<DistributedSemaphore, Error> {
             self.open_with(|session| DistributedSemaphore::open_as_is(session, path, permits)).await
         }
 
-        /// Opens the [barrier](crate::coordination::barrier) at `path`, and creates it for this number of
-        /// parties if there is none.
+        /// Opens the [barrier](crate::coordination::barrier) at `path`, creating it for the given number of
+        /// parties if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if the barrier exists with another number of parties.
+        /// Fails if the barrier already exists with a different number of parties, and for the same reasons
+        /// as [`Atomix::get`].
         pub async fn barrier(&self, path: &str, parties: u32) -> Result<DistributedBarrier, Error> {
             self.open(path, &Some(parties), Sharing::Shared).await
         }
 
-        /// Opens the [latch](crate::coordination::latch) at `path`, and creates it with this count if there
-        /// is none.
+        /// Opens the [latch](crate::coordination::latch) at `path`, creating it with the given count if it
+        /// doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`], and if the latch was created with another count.
+        /// Fails if the latch was created with a different count, and for the same reasons as
+        /// [`Atomix::get`].
         pub async fn latch(&self, path: &str, count: u64) -> Result<DistributedCountDownLatch, Error> {
             self.open(path, &Some(count), Sharing::Shared).await
         }
@@ -269,11 +283,12 @@ mod messaging {
 
     /// # Messaging
     impl Atomix {
-        /// Opens the [topic](crate::messaging::topic) at `path`, and creates it if there is none. Its
-        /// messages have the type `T`.
+        /// Opens the [topic](crate::messaging::topic) at `path`, creating it if it doesn't exist.
+        ///
+        /// `T` is the type of the topic's messages.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn topic<T>(&self, path: &str) -> Result<DistributedTopic<T>, Error>
         where
             T: Serialize + DeserializeOwned,
@@ -281,11 +296,12 @@ mod messaging {
             self.get(path).await
         }
 
-        /// Opens the [message bus](crate::messaging::bus) at `path`, and creates it if there is none. Clients
-        /// of the bus connect to each other over the transport of this client.
+        /// Opens the [message bus](crate::messaging::bus) at `path`, creating it if it doesn't exist.
+        ///
+        /// The bus uses this client's transport for its direct connections to other clients.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn bus(&self, path: &str) -> Result<DistributedMessageBus, Error> {
             let session = self.session().await?;
             Ok(DistributedMessageBus::find_on(self.host(), &session, path, self.transport()).await?)
@@ -320,26 +336,26 @@ mod variables {
 
     /// # Variables
     impl Atomix {
-        /// Opens the [value](crate::variables::value) at `path`, and creates it if there is none.
+        /// Opens the [value](crate::variables::value) at `path`, creating it if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn value<T>(&self, path: &str) -> Result<DistributedValue<T>, Error> {
             self.get(path).await
         }
 
-        /// Opens the [long](crate::variables::long) at `path`, and creates it if there is none.
+        /// Opens the [counter](crate::variables::long) at `path`, creating it if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn long(&self, path: &str) -> Result<DistributedLong, Error> {
             self.get(path).await
         }
 
-        /// Opens the [id generator](crate::variables::ids) at `path`, and creates it if there is none.
+        /// Opens the [ID generator](crate::variables::ids) at `path`, creating it if it doesn't exist.
         ///
         /// # Errors
-        /// As [`Atomix::get`].
+        /// Fails for the same reasons as [`Atomix::get`].
         pub async fn ids(&self, path: &str) -> Result<DistributedIdGenerator, Error> {
             self.get(path).await
         }

@@ -24,24 +24,25 @@ pub(crate) use self::builder::check_command_bytes;
 pub(crate) use self::first_connection::FirstConnection;
 use crate::guests::GuestRoutes;
 
-/// A client of a cluster: it opens resources, and keeps their session alive.
+/// A client for an Atomix cluster, which opens resources and keeps a session alive for them.
 ///
-/// A service gets its client from [`Atomix::builder`], or from a [`Replica`](crate::Replica) in the same
-/// process. A test gets one from a [`Cluster`](crate::Cluster). A process usually needs only one client,
-/// because clones are cheap and share the session.
+/// Create a client with [`Atomix::builder`], or get one from a [`Replica`](crate::Replica) if you embed a
+/// server. In tests, you can get one from a [`Cluster`](crate::Cluster). A process usually needs only one
+/// client, because clones are cheap and share the same session.
 ///
-/// | to | call |
+/// | Task | Methods |
 /// |---|---|
-/// | open a resource of Atomix | [`map`](Atomix::map), [`lock`](Atomix::lock), [`task_queue`](Atomix::task_queue), and [the others](crate#resources) |
-/// | open a resource of any kind, also your own | [`get`](Atomix::get), [`create`](Atomix::create), [`open`](Atomix::open) |
-/// | find or delete resources | [`exists`](Atomix::exists), [`keys`](Atomix::keys), [`delete`](Atomix::delete) |
-/// | follow the [session](crate#sessions) | [`states`](Atomix::states), [`session_end`](Atomix::session_end) |
-/// | see other clients, holders and waiters | [`sessions`](Atomix::sessions), [`participants`](Atomix::participants) |
-/// | take a lock away, or end a session | [`revoke`](Atomix::revoke), [`end_session`](Atomix::end_session) |
-/// | operate the cluster | [`doctor`](Atomix::doctor), [`permissions`](Atomix::permissions), [`save_backup`](Atomix::save_backup) |
+/// | Open a built-in resource | [`map`](Atomix::map), [`lock`](Atomix::lock), [`task_queue`](Atomix::task_queue) and [others](crate#resources) |
+/// | Open a resource of any type, including a custom one | [`get`](Atomix::get), [`create`](Atomix::create), [`open`](Atomix::open) |
+/// | Find or delete resources | [`exists`](Atomix::exists), [`keys`](Atomix::keys), [`delete`](Atomix::delete) |
+/// | Monitor this client's [session](crate#sessions) | [`states`](Atomix::states), [`session_end`](Atomix::session_end) |
+/// | List other clients, holders and waiters | [`sessions`](Atomix::sessions), [`participants`](Atomix::participants) |
+/// | Revoke a lock, or end another client's session | [`revoke`](Atomix::revoke), [`end_session`](Atomix::end_session) |
+/// | Operate the cluster | [`doctor`](Atomix::doctor), [`permissions`](Atomix::permissions), [`save_backup`](Atomix::save_backup) |
 ///
-/// The session closes when the last clone and the last handle are dropped. Call [`Atomix::close`] before the
-/// program exits. Otherwise other clients may wait for this client's locks until the session timeout.
+/// The session is closed in the background once you drop all clones of the client and all of its handles. You
+/// should still call [`Atomix::close`] before your application exits. Otherwise, other clients may have to
+/// wait for the session timeout before they can acquire this client's locks.
 #[derive(Clone)]
 pub struct Atomix {
     inner: Arc<Inner>,

@@ -11,16 +11,19 @@ use tokio::time::Instant;
 
 use crate::{Atomix, DistributedPermissions, Error};
 
-/// # Opening a resource of any kind
+/// # Opening a resource of any type
 impl Atomix {
-    /// Opens the resource at `path`, for example one of your own kind. The type of the handle selects the
-    /// kind. A missing resource is created with the default configuration.
+    /// Opens the resource at `path`, creating it with the default configuration if it doesn't exist.
     ///
-    /// All handles that one session gets for a path share one *instance*, so the resource sees them as one
-    /// user.
+    /// The handle type `R` determines the resource type, so this method also works for custom resources.
+    ///
+    /// All handles that a session opens for the same path with this method share one *instance* of the
+    /// resource. The resource therefore treats them as a single user. To get an independent handle, use
+    /// [`Atomix::create`].
     ///
     /// # Errors
-    /// If the path is malformed or has a resource of another kind, or the cluster can't be reached.
+    /// Fails if the path is malformed, if a resource of a different type exists at the path, or if the
+    /// cluster can't be reached.
     pub async fn get<R: ResourceHandle>(&self, path: &str) -> Result<R, Error>
     where
         <R::State as Resource>::Configuration: Default,
@@ -28,12 +31,16 @@ impl Atomix {
         self.open(path, &Default::default(), Sharing::Shared).await
     }
 
-    /// Prefer this to [`Atomix::get`] when a new resource needs a configuration. An existing resource keeps
-    /// the configuration that it has. [`Sharing::Shared`] opens as `get` does, and [`Sharing::Own`] as
-    /// [`Atomix::create`] does.
+    /// Opens the resource at `path`, creating it with the given configuration if it doesn't exist.
+    ///
+    /// An existing resource keeps its configuration.
+    ///
+    /// With [`Sharing::Shared`], the resource treats this handle and the session's other shared handles as a
+    /// single user, as with [`Atomix::get`]. With [`Sharing::Own`], the handle counts as a separate user, as
+    /// with [`Atomix::create`].
     ///
     /// # Errors
-    /// As [`Atomix::get`], and if the resource refuses the configuration.
+    /// Fails if the resource rejects the configuration, and for the same reasons as [`Atomix::get`].
     pub async fn open<R: ResourceHandle>(
         &self,
         path: &str,
@@ -43,12 +50,17 @@ impl Atomix {
         self.open_with(|session| open(session, path, configuration, sharing)).await
     }
 
-    /// Prefer this to [`Atomix::get`] when the resource must see this handle as a separate user. The handle
-    /// gets a new instance, which for example competes for a lock with the other instances of this session.
-    /// An existing resource is opened, and keeps its content.
+    /// Opens the resource at `path` with a handle that counts as a separate user from the session's other
+    /// handles.
+    ///
+    /// Unlike [`Atomix::get`], this method gives the handle its own instance of the resource. For example,
+    /// such a handle competes for a lock with the other instances in the same session.
+    ///
+    /// Despite its name, this method creates the resource only if it doesn't exist. An existing resource
+    /// keeps its contents.
     ///
     /// # Errors
-    /// As [`Atomix::get`].
+    /// Fails for the same reasons as [`Atomix::get`].
     pub async fn create<R: ResourceHandle>(&self, path: &str) -> Result<R, Error>
     where
         <R::State as Resource>::Configuration: Default,
@@ -79,26 +91,28 @@ impl Atomix {
 
 /// # Listing and managing resources
 impl Atomix {
-    /// Returns the kind of the resource at `path`, or `None` if there is none.
+    /// Returns the type of the resource at `path`, or `None` if no resource exists there.
     ///
     /// # Errors
-    /// As [`Atomix::get`].
+    /// Fails if the path is malformed or the cluster can't be reached.
     pub async fn exists(&self, path: &str) -> Result<Option<String>, Error> {
         Ok(exists(&self.session().await?, path).await?)
     }
 
-    /// Returns the resources at a path and below it, ordered by path. `/` stands for all.
+    /// Lists the resources at and below the path `under`, sorted by path. Pass `/` to list all resources.
     ///
     /// # Errors
-    /// As [`Atomix::get`].
+    /// Fails if the cluster can't be reached.
     pub async fn keys(&self, under: &str) -> Result<Vec<Listed>, Error> {
         Ok(list(&self.session().await?, under).await?)
     }
 
-    /// Returns the paths at and below `under` that the handle `R` can open, for example those of all locks.
+    /// Lists the paths of the resources at and below `under` that the handle type `R` can open.
+    ///
+    /// For example, you can use this method to find all locks.
     ///
     /// # Errors
-    /// As [`Atomix::get`].
+    /// Fails for the same reasons as [`Atomix::keys`].
     pub async fn keys_of<R: ResourceHandle>(&self, under: &str) -> Result<Vec<String>, Error> {
         let kind = R::State::KIND;
         let kind = kind.strip_prefix("std/").unwrap_or(kind);
@@ -106,11 +120,13 @@ impl Atomix {
         Ok(found.filter(|listed| listed.kind == kind).map(|listed| listed.path).collect())
     }
 
-    /// Lists resources as [`Atomix::keys`] does, with the entries and bytes of each. The servers update both
-    /// counts with each change, so the call costs no more for large resources than for small ones.
+    /// Lists the resources at and below `under`, with the number of entries and bytes in each.
     ///
-    /// A resource of your own kind is measured in the background once it has more than 64 KiB. The reported
-    /// size then lags by a second, or by longer for a very large resource.
+    /// The servers update these counts on every change, so the call is as cheap for large resources as for
+    /// small ones.
+    ///
+    /// Custom resources that are larger than 64 KiB are measured in the background instead. Their reported
+    /// size lags behind by about a second, or longer if the resource is very large.
     ///
     /// ```
     /// # async fn example(atomix: atomix::Atomix) -> Result<(), atomix::Error> {
@@ -122,48 +138,55 @@ impl Atomix {
     /// ```
     ///
     /// # Errors
-    /// As [`Atomix::get`]. [`ResourceError::NotUnderstood`] if the leader has an earlier version.
+    /// Fails with [`ResourceError::NotUnderstood`] if the leader's version is too old to report sizes, and
+    /// for the same reasons as [`Atomix::keys`].
     pub async fn sizes(&self, under: &str) -> Result<Vec<ResourceSize>, Error> {
         Ok(sizes(&self.session().await?, under).await?)
     }
 
-    /// Deletes the resource at `path` with its content. Returns whether the resource existed. Handles of the
-    /// deleted resource fail from their next operation on, even if a new resource is created at the same
-    /// path.
+    /// Deletes the resource at `path` along with its contents, and returns whether it existed.
+    ///
+    /// All later operations on existing handles to the resource fail, even if a new resource is created at
+    /// the same path.
     ///
     /// # Errors
-    /// [`ResourceError::InUse`] if the resource has granted something, such as a
-    /// lock that a client holds. Otherwise as [`Atomix::get`].
+    /// Fails with [`ResourceError::InUse`] if a client currently holds something from the resource, such as a
+    /// lock. Also fails if the path is malformed or the cluster can't be reached.
     pub async fn delete(&self, path: &str) -> Result<bool, Error> {
         Ok(delete(&self.session().await?, path, false).await? == Deleted::Gone)
     }
 
-    /// Prefer this to [`Atomix::delete`] when the resource must go although it is in use, such as a lock that
-    /// a client holds. The call revokes such grants first.
+    /// Deletes the resource at `path` even if it is in use, by first revoking any locks or permits that
+    /// clients hold from it.
     ///
-    /// [`Deleted::Revoking`] means that a holder still has its grant. The resource is deleted when the holder
-    /// releases the grant, or when the holder's session ends. Until then, nothing else is granted at this
-    /// path.
+    /// If a holder hasn't released what it holds yet, this method returns [`Deleted::Revoking`]. The resource
+    /// is then deleted as soon as the holder releases it or the holder's session ends. Until then, no other
+    /// client can acquire anything at this path.
+    ///
+    /// To delete a resource only if nobody holds it, use [`Atomix::delete`].
     ///
     /// # Errors
-    /// As [`Atomix::get`].
+    /// Fails if the path is malformed or the cluster can't be reached.
     pub async fn delete_forced(&self, path: &str) -> Result<Deleted, Error> {
         Ok(delete(&self.session().await?, path, true).await?)
     }
 
-    /// Resumes a resource that has [stopped](ResourceError::Stopped). All servers must run a later
-    /// [revision](Resource::REVISION) of its code.
+    /// Resumes a [stopped](ResourceError::Stopped) resource after you have fixed its code.
+    ///
+    /// Before you call this method, you must deploy a newer [revision](Resource::REVISION) of the resource's
+    /// code to all servers.
     ///
     /// # Errors
-    /// As [`Atomix::get`].
+    /// Fails if the cluster can't be reached.
     pub async fn resume(&self, path: &str) -> Result<Resumed, Error> {
         Ok(resume(&self.session().await?, path).await?)
     }
 
-    /// Opens the rules and tokens of the cluster.
+    /// Opens the resource that stores the cluster's ACL rules and access tokens.
     ///
     /// # Errors
-    /// As [`Atomix::get`], and if there are rules and this client lacks the right `manage` at `/`.
+    /// Fails if the cluster has ACL rules and this client doesn't have the `manage` permission at `/`. Also
+    /// fails for the same reasons as [`Atomix::get`].
     pub async fn permissions(&self) -> Result<DistributedPermissions, Error> {
         self.get(crate::permissions::PATH).await
     }

@@ -7,12 +7,14 @@ use crate::{Atomix, Error};
 
 /// # Revoking locks and ending sessions
 impl Atomix {
-    /// Takes a lock, read locks, permits or a leadership away from the holder, for example from a job that
-    /// hangs. Waiting clients keep their places. The caller needs the right `manage` at `path`.
+    /// Revokes a lock, read locks, permits or a leadership from the current holder, such as a job that hangs.
     ///
-    /// The holder's guard is lost at once, and the next client gets the grant when the holder drops the
-    /// guard. If the holder keeps the guard beyond the [grace period](Revocation::grace), the cluster ends
-    /// the holder's session as [`Atomix::end_session`] does. So two holders never overlap.
+    /// The holder's guard is marked as lost immediately, but the next waiter takes over only when the holder
+    /// drops the guard, so two holders never overlap. If the holder keeps its guard beyond the
+    /// [grace period](Revocation::grace), the cluster ends the holder's session as if you had called
+    /// [`Atomix::end_session`]. Waiting clients keep their positions in the queue.
+    ///
+    /// This method requires the `manage` permission at `path`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -35,18 +37,24 @@ impl Atomix {
     /// ```
     ///
     /// # Errors
-    /// If the resource is of a kind without such grants, or a server has an earlier version. Otherwise as
-    /// [`Atomix::get`]. After an unknown outcome, it is harmless to repeat a revocation that names a token.
+    /// Fails if the resource type has nothing that can be revoked, or if a server's version is too old to
+    /// support revocation. Also fails for the same reasons as [`Atomix::get`].
+    ///
+    /// If the effect of the error is *unknown*, you can safely retry a revocation that specifies a fencing
+    /// token.
     pub async fn revoke(&self, path: &str, revocation: Revocation) -> Result<Revoked, Error> {
         Ok(revoke(&self.session().await?, path, revocation).await?)
     }
 
-    /// Ends the session of another client. Returns `None` if no such session is open. The caller needs the
-    /// right `manage` at `/`.
+    /// Ends another client's session. Returns `None` if no open session has this ID.
     ///
-    /// A connected client learns of the end at once, as [`SessionEnd::EndedByOperator`](crate::SessionEnd).
-    /// The session keeps its locks and other grants until the session timeout has passed, because an
-    /// unreachable client relies on them for that long. A client that recovers opens a new session.
+    /// If the other client is connected, it is notified immediately with
+    /// [`SessionEnd::EndedByOperator`](crate::SessionEnd). The cluster still waits for one session timeout
+    /// before it releases the session's locks and everything else that it holds, because a client that can't
+    /// be reached may rely on them for that long. If the other client has session recovery enabled, it opens
+    /// a new session.
+    ///
+    /// This method requires the `manage` permission at `/`.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -64,8 +72,8 @@ impl Atomix {
     /// ```
     ///
     /// # Errors
-    /// If the session is that of this client, or a server has an earlier version. Otherwise as
-    /// [`Atomix::get`].
+    /// Fails if `session` is this client's own session, if a server's version is too old to support the
+    /// request, or if the cluster can't be reached.
     pub async fn end_session(&self, session: SessionId) -> Result<Option<EndingSession>, Error> {
         Ok(end_session(&self.session().await?, session).await?)
     }

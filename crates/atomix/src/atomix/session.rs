@@ -12,18 +12,21 @@ use crate::{Atomix, Error};
 
 /// # This client's session
 impl Atomix {
-    /// Returns a channel with the state of the client, for example for a health check. The state is
-    /// [`ClientState::Suspended`] until the client has connected.
+    /// Returns a channel that tracks the client's state, which is useful for health checks.
+    ///
+    /// The state is [`ClientState::Suspended`] until the client connects for the first time.
     #[must_use]
     pub fn states(&self) -> watch::Receiver<ClientState> {
         self.inner.states.subscribe()
     }
 
-    /// Returns why the session has ended, or `None` if it is open or was never opened. After a recovery,
-    /// returns why the previous session has ended.
+    /// Returns the reason why the client's most recent session ended, or `None` if none of its sessions has
+    /// ended.
     ///
-    /// After [`SessionEnd::Restored`], the cluster's state is older than what this client has seen, so reload
-    /// any data that the program has cached.
+    /// After the client recovers, this method keeps returning the reason why the previous session ended.
+    ///
+    /// If the reason is [`SessionEnd::Restored`], the cluster's state is older than what this client has
+    /// already seen. You should then reload any data that your application has cached.
     #[must_use]
     pub fn session_end(&self) -> Option<SessionEnd> {
         let client = self.inner.client.get()?;
@@ -34,9 +37,11 @@ impl Atomix {
         client.last_end().filter(is_final).or_else(|| client.session().end()).or_else(|| client.last_end())
     }
 
-    /// Returns the right that the last refused request of this session lacked, and the path at which it is
-    /// needed. Call this after [`NotDone::Forbidden`](crate::NotDone::Forbidden) or [`SessionEnd::Denied`].
-    /// Returns `None` with servers of earlier versions, which report neither.
+    /// Returns the permission that this session's most recently rejected request was missing, and the path at
+    /// which it is required.
+    ///
+    /// Call this method to get the details after [`NotDone::Forbidden`](crate::NotDone::Forbidden) or
+    /// [`SessionEnd::Denied`]. It returns `None` if the server's version is too old to report them.
     ///
     /// ```no_run
     /// # async fn example(atomix: atomix::Atomix) {
@@ -50,11 +55,13 @@ impl Atomix {
         self.inner.client.get()?.session().missing_right()
     }
 
-    /// Returns the session, and connects first if necessary. For a client that recovers, the returned object
-    /// always stands for the current session, and the call waits until a session is open.
+    /// Returns the client's session, connecting first if necessary.
+    ///
+    /// If session recovery is enabled, this method waits until a session is open. The returned object then
+    /// always refers to the current session, even after later recoveries.
     ///
     /// # Errors
-    /// If no session opens in time.
+    /// Fails if no session can be opened within the connect timeout.
     pub async fn session(&self) -> Result<Arc<dyn Session>, Error> {
         let session = self.client().await?.session();
         let ClientOptions { servers, connect_timeout, .. } = &self.inner.options;
@@ -79,7 +86,7 @@ impl Atomix {
         }
     }
 
-    /// Returns how many commands were sent more than once.
+    /// Returns the number of commands that this client had to send more than once.
     #[must_use]
     pub fn retries(&self) -> u64 {
         self.inner.client.get().map_or(0, Client::retries)

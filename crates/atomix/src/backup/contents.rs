@@ -10,30 +10,35 @@ use atomix_session::table::Restored;
 
 use super::{BackupError, Header};
 
-/// A part of a backup.
+/// The resources that a backup contains at and below one path.
 #[derive(Debug)]
 pub struct Contents {
-    /// The backup's description.
+    /// The backup's header.
     pub header: Header,
-    /// Time of its last entry, to which deadlines refer.
+    /// The cluster time of the backup's last log entry. Compare the deadlines in the resources with this
+    /// time.
     pub now: ClusterTime,
-    /// Its resources, in the order of their paths.
+    /// The resources, sorted by path.
     pub resources: Vec<StoredResource>,
 }
 
 impl Contents {
-    /// Checks the checksums of a backup, and finds its resources at a path and below it. The call blocks.
+    /// Verifies a backup's checksums, and finds the resources at and below the path `under`.
+    ///
+    /// This function blocks while it reads the file.
     ///
     /// # Errors
-    /// If the file is not a whole backup.
+    /// Fails if the file isn't a complete, intact backup.
     pub fn read(file: File, under: &str) -> Result<Self, BackupError> {
         Ok(Self::read_with_ids(file, under)?.0)
     }
 
-    /// As [`Contents::read`], and also returns the id of each resource.
+    /// Reads the resources at and below `under` from a backup, and returns the ID of each as well.
+    ///
+    /// Apart from the IDs, this function behaves like [`Contents::read`].
     ///
     /// # Errors
-    /// If the file is not a whole backup.
+    /// Fails if the file isn't a complete, intact backup.
     pub fn read_with_ids(file: File, under: &str) -> Result<(Self, Vec<ResourceId>), BackupError> {
         let unreadable = |RestoreError(reason)| BackupError::Unreadable(reason);
         let mut input = BufReader::new(&file);

@@ -4,24 +4,26 @@ use std::path::Path;
 
 use crate::{DirectoryProblem, Effect, Error, HasEffect};
 
-/// Why a backup can't be verified or restored. No new data directory was made.
+/// An error from verifying or restoring a backup.
+///
+/// A restore that fails with this error doesn't produce a new data directory.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum BackupError {
-    /// The operating system refused a read.
+    /// The backup couldn't be read because of an I/O error.
     #[error("the backup can't be read: {0}")]
     Io(String),
-    /// The bytes do not begin like a backup. The text tells what they are.
+    /// The input isn't a backup. The message describes what it appears to be instead.
     #[error("it is neither a backup nor a data directory: {0}")]
     Foreign(String),
-    /// A later version of Atomix wrote the backup, in a format that this version can't read.
+    /// The backup was written by a newer version of Atomix, in a format that this version can't read.
     #[error("the backup has the format of a later version")]
     OtherVersion,
-    /// The backup is cut off, has changed, or has further bytes at its end. The text tells which.
+    /// The backup is truncated, was modified, or has extra bytes at the end. The message says which.
     #[error("{0}")]
     #[doc(alias = "Corrupt")]
     Damaged(String),
-    /// The backup is whole, but this program can't read the state of a resource in it.
+    /// The backup is intact, but this application can't decode the state of one of its resources.
     #[error("the backup is whole, but this program can't read its state: {0}")]
     Unreadable(String),
     /// The new data directory can't be used.
@@ -30,13 +32,13 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Returns whether the operation certainly was not done, and never will be.
+    /// Returns `true` if the operation had no effect and won't take effect later.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the operation was done, or may yet be.
+    /// Returns `true` if the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -33,7 +33,7 @@ const COMPRESSED: [(&[u8], &str); 5] = [
     (b"PK\x03\x04", "unzip -p"),
 ];
 
-/// What a backup says of itself.
+/// The metadata at the start of a backup, which identifies its cluster, log index and time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
     pub(super) meta: SnapshotMeta,
@@ -41,43 +41,45 @@ pub struct Header {
 }
 
 impl Header {
-    /// Reads the first bytes of a backup, and leaves its state unchecked.
+    /// Reads the header at the start of a backup, without verifying the state that follows it.
     ///
     /// # Errors
-    /// If they are not those of a backup, or are corrupt.
+    /// Fails if the input isn't a backup, or if the header is corrupt.
     pub fn read(mut backup: impl Read) -> Result<Self, BackupError> {
         read_header(&mut backup)
     }
 
-    /// As [`Header::read`], and also compares the checksum of the state.
+    /// Reads a backup's header, and then reads the rest of the backup to verify the checksum of its state.
     ///
     /// # Errors
-    /// If the backup is not whole.
+    /// Fails if the backup is incomplete or corrupt.
     #[doc(hidden)]
     pub fn read_checked(mut backup: impl Read) -> Result<Self, BackupError> {
         read(&mut backup, &mut io::sink())
     }
 
-    /// Returns the cluster whose state this is.
+    /// Returns the ID of the cluster that was backed up.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.meta.configuration.cluster
     }
 
-    /// Returns the index of the last log entry in the state.
+    /// Returns the index of the last log entry that the backup includes.
     #[must_use]
     pub fn index(&self) -> Index {
         self.meta.last.index
     }
 
-    /// Returns when the backup began, by the clock of the program that wrote it. `None` if the cluster had not
-    /// finished its upgrade to 0.1.3, or if that program had an earlier version.
+    /// Returns the time at which the backup started, according to the clock of the process that wrote it.
+    ///
+    /// Returns `None` if the cluster hadn't finished upgrading to version 0.1.3, or if the backup was written
+    /// by a version older than that.
     #[must_use]
     pub fn time(&self) -> Option<SystemTime> {
         self.time
     }
 
-    /// Returns whether this state can have grown out of the `earlier` one.
+    /// Returns `true` if this backup could be a later point in the same history as `earlier`.
     #[doc(hidden)]
     #[must_use]
     pub fn may_continue(&self, earlier: &Header) -> bool {
@@ -86,8 +88,10 @@ impl Header {
             && self.meta.last.term >= earlier.meta.last.term
     }
 
-    /// Returns whether both backups name one data directory at one address. If not, all servers have moved or
-    /// were replaced, or one cluster runs on copies of the other's directories.
+    /// Returns `true` if both backups list a member with the same data directory at the same address.
+    ///
+    /// If they don't, then either all servers were moved or replaced, or one cluster runs on copies of the
+    /// other cluster's data directories.
     #[doc(hidden)]
     #[must_use]
     pub fn shares_member(&self, other: &Header) -> bool {

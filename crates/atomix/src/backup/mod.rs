@@ -1,11 +1,15 @@
-//! Backups of a cluster's state, and new clusters from backups.
+//! Backing up a cluster's state, verifying backups, and restoring them as new clusters.
 //!
-//! | task | with a path | with a stream |
+//! | Task | Using a path | Using a stream |
 //! |---|---|---|
-//! | write a backup | [`Atomix::save_backup`] | [`Atomix::back_up_to`] |
-//! | check a backup | | [`verify`]; [`check`] if the program may lack a kind |
-//! | make a new cluster | [`restore`] | [`restore_from`] |
-//! | the same in a storage of your own | [`restore_between`], from another storage | [`restore_into`] |
+//! | Write a backup | [`Atomix::save_backup`] | [`Atomix::back_up_to`] |
+//! | Verify a backup | | [`verify`], or [`check`] if it may contain unknown resource types |
+//! | Restore a backup as a new cluster | [`restore`] | [`restore_from`] |
+//! | Restore a backup into a custom storage | | [`restore_into`] |
+//!
+//! To create a new cluster from the custom storage of a stopped server, use [`restore_between`].
+//!
+//! This example writes a backup, verifies it, and restores it into a new data directory:
 //!
 //! ```no_run
 //! # async fn example(atomix: atomix::Atomix) -> Result<(), Box<dyn std::error::Error>> {

@@ -12,10 +12,13 @@ use super::restoring::read;
 use crate::Error;
 use crate::families::families;
 
-/// Does the same as [`restore_from`](super::restore_from), for an empty storage of any kind. The call closes the
-/// storage. Open it again, and start one replica with it. The other instances start with empty storages.
+/// Restores a backup into an empty custom storage, creating a new cluster with a single server.
 ///
-/// If the process is killed during the call, empty the storage and restore again.
+/// This is the equivalent of [`restore_from`](super::restore_from) for storage other than a data directory.
+/// The function closes the storage, so you must open it again to start a replica with it. Start the other
+/// instances with empty storage.
+///
+/// If the process is killed during the restore, you must clear the storage and restore again.
 ///
 /// ```no_run
 /// # fn example(storage: Box<dyn atomix::Storage>) -> Result<(), Box<dyn std::error::Error>> {
@@ -26,7 +29,8 @@ use crate::families::families;
 /// ```
 ///
 /// # Errors
-/// Those of [`verify`](super::verify). [`BackupError::Directory`] if the storage is not empty, or has failed.
+/// Returns [`BackupError::Directory`] if the storage isn't empty or fails. Also fails for the same reasons as
+/// [`verify`](super::verify).
 pub fn restore_into(
     mut backup: impl Read,
     storage: Box<dyn Storage>,
@@ -35,11 +39,17 @@ pub fn restore_into(
     fill(storage, read(&mut backup)?.0, register(families()))
 }
 
-/// Does the same as [`restore_into`], with the storage of a stopped server as the source. Use it after a majority
-/// of the voters is lost. The source recovers as at a start of its server, which may repair it.
+/// Creates a new single-server cluster in an empty storage from the storage of a stopped server.
+///
+/// Use this function when a majority of the voters is permanently lost. Apart from its source, it behaves
+/// like [`restore_into`].
+///
+/// The source goes through the same recovery as when its server starts, so this function may modify the
+/// source in order to repair it.
 ///
 /// # Errors
-/// As [`restore_into`]. [`BackupError::Directory`] also if the source can't be read, or has no state.
+/// Returns [`BackupError::Directory`] if the source can't be read or contains no state. Also fails for the
+/// same reasons as [`restore_into`].
 pub fn restore_between(
     mut source: Box<dyn Storage>,
     storage: Box<dyn Storage>,

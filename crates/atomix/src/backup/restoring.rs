@@ -16,7 +16,7 @@ use super::{BackupError, Header, format};
 use crate::families::families;
 use crate::{ClusterId, Error, Index, ResourceSize};
 
-/// What a verified backup contains.
+/// A summary of the contents of a verified backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Summary {
     header: Header,
@@ -25,51 +25,55 @@ pub struct Summary {
 }
 
 impl Summary {
-    /// Returns the cluster whose state this is.
+    /// Returns the ID of the cluster that was backed up.
     #[must_use]
     pub fn cluster(&self) -> ClusterId {
         self.header.cluster()
     }
 
-    /// Returns the index of the last log entry in the state.
+    /// Returns the index of the last log entry that the backup includes.
     #[must_use]
     pub fn index(&self) -> Index {
         self.header.index()
     }
 
-    /// Returns the length of the state.
+    /// Returns the size of the backed-up state in bytes.
     #[must_use]
     pub fn state_bytes(&self) -> u64 {
         self.header.meta.size
     }
 
-    /// Returns when the backup began: see [`Header::time`].
+    /// Returns the time at which the backup started, if it was recorded. See [`Header::time`] for details.
     #[must_use]
     pub fn time(&self) -> Option<SystemTime> {
         self.header.time()
     }
 
-    /// Returns the resources, in the order of their paths.
+    /// Returns the resources in the backup and their sizes, sorted by path.
     #[must_use]
     pub fn resources(&self) -> &[ResourceSize] {
         &self.resources
     }
 
-    /// Returns the version of Atomix whose features the cluster had switched on. That version and later ones
-    /// can restore the backup. During a [held upgrade](crate::upgrade), it is still the previous version.
+    /// Returns the oldest version of Atomix that can restore the backup.
+    ///
+    /// This is the version whose features the cluster had enabled. For a backup taken during an
+    /// [upgrade hold](crate::upgrade), it is therefore still the previous version.
     #[must_use]
     pub fn version(&self) -> &str {
         self.version
     }
 }
 
-/// Checks that this program can restore a backup, and writes nothing. It compares the checksums, and reads
-/// the whole state into memory, as a restore does.
+/// Checks that this application can restore a backup, without writing anything.
 ///
-/// `register` adds the program's own kinds of resources. The call blocks while it reads.
+/// This function verifies the checksums and then loads the whole state into memory, just as a restore does.
+/// It blocks while it reads.
+///
+/// Use `register` to add your custom resource types. If you have none, pass `|registry| registry`.
 ///
 /// # Errors
-/// If the backup is not whole, or this program can't read its state.
+/// Fails if the backup is incomplete or corrupt, or if this application can't decode its state.
 pub fn verify(
     mut backup: impl Read,
     register: impl FnOnce(Registry) -> Registry,
@@ -78,20 +82,24 @@ pub fn verify(
     summarize(remains, header, register(families()))
 }
 
-/// What [`check`] has found.
+/// The result of checking a backup with [`check`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Checked {
-    /// This program can restore the backup.
+    /// This application can restore the backup.
     Restorable(Summary),
-    /// The checksums are right, but the backup has resources of these kinds, which this program lacks. No state
-    /// was decoded.
+    /// The checksums are correct, but the backup contains the listed resource types, which this application
+    /// doesn't know. None of the state was decoded.
     UnknownKinds(Vec<String>),
 }
 
-/// Does the same as [`verify`], but also accepts a backup with kinds of resources that this program lacks.
+/// Checks a backup that may contain resource types that this application doesn't know.
+///
+/// This function behaves like [`verify`], except that it reports unknown resource types in its result instead
+/// of failing.
 ///
 /// # Errors
-/// If the backup is not whole, or this program can't read its state for another reason.
+/// Fails if the backup is incomplete or corrupt, or if its state can't be decoded for a reason other than an
+/// unknown resource type.
 pub fn check(
     mut backup: impl Read,
     register: impl FnOnce(Registry) -> Registry,
@@ -115,21 +123,26 @@ fn summarize(remains: Remains, header: Header, mut registry: Registry) -> Result
     Ok(Summary { header, version, resources: registry.all_sizes() })
 }
 
-/// Makes a new cluster of one server from a backup, or from the data directory of a stopped server. Returns
-/// the last entry of the old log in it. The source is only read.
+/// Creates a new single-server cluster from a backup file or from the data directory of a stopped server.
 ///
-/// The new data directory must be missing or empty, and may be a mount point. If the process is killed, no
-/// server starts in that directory until another restore has succeeded.
+/// The function returns the last entry of the old log that the new cluster includes. Any entries that only
+/// other servers had are lost. The source isn't modified.
 ///
-/// Entries that only other servers had are missing. The new cluster refuses servers and clients of the old
-/// one. Its fencing tokens are greater than all tokens of the old one.
+/// `data_dir` must be empty or not exist yet, and it can be a mount point. If the process is killed during
+/// the restore, no server will start in that directory until you restore into it successfully.
 ///
-/// `register` adds the program's own kinds of resources. The call blocks while it reads and writes.
+/// The new cluster rejects the old cluster's servers and clients. Its fencing tokens are greater than all
+/// tokens that the old cluster issued.
+///
+/// Use `register` to add your custom resource types. If you have none, pass `|registry| registry`. This
+/// function blocks while it reads and writes.
 ///
 /// # Errors
-/// [`Error::DataDirectory`] if the source is corrupt, in use, or neither a backup nor a data directory, or if
-/// the new directory can't be written. [`Error::Settings`] if the new directory is not empty. For a backup,
-/// [`restore_from`] has more exact errors.
+/// - Returns [`Error::DataDirectory`] if the source is corrupt, in use, or neither a backup nor a data
+///   directory. The same error is returned if `data_dir` can't be written.
+/// - Returns [`Error::Settings`] if `data_dir` isn't empty.
+///
+/// If the source is a backup, [`restore_from`] reports more specific errors.
 pub fn restore(
     source: impl AsRef<Path>,
     data_dir: impl AsRef<Path>,
@@ -155,10 +168,13 @@ pub fn restore(
     })
 }
 
-/// Does the same as [`restore`], with a backup from a stream.
+/// Creates a new single-server cluster in `data_dir` from a backup that is read from a stream.
+///
+/// See [`restore`] for the requirements and guarantees.
 ///
 /// # Errors
-/// Those of [`verify`]. [`BackupError::Directory`] if the new directory is not empty, or can't be written.
+/// Returns [`BackupError::Directory`] if `data_dir` isn't empty or can't be written. Also fails for the same
+/// reasons as [`verify`].
 pub fn restore_from(
     mut backup: impl Read,
     data_dir: impl AsRef<Path>,

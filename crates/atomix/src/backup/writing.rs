@@ -61,26 +61,33 @@ impl Drop for Discard {
 
 /// # Backups
 impl Atomix {
-    /// Writes the cluster's state to a file while the cluster works. The file contains every write that was
-    /// acknowledged before the call. [`Saved::index`] is the index of the last log entry in the file.
-    /// [`restore`](crate::restore) makes a new cluster from the file. Only the owner can read a new file. An
-    /// existing one keeps its owner, group and mode, unless [`Saved::lost_access`] reports otherwise.
+    /// Writes a backup of the cluster's state to a file, while the cluster keeps serving requests.
     ///
-    /// The backup replaces an existing file after it was synced and verified. Several calls and processes may
-    /// write to the same file at once. A backup of another history is kept: see [`Saved::set_aside`].
+    /// The backup includes every write that was acknowledged before the call, and [`Saved::index`] returns
+    /// the index of its last log entry. Use [`restore`](crate::restore) to create a new cluster from the
+    /// file.
+    ///
+    /// An existing file is replaced only after the new backup has been synced to disk and verified. It is
+    /// safe for several calls or processes to write to the same file concurrently. If the existing file might
+    /// be the only copy of its data, it is kept under another name, which [`Saved::set_aside`] returns.
+    ///
+    /// A new file is readable only by its owner. An existing file keeps its owner, group and mode, unless
+    /// [`Saved::lost_access`] reports that they couldn't be preserved.
     ///
     /// # Errors
-    /// If no server sends its state. [`Error::Settings`] if the file can't be written.
+    /// Fails if no server sends its state. Returns [`Error::Settings`] if the file can't be written.
     pub async fn save_backup(&self, file: impl AsRef<Path>) -> Result<Saved, Error> {
         let (saved, cluster) = self.save_unreported(file.as_ref()).await?;
         self.report_backup(cluster).await;
         Ok(saved)
     }
 
-    /// Calls [`Atomix::save_backup`], logs the warnings of its result, and returns only the index.
+    /// Writes a backup to a file, logs any warnings, and returns the index of the backup's last log entry.
+    ///
+    /// Use [`Atomix::save_backup`] instead, which returns the warnings to you.
     ///
     /// # Errors
-    /// Those of [`Atomix::save_backup`].
+    /// Fails for the same reasons as [`Atomix::save_backup`].
     #[deprecated(note = "use `save_backup`; its result has `index()`, and the warnings that this call logs")]
     pub async fn back_up(&self, file: impl AsRef<Path>) -> Result<Index, Error> {
         let saved = self.save_backup(file).await?;
@@ -93,7 +100,10 @@ impl Atomix {
         Ok(saved.index())
     }
 
-    /// Saves a backup that the caller checks further, before it calls [`Atomix::report_backup`].
+    /// Saves a backup without recording it as the cluster's latest one, so that you can run additional checks
+    /// first.
+    ///
+    /// Call [`Atomix::report_backup`] once your checks have passed.
     #[doc(hidden)]
     pub async fn save_unreported(&self, file: &Path) -> Result<(Saved, ClusterId), Error> {
         let explained = |fault| match fault {
@@ -103,21 +113,25 @@ impl Atomix {
         self.save(file).await.map_err(|fault| explained(fault).into_error(file.display()))
     }
 
-    /// Prefer this to [`Atomix::save_backup`] when the backup goes to a stream, such as a compressor.
+    /// Writes a backup of the cluster's state to a stream, such as a compressor, and returns the index of the
+    /// backup's last log entry.
     ///
-    /// Writes a backup to the stream, and flushes it. The stream may block. Returns the index of the last log
-    /// entry.
+    /// The stream is allowed to block, and it is flushed at the end. To write to a file, use
+    /// [`Atomix::save_backup`] instead.
     ///
     /// # Errors
-    /// If no server sends its whole state. [`Error::Settings`] if the stream can't be written. What the
-    /// stream has received is then no backup, and [`verify`](super::verify) refuses it.
+    /// Fails if no server sends its complete state. Returns [`Error::Settings`] if the stream can't be
+    /// written. After an error, whatever the stream received isn't a valid backup, and
+    /// [`verify`](super::verify) rejects it.
     pub async fn back_up_to(&self, stream: impl Write + Send + 'static) -> Result<Index, Error> {
         let (index, cluster) = self.stream_unreported(stream).await?;
         self.report_backup(cluster).await;
         Ok(index)
     }
 
-    /// As [`Atomix::back_up_to`], but the servers do not count it as their last backup.
+    /// Writes a backup to a stream without recording it as the cluster's latest one.
+    ///
+    /// In every other respect, this method behaves like [`Atomix::back_up_to`].
     #[doc(hidden)]
     pub async fn stream_unreported(
         &self,
@@ -172,7 +186,9 @@ impl Atomix {
         }
     }
 
-    /// Resets the age of the last backup. The backup is good even if that fails.
+    /// Tells the cluster that a backup just completed, which resets the reported age of its latest backup.
+    ///
+    /// A failure is only logged, because it doesn't affect the backup itself.
     #[doc(hidden)]
     pub async fn report_backup(&self, cluster: ClusterId) {
         let (options, transport) = self.reach();

@@ -20,9 +20,9 @@ use crate::credentials::default_transport;
 use crate::families::families;
 use crate::{Error, Join, ReplicaBuilder};
 
-/// Settings of a [`Cluster`]. Await the builder to start the servers.
+/// Configures an in-process [`Cluster`]. Await the builder to start the servers.
 ///
-/// The wait ends when clients can open resources.
+/// The future completes once clients can open resources.
 #[derive(Debug)]
 #[must_use]
 pub struct ClusterBuilder {
@@ -65,22 +65,27 @@ impl ClusterBuilder {
         }
     }
 
-    /// Registers your own kinds of resources on all servers, as [`ReplicaBuilder::registry`] does.
+    /// Registers custom resource types on all servers, like [`ReplicaBuilder::registry`].
     pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.registry = add(self.registry);
         self
     }
 
-    /// Changes the settings of servers. The closure gets the number of a server, and runs each time that
-    /// server starts. So a test can restart a server with other settings, as a deployment would.
+    /// Customizes the settings of each server with a closure.
     ///
-    /// A [storage](ReplicaBuilder::storage) that the closure sets replaces the cluster's. A restarted server
-    /// has the data of that storage, so an empty one stands for a lost disk. If the servers get TLS, connect
-    /// clients through [`Cluster::client_builder`], with their own files.
+    /// The closure receives the server's number and its builder. It runs every time that a server starts, so
+    /// a test can restart a server with different settings, as a deployment would.
     ///
-    /// The cluster sets host, transport and data directory itself, because fault injection and ports depend
-    /// on them. The start fails if the closure sets a transport or a data directory: set those on this
-    /// builder.
+    /// If the closure sets a [storage](ReplicaBuilder::storage), the server uses that one instead of the
+    /// storage that the cluster provides. You can simulate a lost disk by giving a restarted server an empty
+    /// storage.
+    ///
+    /// If the closure enables TLS, you must connect clients through [`Cluster::client_builder`] and give them
+    /// their own TLS files.
+    ///
+    /// The cluster sets each server's host, transport and data directory itself, because fault injection and
+    /// port assignment depend on them. Starting a server fails if the closure sets a transport or a data
+    /// directory, so set those on this builder instead.
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
@@ -97,23 +102,26 @@ impl ClusterBuilder {
         self
     }
 
-    /// Keeps the data of all servers below a directory. A later cluster with this directory has the same data
-    /// and the same ports.
+    /// Stores the data of all servers under the given directory instead of in memory.
+    ///
+    /// A cluster that you start later with the same directory has the same data and uses the same ports.
     #[cfg(feature = "file")]
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.data_dir = Some(path.into());
         self
     }
 
-    /// Sets the port of the first server. The other servers take the next ports. Zero, the default, means
-    /// free ports.
+    /// Sets the port of the first server. The other servers use the ports that follow it.
+    ///
+    /// The default is zero, which lets every server use any free port.
     pub fn port(mut self, first: u16) -> Self {
         self.port = first;
         self
     }
 
-    /// Sets the transport of all servers and clients, in place of TCP or the network in memory. Their
-    /// addresses keep the form `127.0.0.1:PORT`.
+    /// Sets a custom transport for all servers and clients, in place of TCP or the in-memory network.
+    ///
+    /// The servers' addresses still have the form `127.0.0.1:PORT`.
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
@@ -127,9 +135,9 @@ impl ClusterBuilder {
     }
 }
 
-/// # Starting without async code
+/// # Starting from synchronous code
 impl ClusterBuilder {
-    /// Starts the servers in a program without async code. See [`Join`].
+    /// Starts the cluster from synchronous code, blocking until it is ready. See [`Join`] for details.
     ///
     /// ```
     /// use atomix::{Cluster, Join};
@@ -141,7 +149,7 @@ impl ClusterBuilder {
     /// ```
     ///
     /// # Errors
-    /// As awaiting this builder, and as [`Join::join`].
+    /// Fails if the cluster can't be started, and for the same reasons as [`Join::join`].
     pub fn join(self) -> Result<Cluster, Error> {
         self.start().join()
     }

@@ -26,15 +26,15 @@ const POLL: Duration = Duration::from_millis(10);
 /// Time between two heartbeats of a single server in virtual time.
 const SINGLE_HEARTBEAT: Duration = Duration::from_millis(500);
 
-/// A whole cluster in this process, for tests and for trying things out.
+/// A complete cluster that runs inside the current process, for tests and experiments.
 ///
-/// Its servers listen on loopback, and are numbered from zero. Dropping the cluster stops them.
+/// The servers listen on the loopback interface and are numbered from zero. To test how your application
+/// handles failures, you can [stop](Cluster::stop), [kill](Cluster::kill), [freeze](Cluster::freeze) or
+/// [isolate](Cluster::isolate) a server. Dropping the cluster stops all of its servers.
 ///
-/// A test can [stop](Cluster::stop), [kill](Cluster::kill), [freeze](Cluster::freeze) or
-/// [isolate](Cluster::isolate) a server.
-///
-/// On tokio's paused clock, as with `#[tokio::test(start_paused = true)]`, the cluster runs in virtual time.
-/// Its network is then in memory, so clients come from [`Cluster::client`] or [`Cluster::client_builder`].
+/// If tokio's clock is paused, as with `#[tokio::test(start_paused = true)]`, the cluster runs in virtual
+/// time on an in-memory network. You must then create clients with [`Cluster::client`] or
+/// [`Cluster::client_builder`].
 ///
 /// ```
 /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
@@ -87,8 +87,10 @@ impl Instance {
 
 /// # Starting, using and stopping
 impl Cluster {
-    /// Returns a builder for 1 to 7 servers, with data in memory and on free ports. Await the builder to
-    /// start the cluster: `Cluster::dev(3).await?`.
+    /// Returns a builder for a cluster of 1 to 7 servers. Await the builder to start the cluster, as in
+    /// `Cluster::dev(3).await?`.
+    ///
+    /// By default, the servers keep their data in memory and listen on any free ports.
     pub fn dev(servers: usize) -> ClusterBuilder {
         ClusterBuilder::new(servers)
     }
@@ -115,29 +117,30 @@ impl Cluster {
         }
     }
 
-    /// Connects a new client, which has a session of its own.
+    /// Connects a new client to the cluster. Each client has its own session.
     ///
     /// # Errors
-    /// As [`Atomix::connect`].
+    /// Fails for the same reasons as [`Atomix::connect`].
     pub async fn client(&self) -> Result<Atomix, Error> {
         self.client_builder().connect(self.addresses()).await
     }
 
-    /// Returns a builder for a client with other settings. Connect it to the [addresses](Cluster::addresses).
+    /// Returns a builder for a client with custom settings, which you can connect to the cluster's
+    /// [addresses](Cluster::addresses).
     pub fn client_builder(&self) -> AtomixBuilder {
         Atomix::builder().transport(self.transport()).host(self.host())
     }
 
-    /// Returns the addresses of all servers, running or not.
+    /// Returns the addresses of all servers, including those that aren't running.
     #[must_use]
     pub fn addresses(&self) -> Vec<Address> {
         self.servers.iter().map(|server| server.port.address.to_string().into()).collect()
     }
 
-    /// Stops all servers. When the call returns, the addresses and the data directory are free.
+    /// Stops all servers, and waits until their addresses and data directory can be reused.
     ///
     /// # Errors
-    /// The reason, if a server had stopped by itself.
+    /// If a server had already stopped on its own, returns the reason.
     pub async fn shutdown(self) -> Result<(), Error> {
         let stopping: JoinSet<_> =
             self.servers.into_iter().filter_map(|server| server.running).map(Instance::shutdown).collect();
@@ -147,11 +150,12 @@ impl Cluster {
 
 /// # Injecting faults
 impl Cluster {
-    /// Waits until a majority follows a running server, and returns the number of that server. Frozen and
-    /// isolated servers don't count.
+    /// Waits until the cluster has a leader that a majority follows, and returns that server's number.
+    ///
+    /// Frozen and isolated servers are ignored, both as leaders and as followers.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] after 30 seconds.
+    /// Returns [`Error::Unreachable`] if there is no such leader within 30 seconds.
     pub async fn leader(&self) -> Result<usize, Error> {
         let give_up = Instant::now() + LEADER_TIMEOUT;
         while Instant::now() < give_up {
@@ -177,12 +181,14 @@ impl Cluster {
         })
     }
 
-    /// Ends a server as `kill -9` would, if it is running. A leader does not hand over, and the session of
-    /// the server's own client ends only by its timeout. The server keeps what it has written.
-    /// [`Cluster::restart`] starts it again.
+    /// Stops a server abruptly, as `kill -9` would. Does nothing if the server isn't running.
+    ///
+    /// A killed leader doesn't transfer its leadership, and the session of the server's own client remains
+    /// open until it times out. The server keeps the data that it wrote, so you can start it again with
+    /// [`Cluster::restart`].
     ///
     /// # Errors
-    /// If there is no such server.
+    /// Fails if there is no server with this number.
     pub async fn kill(&mut self, server: usize) -> Result<(), Error> {
         self.check(server)?;
         if let Some(Instance { replica, gate }) = self.servers[server].running.take() {
@@ -196,12 +202,13 @@ impl Cluster {
         Ok(())
     }
 
-    /// Stops a server gracefully, as a deployment would: a leader hands over first. The server keeps its
-    /// address and its data for [`Cluster::restart`], even without a data directory. Does nothing if the
-    /// server is not running.
+    /// Stops a server gracefully, as a deployment would. Does nothing if the server isn't running.
+    ///
+    /// If the server is the leader, it transfers its leadership first. The server keeps its address and data
+    /// for [`Cluster::restart`], even if the cluster has no data directory.
     ///
     /// # Errors
-    /// If there is no such server, or if it had stopped by itself.
+    /// Fails if there is no server with this number, or if the server had already stopped on its own.
     pub async fn stop(&mut self, server: usize) -> Result<(), Error> {
         self.check(server)?;
         match self.servers[server].running.take() {
@@ -210,10 +217,11 @@ impl Cluster {
         }
     }
 
-    /// Stops a server if it is running, and starts it again. Returns when it listens.
+    /// Starts a server again, stopping it first if it is running. Returns once the server is listening.
     ///
     /// # Errors
-    /// As [`Cluster::stop`] and [`ReplicaBuilder::bootstrap`](crate::ReplicaBuilder::bootstrap).
+    /// Fails for the same reasons as [`Cluster::stop`] and
+    /// [`ReplicaBuilder::bootstrap`](crate::ReplicaBuilder::bootstrap).
     pub async fn restart(&mut self, server: usize) -> Result<(), Error> {
         self.stop(server).await?;
         let addresses = self.addresses();
@@ -243,28 +251,33 @@ impl Cluster {
         Ok(())
     }
 
-    /// Pauses a server until [`Cluster::heal`], as `SIGSTOP` would. The connections stay open, and the server
-    /// does not notice the pause. So a frozen leader resumes in the belief that it still leads.
+    /// Pauses a server, as `SIGSTOP` would, until you call [`Cluster::heal`].
+    ///
+    /// The server's connections remain open, and the server doesn't notice that it was paused. A frozen
+    /// leader therefore still believes that it is the leader when it resumes.
     ///
     /// # Errors
-    /// If there is no such server, or it is not running.
+    /// Fails if there is no server with this number, or if the server isn't running.
     pub fn freeze(&mut self, server: usize) -> Result<(), Error> {
         self.set(server, Condition::Frozen)
     }
 
-    /// Cuts a server and its own client off from the network until [`Cluster::heal`], as a partition would.
-    /// The server keeps running. The connections stay open, and deliver the delayed messages after `heal`.
+    /// Simulates a network partition that cuts off a server and its own client until you call
+    /// [`Cluster::heal`].
+    ///
+    /// The server keeps running and its connections remain open. Messages that were sent during the partition
+    /// are delivered after it heals.
     ///
     /// # Errors
-    /// If there is no such server, or it is not running.
+    /// Fails if there is no server with this number, or if the server isn't running.
     pub fn isolate(&mut self, server: usize) -> Result<(), Error> {
         self.set(server, Condition::Isolated)
     }
 
-    /// Ends [`Cluster::freeze`] and [`Cluster::isolate`].
+    /// Returns a server to normal operation after [`Cluster::freeze`] or [`Cluster::isolate`].
     ///
     /// # Errors
-    /// If there is no such server, or it is not running.
+    /// Fails if there is no server with this number, or if the server isn't running.
     pub fn heal(&mut self, server: usize) -> Result<(), Error> {
         self.set(server, Condition::Healthy)
     }
@@ -287,14 +300,16 @@ impl Cluster {
 
 /// # Servers, network and clock
 impl Cluster {
-    /// Returns a server, if it is running.
+    /// Returns the server with the given number, or `None` if it doesn't exist or isn't running.
     #[must_use]
     pub fn replica(&self, server: usize) -> Option<&Replica> {
         Some(&self.servers.get(server)?.running.as_ref()?.replica)
     }
 
-    /// Returns the transport that reaches the servers. With it and [`Cluster::host`], a further
-    /// [`Replica`] can join, also in virtual time.
+    /// Returns the transport through which the cluster's servers can be reached.
+    ///
+    /// An additional [`Replica`] can join the cluster, even in virtual time, if you give it this transport
+    /// and [`Cluster::host`].
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {
@@ -308,7 +323,9 @@ impl Cluster {
         self.network.0.clone()
     }
 
-    /// Returns the host whose clock the cluster reads. In virtual time, every client and server needs it.
+    /// Returns the host that provides the cluster's clock.
+    ///
+    /// In virtual time, you must pass this host to every client or server that you build yourself.
     ///
     /// ```
     /// # #[tokio::main] async fn main() -> Result<(), atomix::Error> {

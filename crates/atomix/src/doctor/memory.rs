@@ -24,7 +24,8 @@ pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     add_first(short, findings);
 }
 
-/// Returns problem and remedy, if a memory limit is too low for the quotas, or for the memory of the state.
+/// Checks whether a server's memory limit is too low for its quota or for the current size of the state. If
+/// so, returns a description of the problem and a suggested fix.
 #[doc(hidden)]
 #[must_use]
 pub fn memory_shortage(

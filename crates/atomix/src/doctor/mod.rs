@@ -1,4 +1,4 @@
-//! Examines a cluster, as `atomix doctor` does, and names what is wrong with it.
+//! Diagnoses problems in a cluster and suggests fixes, like the `atomix doctor` command.
 //!
 //! ```no_run
 //! # async fn example(atomix: atomix::Atomix) -> Result<(), atomix::Error> {
@@ -10,8 +10,10 @@
 //! # }
 //! ```
 //!
-//! The examination changes nothing. It also works without a leader, as far as the servers answer. With rules,
-//! it needs the right `manage` at `/`. What it could not examine is a finding too.
+//! The doctor doesn't modify the cluster. If there is no leader, it still reports what it can learn from the
+//! servers that respond. Anything that it couldn't examine is reported as a finding too.
+//!
+//! If the cluster has ACL rules, the doctor requires the `manage` permission at `/`.
 
 mod backups;
 mod calls;
@@ -51,7 +53,10 @@ use crate::{Atomix, Error, IntoAddresses, with_relays};
 /// Length of the report's lists of resources, sessions and waits.
 const TOP: usize = 3;
 
-/// Examines a cluster. Get one from [`Atomix::doctor`], or from [`Doctor::new`] if no client can connect.
+/// Examines a cluster and reports its problems.
+///
+/// Get a doctor from [`Atomix::doctor`], or use [`Doctor::new`] if you can't connect a client, for example
+/// because there is no leader.
 #[derive(Clone)]
 #[must_use]
 pub struct Doctor {
@@ -79,7 +84,9 @@ struct Thresholds {
 
 /// # Diagnosis
 impl Atomix {
-    /// Returns a doctor for the cluster of this client, with the client's rights. It opens its own session.
+    /// Returns a doctor that can diagnose problems in this client's cluster.
+    ///
+    /// The doctor has the same permissions as this client, but opens its own session.
     pub fn doctor(&self) -> Doctor {
         let (options, transport) = self.reach();
         Doctor::like(options, transport)
@@ -97,8 +104,10 @@ impl Doctor {
         doctor
     }
 
-    /// Returns a doctor for the cluster of these servers. [`Credentials`](crate::Credentials) makes a
-    /// transport. One server is enough: it names the other members, and relays to them if necessary.
+    /// Creates a doctor for the cluster that the given servers belong to.
+    ///
+    /// You can create the transport with [`Credentials`](crate::Credentials). A single address is enough,
+    /// because that server reports the other members and relays connections to them if necessary.
     pub fn new<A>(transport: Arc<dyn Transport>, servers: impl IntoAddresses<A>) -> Self {
         let servers = servers.into_addresses();
         let mut options = ClientOptions::new(servers.clone());
@@ -117,13 +126,13 @@ impl Doctor {
         }
     }
 
-    /// Sets another clock and other random numbers than those of the operating system.
+    /// Replaces the operating system as the doctor's source of time and random numbers.
     pub fn host(mut self, host: Arc<dyn crate::Host>) -> Self {
         self.options.host = host;
         self
     }
 
-    /// Sets the maximum wait for each answer. The default is 3 s.
+    /// Sets how long the doctor waits for each response. The default is 3 seconds.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
@@ -135,43 +144,48 @@ impl Doctor {
         self
     }
 
-    /// Sets the size from which on a resource is a finding. The default is 256 MiB.
+    /// Sets the size at which a resource is reported as large. The default is 256 MiB.
     pub fn large_resource(mut self, bytes: u64) -> Self {
         self.thresholds.resource_bytes = bytes;
         self
     }
 
-    /// Sets the wait for a lock, a permit, a barrier, a latch or the outcome of a task from which on it is a
-    /// finding. The default is five minutes.
+    /// Sets how long a client can wait before the doctor reports it. The default is 5 minutes.
+    ///
+    /// This applies to clients that wait for a lock, a permit, a barrier, a latch or the outcome of a task.
     pub fn long_wait(mut self, wait: Duration) -> Self {
         self.thresholds.wait = wait;
         self
     }
 
-    /// Sets the time before the end of a server's certificate from which on it is a finding. In the last
-    /// seventh of that time, the finding is critical. The default is 14 days.
+    /// Sets how long before its expiry a server's certificate is reported. The default is 14 days.
+    ///
+    /// The finding becomes critical in the last seventh of this period, which is the last 2 days by default.
     pub fn ending_certificate(mut self, left: Duration) -> Self {
         self.thresholds.certificate = left;
         self
     }
 
-    /// Sets the age from which on the last backup is a finding. The default is two days.
+    /// Sets the age at which the latest backup is reported as old. The default is 2 days.
     pub fn old_backup(mut self, age: Duration) -> Self {
         self.thresholds.backup = age;
         self
     }
 
-    /// Sets the rate from which on a session, or a client with all its sessions, is a finding. By default, a
-    /// client is one only while it reaches a limit.
+    /// Sets the request rate at which a client is reported as busy.
+    ///
+    /// The rate applies both to each session and to the total of all of a client's sessions. By default, a
+    /// client is reported only while it is hitting one of its limits.
     pub fn busy_client(mut self, requests_per_second: u64) -> Self {
         self.thresholds.requests_per_second = Some(requests_per_second);
         self
     }
 
-    /// Asks all members, and returns what they show.
+    /// Queries every cluster member and returns a report of the findings.
     ///
     /// # Errors
-    /// [`Error::Unreachable`] if no server answers, and [`Error::Denied`] if they refuse this client.
+    /// Returns [`Error::Unreachable`] if no server responds, and [`Error::Denied`] if the servers reject this
+    /// client.
     pub async fn examine(&self) -> Result<Report, Error> {
         let mut evidence = Evidence::gather(self).await?;
         let mut findings = Vec::new();

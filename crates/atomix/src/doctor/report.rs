@@ -9,51 +9,55 @@ use super::{BusyClient, BusyResource, Setup};
 use crate::overview::{Participant, SessionSummary};
 use crate::{Address, Member, ResourceSize, Status};
 
-/// What a [`Doctor`](super::Doctor) has found.
+/// The result of a [`Doctor`](super::Doctor)'s examination of a cluster.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Report {
-    /// What is wrong, worst first. A healthy cluster has no finding above [`Severity::Advice`].
+    /// The problems that were found, most severe first. A healthy cluster has no findings more severe than
+    /// [`Severity::Advice`].
     pub findings: Vec<Finding>,
-    /// Number of voters that may fail now, whichever they are. `None` if too few are left already.
+    /// How many more voters can fail without the cluster losing its quorum, no matter which voters they are.
+    /// `None` if the ready voters already fall short of a quorum.
     pub survives: Option<usize>,
-    /// The members, and the listed servers that are none. A server with several names is here once.
+    /// A report for each cluster member, and for each listed server that isn't a member. A server that has
+    /// several addresses appears only once.
     pub servers: Vec<ServerReport>,
-    /// The three largest resources, whether or not they are findings.
+    /// The three largest resources, even if they are too small to cause a finding.
     pub largest_resources: Vec<ResourceSize>,
     /// The three sessions with the most requests per second.
     pub busiest_sessions: Vec<SessionSummary>,
-    /// The three clients with the most requests per second, in all their sessions.
+    /// The three clients with the most requests per second, counting all of each client's sessions.
     pub busiest_clients: Vec<BusyClient>,
     /// The three resources with the most requests per second.
     pub busiest_resources: Vec<BusyResource>,
-    /// The first waiter of the three resources with the longest waits.
+    /// The first waiter at each of the three resources with the longest waits.
     pub longest_waits: Vec<Participant>,
 }
 
 impl Report {
-    /// Returns the severity of the worst finding.
+    /// Returns the severity of the most severe finding, or `None` if there are no findings.
     #[must_use]
     pub fn worst(&self) -> Option<Severity> {
         self.findings.first().map(|finding| finding.severity)
     }
 }
 
-/// What one server has answered.
+/// The information that the doctor collected from one server.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct ServerReport {
-    /// The address at which it was asked.
+    /// The address at which the doctor contacted the server.
     pub address: Address,
-    /// Its record in the newest configuration, if it is a member.
+    /// The server's entry in the newest cluster configuration, or `None` if it isn't a member.
     pub member: Option<Member>,
-    /// Its status, or why it gave none.
+    /// The server's status, or the reason why it couldn't be retrieved.
     pub status: Result<Status, String>,
-    /// Its version and settings. `None` if it has an earlier version, or has not told them.
+    /// The server's version and settings. `None` if the server is too old to report them, or didn't respond
+    /// with them.
     pub setup: Option<Setup>,
-    /// Its named counters and gauges.
+    /// The server's counters and gauges, by name.
     pub gauges: BTreeMap<String, u64>,
-    /// Whether it has a version from before [`Setup`].
+    /// Whether the server runs a version of Atomix that is too old to report its [`Setup`].
     pub is_earlier_release: bool,
 }
 
@@ -63,17 +67,19 @@ impl ServerReport {
     }
 }
 
-/// Something that is wrong, with its remedy. Both texts are one line, without control characters.
+/// A problem that the doctor found, along with a suggested fix.
+///
+/// `problem` and `remedy` are each a single line without control characters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// How urgent it is.
+    /// How urgent the problem is.
     pub severity: Severity,
-    /// What kind of finding it is.
+    /// The category of the problem.
     pub subject: Subject,
-    /// What is wrong, and where.
+    /// A description of what is wrong and where.
     pub problem: String,
-    /// What an operator can do.
+    /// What an operator can do to fix the problem.
     pub remedy: String,
 }
 
@@ -85,14 +91,14 @@ impl Finding {
     }
 }
 
-/// How urgent a finding is. A greater one is worse.
+/// How urgent a finding is. More severe findings compare as greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Severity {
-    /// The cluster is healthy, but could be set up better.
+    /// The cluster is healthy, but its setup could be improved.
     Advice,
-    /// The cluster serves. An operator should act soon.
+    /// The cluster is serving requests, but an operator should act soon.
     Warning,
-    /// Requests fail, or they will after one more fault.
+    /// Requests are failing, or one more fault will make them fail.
     Critical,
 }
 
@@ -106,64 +112,68 @@ impl fmt::Display for Severity {
     }
 }
 
-/// The kind of a finding. Its `Display` gives a name for scripts, such as `slow-disk`.
+/// The category of a finding.
+///
+/// The `Display` implementation prints a name that is meant for scripts, such as `slow-disk`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum Subject {
-    /// No server leads.
+    /// The cluster has no leader.
     NoLeader,
-    /// The cluster survives fewer failures than its size allows.
+    /// The cluster can tolerate fewer failures than a cluster of its size should.
     Tolerance,
-    /// A server does not answer.
+    /// A server isn't responding.
     Unreachable,
-    /// A member is behind the leader, or knows none.
+    /// A member is lagging behind the leader, or doesn't know of a leader.
     Lag,
-    /// A server has a notice that no other finding covers, or a listed server is no member.
+    /// A server reports a notice that no other category covers, or a listed server isn't a cluster member.
     Notice,
-    /// A disk is slow or hangs.
+    /// A disk is slow or hung.
     SlowDisk,
-    /// A disk is full or nearly so.
+    /// A disk is full or almost full.
     FillingDisk,
-    /// A disk has failed, or has lost a part of the log.
+    /// A disk failed, or data on it was corrupted or lost.
     #[doc(alias = "CorruptDisk")]
     DamagedDisk,
-    /// Elections are frequent.
+    /// The cluster is holding elections frequently.
     Elections,
-    /// Servers run different versions or programs.
+    /// The servers run different versions or different programs.
     MixedVersions,
-    /// Servers have different settings.
+    /// The servers have different settings.
     MixedSettings,
-    /// A certificate in a server's chain ends soon.
+    /// A certificate in a server's certificate chain is about to expire.
     Certificate,
-    /// The state is near a quota or above it, or a server's memory limit is too low for it.
+    /// The state is close to or over a quota, or a server's memory limit is too low for the quota or the
+    /// state.
     Quota,
     /// A resource has stopped.
     StoppedResource,
-    /// A task queue has dead tasks.
+    /// A task queue contains dead tasks.
     DeadTasks,
-    /// A resource is large.
+    /// A resource exceeds the doctor's size threshold.
     LargeResource,
-    /// A client sends many requests, or reaches a limit.
+    /// A client is sending many requests, or is hitting one of its limits.
     BusyClient,
-    /// A client has waited for long.
+    /// A client has been waiting for a long time, for example for a lock.
     LongWait,
-    /// A part of the examination has failed.
+    /// Part of the examination couldn't be completed.
     NotExamined,
-    /// A hold keeps an upgrade open.
+    /// An upgrade hasn't finished because of an upgrade hold.
     HeldUpgrade,
-    /// A member's copy of a resource differs from the others, or has done so lately.
+    /// A member's copy of a resource has diverged from the other copies, or did so recently.
     DifferingCopy,
-    /// A command, a query or a timer of a resource has taken a second or more.
+    /// A resource's command, query or timer took one second or longer to run.
     SlowCall,
-    /// The code of a resource does not return.
+    /// A resource's code is hung.
     HungResource,
-    /// The leader is about to change the role of a member.
+    /// The leader is about to change a member's role.
     NextChange,
-    /// A worker, or a member of shards, keeps failing while others do not. Or a shard fails at two members.
+    /// A worker or shard member keeps failing while others succeed, or a shard failed on two different
+    /// members.
     SickInstance,
-    /// The last backup is old.
+    /// The latest backup is older than the doctor's threshold.
     OldBackup,
-    /// Shards stay without a working owner.
+    /// Some shards remain without a working owner.
     IdleShards,
 }
 

@@ -1,7 +1,9 @@
-//! Clients for the callers of a gateway. Each has the rights of its caller, and never those of the gateway.
+//! Support for gateways that access the cluster with their callers' permissions instead of their own.
 //!
-//! A program that serves other programs, for example over HTTP, must not answer them through its own client.
-//! A [`Reception`] makes a client for each [`Guest`] instead. The cluster then checks its rules itself.
+//! Suppose that your application exposes Atomix to other programs, for example over HTTP. You must not serve
+//! their requests through your own client, because every caller would then have your permissions. Instead,
+//! use a [`Reception`] to create a client for each caller, which this module calls a [`Guest`]. The cluster
+//! then checks each caller's credentials and ACL rules itself.
 //!
 //! ```
 //! # #[cfg(all(unix, feature = "tcp"))]
@@ -41,22 +43,25 @@ use crate::doctor::Doctor;
 use crate::overview::Introduction;
 use crate::{AccessToken, Address, Atomix, AtomixBuilder, Error, IntoAddresses};
 
-/// The credentials that a caller has presented to the gateway.
+/// The credentials that a caller presented to the gateway.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Guest {
-    /// No credentials. With TLS, the cluster refuses such a client.
+    /// The caller has no credentials. A cluster that uses TLS rejects such a client.
     Anonymous,
-    /// A token. The cluster checks it.
+    /// The caller presented an access token, which the cluster verifies.
     Token(AccessToken),
-    /// A certificate of the cluster, by its name, such as `atomix://prod/client/billing`. **The gateway must
-    /// have verified it** in its own TLS handshake, because the cluster can't.
+    /// The caller presented a certificate for this cluster with the given name, such as
+    /// `atomix://prod/client/billing`.
+    ///
+    /// **Your gateway must verify the certificate** in its own TLS handshake, because the cluster can't.
     Certificate(String),
 }
 
 impl Guest {
-    /// Returns a key that only guests with the same token or certificate share. The key contains the token,
-    /// so don't log it.
+    /// Returns a key that is equal only for guests with the same access token or certificate.
+    ///
+    /// You must not log the key, because it contains the token.
     #[doc(hidden)]
     #[must_use]
     pub fn identity(&self) -> String {
@@ -113,8 +118,10 @@ impl GuestRoutes {
     }
 }
 
-/// Makes clients for guests. A reception takes the addresses, the CA and the transport from a client of the
-/// gateway, but never that client's certificate or token.
+/// Creates clients that act on behalf of a gateway's callers.
+///
+/// A reception takes the server addresses, the trusted CA and the transport from the gateway's own client. It
+/// never uses that client's certificate or access token.
 #[derive(Clone)]
 pub struct Reception {
     /// Settings that all guests begin with.
@@ -125,42 +132,45 @@ pub struct Reception {
 }
 
 impl Reception {
-    /// Takes the settings from a builder, so the gateway needs no session and no rights of its own.
+    /// Creates a reception from a client builder without connecting, so the gateway doesn't need its own
+    /// session or permissions.
     ///
     /// # Errors
-    /// [`Error::Settings`] if a certificate or a key can't be used.
+    /// Returns [`Error::Settings`] if a certificate or key can't be used.
     pub fn new<A>(builder: AtomixBuilder, servers: impl IntoAddresses<A>) -> Result<Self, Error> {
         Ok(Self::from(&builder.lazy(servers.into_addresses())?))
     }
 
-    /// Returns the addresses to which guests connect.
+    /// Returns the server addresses that guests' clients should connect to.
     #[must_use]
     pub fn servers(&self) -> Vec<Address> {
         self.options.servers.clone()
     }
 
-    /// Returns the maximum size of a guest's command, which is that of the gateway's own client.
+    /// Returns the maximum size of a guest's command, which is the same as for the gateway's own client.
     #[doc(hidden)]
     #[must_use]
     pub fn command_bytes(&self) -> usize {
         self.options.command_bytes
     }
 
-    /// Returns the gateway's own TLS, if it was given as files. A gateway checks its callers' certificates
-    /// with it.
+    /// Returns the gateway's own TLS transport, or `None` if TLS wasn't configured from files.
+    ///
+    /// The gateway can use this transport's settings to verify its callers' certificates.
     #[cfg(feature = "tls")]
     #[must_use]
     pub fn tls(&self) -> Option<&crate::tls::TlsTransport> {
         self.routes.tls.as_ref()
     }
 
-    /// Returns a transport whose connections have the rights of `guest`.
+    /// Returns a transport whose connections have the permissions of `guest`.
     ///
-    /// The connections of a certificate enter the server in this process, which relays them to the leader.
+    /// If the guest presented a certificate, its connections go to the embedded server in this process, which
+    /// relays them to the leader.
     ///
     /// # Errors
-    /// [`Error::Settings`] for a certificate, unless this reception is that of a [`Replica`](crate::Replica)
-    /// with TLS.
+    /// Returns [`Error::Settings`] if the guest presented a certificate and this reception wasn't created
+    /// from the client of a [`Replica`](crate::Replica) that uses TLS.
     pub fn transport(&self, guest: &Guest) -> Result<Arc<dyn Transport>, Error> {
         match (guest, &self.routes.local_acceptor) {
             (Guest::Anonymous, _) => Ok(self.routes.guard(self.bare.clone())),
@@ -179,18 +189,18 @@ impl Reception {
         }
     }
 
-    /// Returns a builder for a client of `guest`. Connect it to [`Reception::servers`].
+    /// Returns a builder for a client with the permissions of `guest`. Connect it to [`Reception::servers`].
     ///
-    /// The client does not report the gateway's host and process id. Pass those of the guest to
-    /// [`AtomixBuilder::on_behalf_of`].
+    /// The client doesn't report the gateway's host and process ID to the cluster. To report the guest's
+    /// instead, call [`AtomixBuilder::on_behalf_of`].
     ///
     /// # Errors
-    /// As [`Reception::transport`].
+    /// Fails for the same reasons as [`Reception::transport`].
     pub fn builder(&self, guest: &Guest) -> Result<AtomixBuilder, Error> {
         Ok(AtomixBuilder::with_options(self.options.clone()).transport(self.transport(guest)?))
     }
 
-    /// Returns a doctor with the rights of `guest`.
+    /// Returns a doctor that examines the cluster with the permissions of `guest`.
     ///
     /// ```
     /// # async fn example(reception: atomix::guests::Reception) -> Result<(), atomix::Error> {
@@ -199,7 +209,7 @@ impl Reception {
     /// ```
     ///
     /// # Errors
-    /// As [`Reception::transport`].
+    /// Fails for the same reasons as [`Reception::transport`].
     pub fn doctor(&self, guest: &Guest) -> Result<Doctor, Error> {
         Ok(Doctor::like(&self.options, self.transport(guest)?))
     }

@@ -16,19 +16,20 @@ const MAX_ADMISSIONS: usize = 8;
 /// Time without a request after which a guest's entry is dropped.
 const IDLE: Duration = Duration::from_secs(60);
 
-/// Why a pool has no client for a request.
+/// The reason why a pool couldn't provide a client for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PoolError {
-    /// This many guests have requests in progress.
+    /// The pool already holds this maximum number of guests, and all of them have requests in progress.
     Full(usize),
-    /// Earlier admissions have not ended in time.
+    /// The request timed out while it waited for other new guests to be admitted.
     Crowded,
-    /// Another request has been connecting for too long.
+    /// The request timed out while it waited for another request to finish connecting.
     Connecting,
 }
 
-/// The state that a gateway keeps for each guest, such as a client. An entry is never dropped while a request
-/// uses it.
+/// A bounded cache of the state that a gateway keeps for each guest, such as a client.
+///
+/// An entry is never dropped while a request is using it.
 pub struct Pool<T> {
     maximum: usize,
     wait_timeout: Duration,
@@ -38,18 +39,21 @@ pub struct Pool<T> {
 }
 
 impl<T> Pool<T> {
-    /// Returns an empty pool. A new guest waits at most `wait_timeout` for earlier admissions.
+    /// Creates an empty pool for up to `maximum` guests.
+    ///
+    /// `wait_timeout` limits how long a new guest waits for other guests to be admitted.
     #[must_use]
     pub fn new(maximum: usize, wait_timeout: Duration) -> Self {
         Pool { maximum, wait_timeout, entries: Mutex::default(), admissions: Semaphore::new(MAX_ADMISSIONS) }
     }
 
-    /// Returns the entry of a guest. `admit` checks a new guest, and makes the entry. Concurrent admissions
-    /// are limited, so that a burst of requests can't use up file descriptors. A full pool evicts the guest
-    /// that has been idle longest.
+    /// Returns a guest's entry. If the guest is new, awaits `admit` to check the guest and create the entry.
+    ///
+    /// The pool limits the number of concurrent admissions, so that a burst of requests can't exhaust the
+    /// file descriptors. If the pool is full, it evicts the guest that has been idle the longest.
     ///
     /// # Errors
-    /// That of `admit`, or a [`PoolError`].
+    /// Returns the error from `admit`, or a [`PoolError`] if the guest can't be admitted.
     pub async fn get<E: From<PoolError>>(
         &self,
         guest: &Guest,
@@ -74,7 +78,7 @@ impl<T> Pool<T> {
         Ok(entries.entry(identity).or_insert((new, Instant::now())).0.clone())
     }
 
-    /// Returns the entry of a guest that has been admitted.
+    /// Returns a guest's entry, or `None` if the guest isn't in the pool.
     pub fn find(&self, guest: &Guest) -> Option<Arc<T>> {
         let identity = guest.identity();
         let mut entries = self.entries.lock();
@@ -83,12 +87,12 @@ impl<T> Pool<T> {
         Some(entry.clone())
     }
 
-    /// Forgets a guest that the cluster no longer admits.
+    /// Removes a guest's entry. Call this when the cluster no longer accepts the guest's credentials.
     pub fn remove(&self, guest: &Guest) {
         self.entries.lock().remove(&guest.identity());
     }
 
-    /// Drops the entries that have been idle for a minute, and returns the others.
+    /// Drops the entries that have been idle for a minute, and returns the remaining ones.
     pub fn sweep(&self) -> Vec<Arc<T>> {
         let mut entries = self.entries.lock();
         entries.retain(|_, (entry, used)| Arc::strong_count(entry) > 1 || used.elapsed() < IDLE);
@@ -102,7 +106,9 @@ impl<T> fmt::Debug for Pool<T> {
     }
 }
 
-/// A client that connects at its first use, and again after it has ended. One request connects for all.
+/// A shared client that connects on first use, and reconnects after it has ended.
+///
+/// Only one request connects at a time, and the others reuse its client.
 #[derive(Debug)]
 pub struct OnDemand<C> {
     has_ended: fn(&C) -> bool,
@@ -111,22 +117,24 @@ pub struct OnDemand<C> {
 }
 
 impl<C> OnDemand<C> {
-    /// Returns an `OnDemand` that has no client yet.
+    /// Creates an `OnDemand` without a client. The `has_ended` function tells it when a client must be
+    /// replaced.
     #[must_use]
     pub fn new(has_ended: fn(&C) -> bool) -> Self {
         OnDemand { has_ended, client: Mutex::default(), connecting: tokio::sync::Mutex::default() }
     }
 
-    /// Returns the client, unless there is none or it has ended.
+    /// Returns the current client, or `None` if there is no client or it has ended.
     pub fn present(&self) -> Option<Arc<C>> {
         self.client.lock().clone().filter(|client| !(self.has_ended)(client))
     }
 
-    /// Returns the present client, or runs `connect`. It waits for another request's attempt for at most
-    /// `wait_timeout`.
+    /// Returns the current client, awaiting `connect` to create one if necessary.
+    ///
+    /// If another request is already connecting, this method waits for it for up to `wait_timeout`.
     ///
     /// # Errors
-    /// That of `connect`, or [`PoolError::Connecting`].
+    /// Returns the error from `connect`, or [`PoolError::Connecting`] if the wait times out.
     pub async fn get<E: From<PoolError>>(
         &self,
         wait_timeout: Duration,
@@ -141,7 +149,7 @@ impl<C> OnDemand<C> {
         Ok(client)
     }
 
-    /// Drops a client that is of no more use, unless another one has replaced it.
+    /// Discards a client that is no longer usable. Does nothing if that client was already replaced.
     pub fn discard(&self, client: &Arc<C>) {
         self.client.lock().take_if(|kept| Arc::ptr_eq(kept, client));
     }

@@ -15,19 +15,19 @@ use super::launch::{no_seeds, no_servers_to_join};
 use crate::families::families;
 use crate::{AccessToken, Credentials, Error, IntoAddresses, Limit};
 
-/// Settings of a [`Replica`], and its start.
+/// Configures and starts a [`Replica`].
 ///
-/// Begin with [`Replica::builder`], set a [`cluster_name`](Self::cluster_name) and a
-/// [`data_dir`](Self::data_dir), and [`start`](Self::start) the replica from seeds. All other settings have
+/// Create a builder with [`Replica::builder`], set a [`cluster_name`](Self::cluster_name) and a
+/// [`data_dir`](Self::data_dir), and then call [`start`](Self::start) with the seeds. All other settings have
 /// defaults.
 ///
-/// | subject | main settings |
+/// | Section | Main settings |
 /// |---|---|
-/// | [everyday settings](#everyday-settings) | [`advertise`](Self::advertise), [`registry`](Self::registry), [`limit`](Self::limit) |
-/// | [security](#security) | `tls`, [`require_auth`](Self::require_auth) |
-/// | [voters and standbys](#voters-and-standbys) | [`voters`](Self::voters), [`zone`](Self::zone), [`ephemeral_disk`](Self::ephemeral_disk) |
-/// | [the replica's own client](#the-replicas-own-client) | [`session_timeout`](Self::session_timeout), [`label`](Self::label) |
-/// | [timing](#timing) | [`heartbeat`](Self::heartbeat), [`election_timeout`](Self::election_timeout), [`lease_reads`](Self::lease_reads) |
+/// | [Common settings](#common-settings) | [`advertise`](Self::advertise), [`registry`](Self::registry), [`limit`](Self::limit) |
+/// | [Security](#security) | `tls`, [`require_auth`](Self::require_auth) |
+/// | [Voters and standbys](#voters-and-standbys) | [`voters`](Self::voters), [`zone`](Self::zone), [`ephemeral_disk`](Self::ephemeral_disk) |
+/// | [The replica's own client](#the-replicas-own-client) | [`session_timeout`](Self::session_timeout), [`label`](Self::label) |
+/// | [Timing](#timing) | [`heartbeat`](Self::heartbeat), [`election_timeout`](Self::election_timeout), [`lease_reads`](Self::lease_reads) |
 #[must_use]
 pub struct ReplicaBuilder {
     pub(super) server: ServerOptions,
@@ -39,7 +39,7 @@ pub struct ReplicaBuilder {
     pub(super) storage: Option<Box<dyn Storage>>,
 }
 
-/// # Everyday settings
+/// # Common settings
 impl ReplicaBuilder {
     pub(super) fn new(address: Address) -> Self {
         ReplicaBuilder {
@@ -53,12 +53,14 @@ impl ReplicaBuilder {
         }
     }
 
-    /// Sets the name of the cluster. The replica then forms or joins only a cluster of this name, even if a
-    /// stale seed leads to another cluster. Give each service and each environment its own name. The name
-    /// guards against mistakes, and is no secret.
+    /// Sets the cluster's name, so that the replica only forms or joins a cluster with that name.
     ///
-    /// A name has up to 128 ASCII letters, digits and `-_.:/`, and is case-insensitive. To name a running
-    /// cluster, do a rolling restart that keeps the data directories.
+    /// This prevents a stale seed from leading the replica into the wrong cluster. You should use a different
+    /// name for each service and each environment. The name only guards against mistakes, and isn't a secret.
+    ///
+    /// A name is case-insensitive and consists of up to 128 ASCII letters, digits and characters from
+    /// `-_.:/`. To name a cluster that is already running, do a rolling restart that keeps the data
+    /// directories.
     ///
     /// ```
     /// let builder = atomix::Replica::builder("10.0.0.7:8701").cluster_name("shop-production");
@@ -68,26 +70,25 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the directory for the log and the snapshots. The server creates a missing directory, and only one
-    /// process at a time can use it.
+    /// Sets the directory in which the server stores its log and snapshots.
+    ///
+    /// The server creates the directory if it doesn't exist. Only one process can use a data directory at a
+    /// time.
     pub fn data_dir(mut self, path: impl Into<PathBuf>) -> Self {
         self.data_dir = Some(path.into());
         self
     }
 
-    /// Starts the server from seeds, which may be the same on each instance and at each start. A seed is the
-    /// address of an instance, or a DNS name with the addresses of several, which the server looks up again every
-    /// two seconds. A load balancer is no seed.
+    /// Starts the server, which uses the seeds to form a new cluster, join an existing one or rejoin its own.
     ///
-    /// The server forms the cluster, joins it, or returns to it. The leader chooses its role, and keeps the number
-    /// of [voters](Self::voters). The replica's client [recovers](Self::recover). The call returns when the server
-    /// has recovered its data and listens.
+    /// A seed is either the address of an instance or a DNS name that resolves to several instances. The
+    /// server resolves DNS names again every two seconds. You can use the same seeds on every instance and
+    /// for every start, but you must not use a load balancer as a seed.
     ///
-    /// A new cluster forms only when all seeds, and all servers that the seeds know of, have answered that
-    /// they are empty. Two conditions rule out a second cluster. Before the first start, the seeds of any two
-    /// instances must have a running instance in common. Afterwards, the seeds of each empty instance must
-    /// name an instance that has data; [`expect_cluster`](Self::expect_cluster) guards against seeds that
-    /// don't.
+    /// This method returns once the server has loaded its data and is listening. Call [`Replica::ready`] to
+    /// wait until it can serve requests. The leader chooses the server's role and maintains the configured
+    /// number of [voters](Self::voters). The replica's own client has [session recovery](Self::recover)
+    /// enabled.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -100,9 +101,19 @@ impl ReplicaBuilder {
     /// # }
     /// ```
     ///
+    /// # Forming a new cluster
+    ///
+    /// A new cluster forms only after every seed, and every server that the seeds know of, has confirmed that
+    /// it has no data. To rule out a second cluster forming by accident, your seeds must meet two conditions:
+    ///
+    /// - Before the cluster's first start, the seed lists of any two instances must have a running instance
+    ///   in common.
+    /// - After that, the seeds of every instance without data must include an instance that has data. Use
+    ///   [`expect_cluster`](Self::expect_cluster) as a safeguard in case they don't.
+    ///
     /// # Errors
-    /// If the settings don't fit together, the data directory can't be used, or the server can't listen at
-    /// the address.
+    /// Fails if the settings conflict, if the data directory can't be used, or if the server can't listen on
+    /// its address.
     pub async fn start<A>(mut self, seeds: impl IntoAddresses<A>) -> Result<Replica, Error> {
         self.server.seeds = seeds.into_addresses();
         if self.server.seeds.is_empty() {
@@ -111,27 +122,30 @@ impl ReplicaBuilder {
         Box::pin(self.recover().launch()).await
     }
 
-    /// Sets the address at which other servers and clients reach this server, if that differs from the
-    /// listening address. For example, a server behind a mapped port needs this, and so does one that listens
-    /// at `0.0.0.0:8701`. Use the advertised address in seeds and other lists of servers.
+    /// Sets the address at which other servers and clients reach this server, if it differs from the
+    /// listening address.
+    ///
+    /// You need this if the server is behind a mapped port, or if it listens on a wildcard address such as
+    /// `0.0.0.0:8701`. Use the advertised address in seeds and in any other list of servers.
     pub fn advertise(mut self, address: impl Into<Address>) -> Self {
         let listen = std::mem::replace(&mut self.server.address, address.into());
         self.server.listen.get_or_insert(listen);
         self
     }
 
-    /// Registers your own kinds of resources, as in `.registry(|registry| registry.with::<Seats>())`. All
-    /// servers of a cluster should have the same kinds.
+    /// Registers custom resource types, as in `.registry(|registry| registry.with::<Seats>())`.
+    ///
+    /// You should register the same types on every server in the cluster.
     pub fn registry(mut self, add: impl FnOnce(Registry) -> Registry) -> Self {
         self.registry = add(self.registry);
         self
     }
 
-    /// Sets a quota, or a limit for each client. All servers of a cluster should have the same limits.
+    /// Sets a quota or a per-client limit. You should set the same limits on every server in the cluster.
     ///
-    /// For a quota, use [`Limit::StateMemory`], which is the setting `max-state-memory`, and give the server
-    /// three times as much memory. At the quota, the leader refuses writes that may add data. By default
-    /// there is no quota.
+    /// There is no quota by default. To set one, use [`Limit::StateMemory`], which corresponds to the
+    /// `max-state-memory` setting, and give the server three times that much memory. Once the quota is
+    /// reached, the leader rejects writes that could add data.
     ///
     /// ```
     /// use atomix::{Limit, Replica};
@@ -143,10 +157,14 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Keeps each [upgrade](crate::upgrade) open, so that a deployment can be rolled back. New features,
-    /// kinds, operations and revisions stay off meanwhile. The hold begins when all voters and learners run
-    /// the new release. If their settings differ, the longest hold applies. By default an upgrade finishes at
-    /// once.
+    /// Holds every [upgrade](crate::upgrade), so that you can still roll back a deployment.
+    ///
+    /// During the hold, new features, resource types, operations and code revisions remain disabled. The hold
+    /// starts once all voters and standbys run the new version. If the servers have different settings, the
+    /// longest hold applies.
+    ///
+    /// By default, there is no hold, and an upgrade finishes as soon as all voters and standbys run the new
+    /// version.
     pub fn hold_upgrades(mut self, hold: crate::upgrade::Hold) -> Self {
         self.server.hold_upgrades = Some(hold);
         self
@@ -155,37 +173,44 @@ impl ReplicaBuilder {
 
 /// # Security
 impl ReplicaBuilder {
-    /// Uses TLS for all connections, with the certificate of a server. The replica's own client has all
-    /// rights while the server is a member.
+    /// Enables TLS for all connections. `files` must contain a server certificate.
+    ///
+    /// The replica's own client has all permissions for as long as the server is a cluster member.
     #[cfg(feature = "tls")]
     pub fn tls(mut self, files: crate::tls::TlsFiles) -> Self {
         self.credentials = self.credentials.tls(files);
         self
     }
 
-    /// Sets the access token with which the server joins and the replica's own client connects. A cluster
-    /// with permission rules and without TLS needs the token. With TLS, a server needs a token only to join
-    /// at the address of a removed member.
+    /// Sets the access token that the server uses to join the cluster, and that the replica's own client uses
+    /// to connect.
+    ///
+    /// A token is required if the cluster has ACL rules but doesn't use TLS. With TLS, a server needs a token
+    /// only to join at the address of a member that was removed.
     pub fn token(mut self, token: AccessToken) -> Self {
         self.credentials = self.credentials.token(token);
         self
     }
 
-    /// Refuses to start if the server listens beyond loopback without TLS. By default the server only logs a
-    /// warning. A custom transport must implement `Listener::is_exposed` to pass this check.
+    /// Makes the server refuse to start if it would listen on a non-loopback address without TLS.
+    ///
+    /// By default, the server only logs a warning in that case. A custom transport must implement
+    /// `Listener::is_exposed` to pass this check.
     pub fn require_auth(mut self) -> Self {
         self.server.require_auth = true;
         self
     }
 
-    /// Sets a separate address for clients. By default, clients and servers connect to the same address.
+    /// Sets a separate address for client connections. By default, clients and servers connect to the same
+    /// address.
     pub fn client_address(mut self, address: impl Into<Address>) -> Self {
         self.server.client_address = Some(address.into());
         self
     }
 
-    /// Allows everything to the client with this name, whatever the rules are. Use it on all servers after
-    /// the last operator has lost access.
+    /// Gives the named client all permissions, regardless of the ACL rules.
+    ///
+    /// If every operator has been locked out of the cluster, set this on all servers to regain access.
     pub fn superuser(mut self, client: impl Into<String>) -> Self {
         self.server.superusers.push(client.into());
         self
@@ -194,26 +219,34 @@ impl ReplicaBuilder {
 
 /// # Voters and standbys
 impl ReplicaBuilder {
-    /// Sets the number of voters of a cluster that [starts](Self::start) from seeds, from 1 to 7. The default
-    /// is 3. If the members' settings differ, the highest number applies.
+    /// Sets how many voters the leader maintains, from 1 to 7. The default is 3.
+    ///
+    /// This setting applies to a cluster that [starts](Self::start) from seeds. If the members have different
+    /// settings, the highest number applies.
     pub fn voters(mut self, voters: usize) -> Self {
         self.server.voters = voters;
         self
     }
 
-    /// Sets the failure domain of a replica that [starts](Self::start) from seeds, such as its rack or its
-    /// availability zone. The leader spreads voters and standbys over the zones.
+    /// Sets the replica's failure domain, such as its rack or availability zone.
+    ///
+    /// The leader spreads the voters and standbys across zones. This setting applies to a replica that
+    /// [starts](Self::start) from seeds.
     pub fn zone(mut self, zone: impl Into<String>) -> Self {
         self.server.zone = zone.into();
         self
     }
 
-    /// Declares that the data directory is lost when this replica stops, as in a container without a volume.
-    /// The replica must [start](Self::start) from seeds. By default, the directory is assumed to be
-    /// persistent.
+    /// Declares whether the data directory is lost when this replica stops, as in a container without a
+    /// volume.
     ///
-    /// [`Replica::shutdown`] then leaves the cluster, so the remaining instances keep a majority, down to a single
-    /// one. The last member [waits](Self::hand_over_timeout) for a successor, because the data ends with it.
+    /// By default, the directory is assumed to be persistent. A replica with an ephemeral disk must
+    /// [start](Self::start) from seeds.
+    ///
+    /// With an ephemeral disk, [`Replica::shutdown`] also removes the server from the cluster. The remaining
+    /// instances therefore keep their quorum, even if you scale down to a single one. The last member
+    /// [waits](Self::hand_over_timeout) for a successor before it stops, because the data would otherwise be
+    /// lost.
     ///
     /// ```
     /// let builder = atomix::Replica::builder("10.0.0.7:8701").data_dir("/tmp/data").ephemeral_disk(true);
@@ -223,34 +256,43 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Forbids a replica that [starts](Self::start) from seeds to form a new cluster. Set this after the
-    /// cluster's first start. Otherwise a second, empty cluster can form, for example while a DNS name lists
-    /// only new instances.
+    /// Prevents a replica that [starts](Self::start) from seeds from forming a new cluster.
+    ///
+    /// You should set this once the cluster has started for the first time. Otherwise, a second, empty
+    /// cluster could form, for example while a DNS name resolves only to new instances.
     pub fn expect_cluster(mut self) -> Self {
         self.server.expects_cluster = true;
         self
     }
 
-    /// Sets how many members without a vote keep a copy of the data, in a cluster that [starts](Self::start) from
-    /// seeds. The default is 2, and the leader's setting counts. With 64, all members have a copy, as
-    /// [local reads](Replica::local_reader) need.
+    /// Sets how many non-voting members keep a copy of the data. The default is 2.
+    ///
+    /// This setting applies to a cluster that [starts](Self::start) from seeds, and only the leader's value
+    /// is used. If you use [local reads](Replica::local_reader), set it to 64, the maximum cluster size, so
+    /// that every member has a copy.
     pub fn standbys(mut self, standbys: usize) -> Self {
         self.server.standbys = standbys;
         self
     }
 
-    /// Sets the time after which a standby replaces a voter that does not answer, in a cluster that
-    /// [starts](Self::start) from seeds. The default is 30 seconds, and the leader's setting counts.
+    /// Sets how long a voter can be unresponsive before a standby replaces it. The default is 30 seconds.
     ///
-    /// The standby must have answered for a fifth of this time, by default 6 seconds. A member without a vote
-    /// is removed after a silence of ten times this time, by default 5 minutes.
+    /// This setting applies to a cluster that [starts](Self::start) from seeds, and only the leader's value
+    /// is used. It also determines two other periods:
+    ///
+    /// - A standby can replace a voter only after it has been responding for a fifth of this time, which is 6
+    ///   seconds by default.
+    /// - A non-voting member is removed after it has been unresponsive for ten times as long, which is 5
+    ///   minutes by default.
     pub fn replace_after(mut self, time: Duration) -> Self {
         self.server.replace_after = time;
         self
     }
 
-    /// Sets how long [`Replica::shutdown`] waits for another member to take over this replica's vote. The
-    /// default is 20 seconds. Choose more time than a new instance needs to copy the data.
+    /// Sets how long [`Replica::shutdown`] waits for another member to take over as a voter. The default is
+    /// 20 seconds.
+    ///
+    /// You should allow more time than a new instance needs to copy the data.
     pub fn hand_over_timeout(mut self, timeout: Duration) -> Self {
         self.server.hand_over_timeout = timeout;
         self
@@ -259,8 +301,8 @@ impl ReplicaBuilder {
 
 /// # The replica's own client
 impl ReplicaBuilder {
-    /// Sets the [session timeout](crate::AtomixBuilder::session_timeout) of this replica's own client, 5
-    /// seconds by default.
+    /// Sets the [session timeout](crate::AtomixBuilder::session_timeout) of the replica's own client. The
+    /// default is 5 seconds.
     pub fn session_timeout(mut self, timeout: Duration) -> Self {
         self.client.session_timeout = timeout;
         self
@@ -272,23 +314,26 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Set this when calls should wait during a recovery instead of failing. See
-    /// [`AtomixBuilder::wait_for_recovery`](crate::AtomixBuilder::wait_for_recovery).
+    /// Makes the calls of the replica's own client wait during session recovery instead of failing.
+    ///
+    /// See [`AtomixBuilder::wait_for_recovery`](crate::AtomixBuilder::wait_for_recovery) for details.
     pub fn wait_for_recovery(mut self) -> Self {
         self.client.wait_for_recovery = true;
         self.recover()
     }
 
-    /// Set this when a task that keeps a lost guard must not delay the next session. Writes under a lock then
-    /// need fencing: see
-    /// [`AtomixBuilder::recover_despite_guards`](crate::AtomixBuilder::recover_despite_guards).
+    /// Makes the replica's own client open a new session without waiting for you to drop lost guards.
+    ///
+    /// You must then fence any writes that a lock protects. See
+    /// [`AtomixBuilder::recover_despite_guards`](crate::AtomixBuilder::recover_despite_guards) for details.
     pub fn recover_despite_guards(mut self) -> Self {
         self.client.recover_despite_guards = true;
         self.recover()
     }
 
-    /// Limits the bytes of calls that are queued in the replica's own client. See
-    /// [`AtomixBuilder::waiting_bytes`](crate::AtomixBuilder::waiting_bytes).
+    /// Limits the total size of the calls that can be queued in the replica's own client.
+    ///
+    /// See [`AtomixBuilder::waiting_bytes`](crate::AtomixBuilder::waiting_bytes) for details.
     pub fn waiting_bytes(mut self, bytes: usize) -> Self {
         self.client.waiting_bytes = bytes;
         self
@@ -297,36 +342,33 @@ impl ReplicaBuilder {
 
 /// # Members with fixed roles
 impl ReplicaBuilder {
-    /// Prefer this to [`start`](Self::start) only when an operator, and not the leader, should choose the
-    /// voters. Starts the server as one of a fixed list, in which no failed voter is replaced automatically.
+    /// Starts the server as one of a fixed list of voters.
     ///
-    /// At the first start, the listed servers form a cluster together. Later starts use the stored
-    /// configuration. The call returns when the server has recovered its data and listens.
+    /// Most applications should use [`start`](Self::start) instead. Use this method only if you want an
+    /// operator to choose the voters, because failed voters aren't replaced automatically.
+    ///
+    /// On their first start, the listed servers form a cluster together. On later starts, each server uses
+    /// the configuration that it stored. This method returns once the server has loaded its data and is
+    /// listening.
     ///
     /// # Errors
-    /// If the settings don't fit together, the data directory can't be used, or the server can't listen at
-    /// the address.
+    /// Fails if the settings conflict, if the data directory can't be used, or if the server can't listen on
+    /// its address.
     pub async fn bootstrap<A>(mut self, servers: impl IntoAddresses<A>) -> Result<Replica, Error> {
         self.server.bootstrap = servers.into_addresses();
         Box::pin(self.launch()).await
     }
 
-    /// Prefer this to [`start`](Self::start) only to add a member with a fixed role, as to a cluster from
-    /// [`bootstrap`](Self::bootstrap). `servers` are addresses of any members of that cluster.
+    /// Starts the server and adds it to an existing cluster as a member with a fixed role.
     ///
-    /// The server is a learner until it has caught up, and then becomes a voter. [`Replica::status`] shows
-    /// the progress. [`Replica::ready`] waits for both steps, unless the cluster already has the maximum
-    /// number of voters.
+    /// Most applications should use [`start`](Self::start) instead. Use this method only if an operator
+    /// assigns the roles, as in a cluster that was created with [`bootstrap`](Self::bootstrap). `servers` can
+    /// be the addresses of any members of that cluster.
     ///
-    /// A server whose data directory was emptied also returns with `join`, and replaces its former entry in
-    /// the list of members. A server that is already a member keeps its role, and only compares the
-    /// addresses.
-    ///
-    /// A server that was stopped before it got its role requests the role again, but only if its log proves
-    /// that it never had the role. Otherwise an operator may have taken the role away, so the server does not
-    /// ask, and [`Replica::status`] reports that.
-    ///
-    /// The call returns when the server has recovered and listens.
+    /// This method returns once the server has loaded its data and is listening. The server joins as a
+    /// standby (a *learner*), and by default becomes a voter once it has caught up. You can follow the
+    /// progress with [`Replica::status`]. [`Replica::ready`] waits for both steps, unless the cluster already
+    /// has the maximum number of voters.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), atomix::Error> {
@@ -341,9 +383,19 @@ impl ReplicaBuilder {
     /// # }
     /// ```
     ///
+    /// # Joining again
+    ///
+    /// You can also call this method for a server that joined before:
+    ///
+    /// - If the server is still a member, it keeps its role and only compares the addresses.
+    /// - If its data directory was emptied, the server replaces its old entry in the member list.
+    /// - If the server was stopped before it got its role, it requests the role again, provided that its log
+    ///   proves that it never had the role. Without that proof, an operator may have demoted the server on
+    ///   purpose, so the server doesn't ask again, and [`Replica::status`] reports this.
+    ///
     /// # Errors
-    /// If the settings don't fit together, the data directory can't be used, or the server can't listen at
-    /// the address.
+    /// Fails if the settings conflict, if the data directory can't be used, or if the server can't listen on
+    /// its address.
     pub async fn join<A>(mut self, servers: impl IntoAddresses<A>) -> Result<Replica, Error> {
         self.server.join = servers.into_addresses();
         if self.server.join.is_empty() {
@@ -352,25 +404,29 @@ impl ReplicaBuilder {
         Box::pin(self.launch()).await
     }
 
-    /// Sets the role that the server requests in a cluster that it [joins](ReplicaBuilder::join). The default
-    /// is a voter. A [learner](MemberKind::Learner) holds the state and has no vote. A
-    /// [reserve](MemberKind::Reserve) holds no state. With [leaving](MemberKind::Leaving), the server refuses
-    /// to start.
+    /// Sets the role that the server requests when it [joins](ReplicaBuilder::join) a cluster. The default is
+    /// voter.
+    ///
+    /// A [standby](MemberKind::Learner) keeps a copy of the state but doesn't vote, and a
+    /// [reserve member](MemberKind::Reserve) does neither. If you request [`Leaving`](MemberKind::Leaving),
+    /// the server refuses to start.
     pub fn member_kind(mut self, kind: MemberKind) -> Self {
         self.server.kind = kind;
         self
     }
 
-    /// Sets the server's priority in a cluster that it [joins](ReplicaBuilder::join). Servers with a greater
-    /// priority are preferred as leader.
+    /// Sets the server's priority when it [joins](ReplicaBuilder::join) a cluster. Servers with a higher
+    /// priority are preferred as the leader.
     pub fn priority(mut self, priority: u8) -> Self {
         self.server.priority = priority;
         self
     }
 
-    /// Only needed with [`bootstrap`](Self::bootstrap) or [`join`](Self::join), because
-    /// [`start`](Self::start) includes it. Lets the replica's own client open a new session when the last one
-    /// has ended: see [`AtomixBuilder::recover`](crate::AtomixBuilder::recover).
+    /// Makes the replica's own client open a new session automatically when its session is lost.
+    ///
+    /// You only need this with [`bootstrap`](Self::bootstrap) or [`join`](Self::join), because
+    /// [`start`](Self::start) always enables it. See
+    /// [`AtomixBuilder::recover`](crate::AtomixBuilder::recover) for details.
     pub fn recover(mut self) -> Self {
         self.client.recover = true;
         self

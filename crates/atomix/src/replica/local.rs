@@ -7,12 +7,14 @@ use atomix_server::MachineReader;
 
 use crate::{Error, Index};
 
-/// Reads a [`Replica`](crate::Replica)'s own copies of resources. A read sends no request, so it also works
-/// without a leader or a majority. The cluster's permission rules do not apply to local reads.
+/// Reads resources directly from a [`Replica`](crate::Replica)'s local copy of the state.
 ///
-/// A copy contains only committed commands, but may be stale. After a restart, the copy begins at the
-/// server's last snapshot. To read your own write, pass the write's index to
-/// [`read_from`](LocalReader::read_from).
+/// A local read doesn't send a request, so it works even when the cluster has no leader or quorum. The
+/// cluster's ACL rules don't apply to local reads.
+///
+/// The local copy reflects only committed commands, but it may be stale. After a restart, it starts from the
+/// server's latest snapshot, so it can be older than what you read before. To make sure that you see one of
+/// your own writes, pass that write's log index to [`read_from`](LocalReader::read_from).
 ///
 /// ```
 /// # #[cfg(feature = "tcp")]
@@ -37,21 +39,26 @@ use crate::{Error, Index};
 pub struct LocalReader(pub(super) MachineReader);
 
 impl LocalReader {
-    /// Returns the replica's present copy of the resource at `path`.
+    /// Returns the replica's current copy of the resource at `path`.
     ///
     /// # Errors
-    /// [`Error::Stopped`] if the server has stopped. [`Error::Refused`] while it has no copy, because the cluster has
-    /// enough [standbys](crate::ReplicaBuilder::standbys).
+    /// Returns [`Error::Stopped`] if the server has stopped. Returns [`Error::Refused`] if this server
+    /// doesn't keep a copy of the data because the cluster already has enough
+    /// [standbys](crate::ReplicaBuilder::standbys).
     pub async fn read<R: Resource>(&self, path: &str) -> Result<LocalState<R>, Error> {
         self.read_from(path, Index::ZERO).await
     }
 
-    /// Waits until the replica has applied the entry `index`, and returns its copy then. A replica that is
-    /// cut off never gets the entry, so give the wait a timeout.
+    /// Waits until the replica has applied the log entry at `index`, and then returns its copy of the
+    /// resource at `path`.
+    ///
+    /// You should wrap this call in a timeout, because a replica that is cut off from the cluster never
+    /// receives the entry.
     ///
     /// # Errors
-    /// [`Error::Stopped`] if the server has stopped. [`Error::Refused`] while it has no copy, because the cluster has
-    /// enough [standbys](crate::ReplicaBuilder::standbys).
+    /// Returns [`Error::Stopped`] if the server has stopped. Returns [`Error::Refused`] if this server
+    /// doesn't keep a copy of the data because the cluster already has enough
+    /// [standbys](crate::ReplicaBuilder::standbys).
     pub async fn read_from<R: Resource>(&self, path: &str, index: Index) -> Result<LocalState<R>, Error> {
         let path = path.to_owned();
         let read = self.0.read(index, move |index, machine| {
@@ -69,30 +76,34 @@ impl LocalReader {
     }
 }
 
-/// An immutable copy of a resource's state after one log entry. Any thread can read the copy.
+/// An immutable copy of a resource's state at one log index, which you can read from any thread.
 ///
-/// While the program keeps a `LocalState`, the next command to the resource clones the state, as during a
-/// snapshot. The clone is cheap if the large parts are in an [`OrdMap`](crate::resource::OrdMap).
-/// [`LocalReader`] has an example.
+/// If you still hold a `LocalState` when the next command modifies the resource, the server has to clone the
+/// state, just as it does during a snapshot. To make that clone cheap, store the large parts of your state in
+/// an [`OrdMap`](crate::resource::OrdMap).
+///
+/// See [`LocalReader`] for an example.
 pub struct LocalState<R> {
     index: Index,
     state: Option<SharedState<R>>,
 }
 
 impl<R: Resource> LocalState<R> {
-    /// Returns the index of the last entry that the replica had applied.
+    /// Returns the index of the last log entry that the replica had applied when this copy was taken.
     #[must_use]
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// Returns the state. `None` if the path had no resource of this kind.
+    /// Returns the resource's state, or `None` if no resource of this type existed at the path.
     #[must_use]
     pub fn get(&self) -> Option<&R> {
         self.state.as_deref()
     }
 
-    /// Returns the id of the resource. A later resource at the same path has another one.
+    /// Returns the resource's ID, or `None` if no resource of this type existed at the path.
+    ///
+    /// If the resource is deleted and created again, the new resource has a different ID.
     #[must_use]
     pub fn resource(&self) -> Option<ResourceId> {
         self.state.as_ref().map(SharedState::id)

@@ -36,10 +36,10 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Time after which [`Replica::ready`] logs what is missing.
 const SILENCE: Duration = Duration::from_secs(3);
 
-/// A server inside your program, with a client of its own.
+/// An Atomix server that is embedded in your application, together with its own client.
 ///
-/// If several instances of a service each start a replica, they are the cluster. Other clients and the
-/// command line connect to a replica as to any server.
+/// If several instances of your service each start a replica, they form a cluster. Other clients and the
+/// `atomix` command can connect to a replica just as they would to any other server.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), atomix::Error> {
@@ -49,29 +49,32 @@ const SILENCE: Duration = Duration::from_secs(3);
 ///     .cluster_name("shop-production")
 ///     .data_dir("data/1")
 ///     .start(["127.0.0.1:8701", "127.0.0.1:8702", "127.0.0.1:8703"])
-///     .await?; // the server has recovered its data, and listens
-/// replica.ready().await?; // the server has caught up with a leader
+///     .await?; // the server has loaded its data and is listening
+/// replica.ready().await?; // the server has caught up with the leader
 ///
 /// let users = replica.atomix().map::<String, u32>("/users").await?;
 /// users.put("ada", &36).await?;
 ///
-/// replica.shutdown().await?; // the server hands over its vote and its leadership first
+/// replica.shutdown().await?; // hands off the server's vote and leadership first
 /// # Ok(())
 /// # }
 /// ```
 ///
-/// All instances [start](ReplicaBuilder::start) with the same seeds, and the leader chooses which of them vote. The
-/// first start of a cluster needs all seeds. Later, a majority of the voters is enough. The crate `atomix-service`
-/// adds settings from a file and the environment, probes, metrics and signals.
+/// You [start](ReplicaBuilder::start) all instances with the same seeds, and the leader decides which of them
+/// are voters. All seeds must be running when the cluster starts for the first time. After that, a majority
+/// of the voters is enough.
+///
+/// The `atomix-service` crate wraps a replica with settings from a file and the environment, health checks,
+/// metrics and signal handling.
 ///
 /// # Stopping
 ///
-/// Stop a replica with [`Replica::shutdown`], which waits until the server has stopped. Dropping the replica
-/// also stops the server, but does not wait. Handles from [`Replica::atomix`] whose session is still open
-/// continue with the other servers. If no server is left, their calls fail after 30 seconds.
+/// Call [`Replica::shutdown`] to stop the server and wait until it has stopped. Dropping the replica also
+/// stops the server, but doesn't wait. If the session of [`Replica::atomix`] is still open at that point, its
+/// handles keep working through the other servers. If no server is left, their calls fail after 30 seconds.
 ///
-/// A server can also stop by itself, for example after a failure of its disk. [`Replica::failed`] reports
-/// that.
+/// A server can also stop on its own, for example when its disk fails. Use [`Replica::failed`] to detect
+/// this.
 #[must_use = "dropping it stops its server"]
 pub struct Replica {
     server: Server,
@@ -86,21 +89,25 @@ pub struct Replica {
 
 /// # Starting, using and stopping
 impl Replica {
-    /// Returns a builder for a replica that listens at `address`. The other servers and clients connect to
-    /// the same address, unless the replica [advertises](ReplicaBuilder::advertise) another.
+    /// Returns a builder for a replica that listens on `address`.
+    ///
+    /// Other servers and clients connect to the same address, unless you
+    /// [advertise](ReplicaBuilder::advertise) a different one.
     pub fn builder(address: impl Into<Address>) -> ReplicaBuilder {
         ReplicaBuilder::new(address.into())
     }
 
-    /// Waits until the server [is ready](Status::is_ready), and the replica's own client has a session. A new
-    /// cluster needs all listed servers for that. Later, a majority is enough.
+    /// Waits until the server [is ready](Status::is_ready) and the replica's own client has a session.
     ///
-    /// After three seconds, a warning in the log names what is missing. Programs see the log if they have a
-    /// subscriber of `tracing`, for example `tracing_subscriber::fmt::init()`. [`Status::notice`] has the
-    /// same text.
+    /// A new cluster becomes ready only when all listed servers are running. After its first start, a
+    /// majority is enough.
+    ///
+    /// If the wait takes longer than three seconds, the replica logs a warning that says what it is waiting
+    /// for. To see the warning, install a `tracing` subscriber, for example with
+    /// `tracing_subscriber::fmt::init()`. The same message is available in [`Status::notice`].
     ///
     /// # Errors
-    /// If the server stops, or the cluster refuses its client.
+    /// Fails if the server stops, or if the cluster rejects the replica's client.
     pub async fn ready(&self) -> Result<(), Error> {
         tokio::select! {
             ready = self.served() => ready,
@@ -138,43 +145,59 @@ impl Replica {
         }
     }
 
-    /// Returns the replica's own client. The client connects at its first use, or in [`Replica::ready`]. If
-    /// the last client has ended for good, the call returns a new client.
+    /// Returns the replica's own client, which your application can use to open resources.
     ///
-    /// Until the client has its first session, calls wait for as long as the server is not ready, for example
-    /// because its peers start late. They fail as *not done* if the program closes the client, or, after
-    /// ten seconds at the earliest, if the server has ended or was removed. To wait less, use
-    /// `tokio::time::timeout`, or [`Replica::client_builder`] with a connect timeout.
+    /// The client connects on first use, or when you call [`Replica::ready`]. If the previous client has
+    /// ended permanently, this method returns a new one.
     ///
-    /// The client learns the members from this replica's server. It never connects to the seeds, because a seed
-    /// may name another cluster's server. If a server with a [fixed list](ReplicaBuilder::bootstrap) has lost
-    /// its directory, the client uses the cluster to which most listed servers belong.
+    /// The replica serves this client's linearizable reads from its local copy, after asking the leader which
+    /// log index it must have applied. If the local copy is lagging, the leader serves the read instead.
     ///
-    /// This replica answers the client's linearizable reads from its own copy, after it has asked the leader for a
-    /// read index. If the copy lags, the leader answers.
+    /// # Calls before the server is ready
+    ///
+    /// Until the client has its first session, calls wait for as long as the server isn't ready, for example
+    /// because its peers are slow to start. To limit the wait, use `tokio::time::timeout`, or create a client
+    /// with [`Replica::client_builder`] and set a connect timeout.
+    ///
+    /// A waiting call fails as *not done* if you close the client. It also fails in that way if the server
+    /// stopped or was removed from the cluster, but only after it has waited for at least ten seconds.
+    ///
+    /// # How the client finds the cluster
+    ///
+    /// The client gets the list of members from this replica's server. It never connects to the seeds,
+    /// because a seed could point to a server in another cluster. If a server with a
+    /// [fixed member list](ReplicaBuilder::bootstrap) lost its data directory, the client uses the cluster
+    /// that most of the listed servers belong to.
     #[must_use]
     pub fn atomix(&self) -> Atomix {
         self.client
             .get(|ended| lazy_client(&self.client_options, self.transport.clone(), ended.routes().clone()))
     }
 
-    /// Waits until the server stops by itself, and returns the reason, such as a failed disk, a duplicate
-    /// identity or a panic. After a disk failure, the server still answers status requests, until it is shut
-    /// down or dropped.
+    /// Waits until the server stops on its own, and returns the reason, such as a disk failure, a duplicate
+    /// identity or a panic.
+    ///
+    /// After a disk failure, the server still responds to status requests until you shut it down or drop it.
     pub fn failed(&self) -> Joinable<impl Future<Output = Error> + Send> {
         Joinable::new(async { Error::stopped(self.data_dir.as_deref(), self.server.failed().await) })
     }
 
-    /// Closes the client's session and stops the server. If the server leads, another one takes over first.
-    /// When the call returns, the address and the data directory are free.
+    /// Closes the client's session and stops the server gracefully.
     ///
-    /// A voter that has [started](ReplicaBuilder::start) from seeds also hands its vote to a standby, and
-    /// [waits](ReplicaBuilder::hand_over_timeout) if the standby is still copying the state. Without a
-    /// standby, the stopped server stays a voter, and logs a warning if the cluster loses its majority. With
-    /// an [ephemeral disk](ReplicaBuilder::ephemeral_disk), the server leaves the cluster instead.
+    /// If the server is the leader, it transfers its leadership first. When this method returns, the address
+    /// and the data directory can be reused.
+    ///
+    /// A voter that was [started](ReplicaBuilder::start) from seeds also tries to hand off its vote:
+    ///
+    /// - If there is a standby, it becomes a voter in this server's place. The server
+    ///   [waits](ReplicaBuilder::hand_over_timeout) if the standby is still copying the state.
+    /// - If there is no standby, the stopped server remains a voter. It logs a warning if stopping leaves the
+    ///   cluster without a quorum.
+    /// - If the server has an [ephemeral disk](ReplicaBuilder::ephemeral_disk), it leaves the cluster
+    ///   instead.
     ///
     /// # Errors
-    /// The reason, if the server has already stopped by itself.
+    /// If the server had already stopped on its own, returns the reason.
     pub async fn shutdown(self) -> Result<(), Error> {
         // Without an answer, the cluster ends the session by its timeout.
         let _ = timeout(CLOSE_TIMEOUT, self.atomix().close()).await;
@@ -182,22 +205,24 @@ impl Replica {
         server.shutdown().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
     }
 
-    /// Prefer this to [`Replica::shutdown`] when the instance will not return, as when a service scales down.
-    /// The server stops, and also leaves the cluster.
+    /// Stops the server and removes it from the cluster.
     ///
-    /// Without a standby, the cluster then has one voter less. The last member never leaves. If the server
-    /// starts again, it sets its data aside and joins as a new member.
+    /// Use this method instead of [`Replica::shutdown`] if the instance won't come back, for example when you
+    /// scale down. If there is no standby to take its place, the cluster is left with one voter fewer. The
+    /// last member of a cluster never leaves.
+    ///
+    /// If you start the server again later, it sets its old data aside and joins as a new member.
     ///
     /// # Errors
-    /// If the replica has not [started](ReplicaBuilder::start) from seeds, or no leader has removed it in time. The
-    /// server has stopped in each case.
+    /// Fails if the replica wasn't [started](ReplicaBuilder::start) from seeds, or if no leader removed it in
+    /// time. The server is stopped even if this method fails.
     pub async fn leave(self) -> Result<(), Error> {
         let _ = timeout(CLOSE_TIMEOUT, self.atomix().close()).await;
         let Replica { server, data_dir, .. } = self;
         server.leave().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
     }
 
-    /// Returns the maximum wait of a stop for the successor of a vote.
+    /// Returns how long a stopping server waits for another member to take over as a voter.
     #[doc(hidden)]
     #[must_use]
     #[doc(alias = "hand_over_timeout")]
@@ -205,8 +230,10 @@ impl Replica {
         self.longest_hand_over
     }
 
-    /// Returns a function that tells the replica's clients that the program stops. Their first calls then wait
-    /// only for the connect timeout, and no longer for late peers.
+    /// Returns a function that tells the replica's clients that the application is stopping.
+    ///
+    /// After you call the function, calls that are waiting for a first session give up after the connect
+    /// timeout, instead of waiting until the server is ready.
     #[doc(hidden)]
     pub fn stop_notifier(&self) -> impl FnOnce() + Send + use<> {
         let flag = self.client_options.own_server.as_ref().map(|server| server.is_stopping.clone());
@@ -215,7 +242,7 @@ impl Replica {
         }
     }
 
-    /// Returns the upper end of the [election timeout](ReplicaBuilder::election_timeout).
+    /// Returns the maximum [election timeout](ReplicaBuilder::election_timeout).
     #[doc(hidden)]
     #[must_use]
     pub fn longest_election_timeout(&self) -> Duration {
@@ -225,31 +252,36 @@ impl Replica {
 
 /// # Status
 impl Replica {
-    /// Returns the status of the server. It is at most a few dozen milliseconds old.
+    /// Returns the server's status, which is at most a few dozen milliseconds old.
     ///
-    /// A server that has ended is not ready, knows no leader, and has the reason in [`Status::notice`]. Its
-    /// role is `stopped`, or `failed` after a failure of its disk, or `removed` after its removal.
+    /// Once the server has stopped, its status is not ready, has no leader, and gives the reason in
+    /// [`Status::notice`]. Its role is then `failed` if its disk failed, `removed` if it was removed from the
+    /// cluster, and `stopped` otherwise.
     ///
-    /// A replica that has [started](ReplicaBuilder::start) from seeds is also not ready while its client has ended
-    /// for good, or can't recover because the program keeps a lost guard.
+    /// A replica that was [started](ReplicaBuilder::start) from seeds also reports that it isn't ready while
+    /// its own client is unusable. That is the case if the client has ended permanently, or if it can't
+    /// recover because your application still holds a lost guard.
     #[must_use]
     pub fn status(&self) -> Status {
         self.server.status()
     }
 
-    /// Returns the status and its changes. The channel closes after the status that reports the end.
+    /// Returns a channel that tracks the server's status.
+    ///
+    /// When the server stops, the channel delivers one final status and then closes.
     #[must_use]
     pub fn statuses(&self) -> watch::Receiver<Status> {
         self.server.statuses()
     }
 
-    /// Returns the address at which the server listens.
+    /// Returns the address that the server listens on.
     #[must_use]
     pub fn address(&self) -> &Address {
         self.server.address()
     }
 
-    /// Returns a function that sets a gauge for `atomix doctor`, beside those of the server.
+    /// Returns a function that sets a custom gauge, which `atomix doctor` receives along with the server's
+    /// own gauges.
     #[doc(hidden)]
     pub fn gauge_setter(&self) -> impl Fn(&'static str, u64) + Send + Sync + use<> {
         let remark = self.server.remark();
@@ -259,22 +291,26 @@ impl Replica {
 
 /// # Changing settings without a restart
 impl Replica {
-    /// Replaces the quota and the limits of clients, without a restart. A limit that is missing from `limits`
-    /// returns to its default. A lower limit only refuses further use: for example, a lower quota deletes no
-    /// data.
+    /// Replaces the server's quota and per-client limits while it is running.
+    ///
+    /// Any limit that is missing from `limits` is reset to its default. Lowering a limit only rejects new
+    /// requests, so a lower quota never deletes data, for example.
     ///
     /// # Errors
-    /// [`Error::Settings`] if a limit is zero. The earlier limits then stay.
+    /// Returns [`Error::Settings`] if a limit is zero. The previous limits then remain in effect.
     pub fn replace_limits(&self, limits: impl IntoIterator<Item = (Limit, u64)>) -> Result<(), Error> {
         let replaced = self.server.replace_limits(limits.into_iter().collect());
         replaced.map_err(|error| Error::starting(self.data_dir.as_deref(), error))
     }
 
-    /// Uses other TLS files for new connections. Files that change in place need no call.
+    /// Switches to different TLS files for new connections.
+    ///
+    /// You don't need to call this method if you overwrite the existing files, because the server reloads
+    /// those automatically.
     ///
     /// # Errors
-    /// [`Error::Settings`] if the server runs without TLS, if the files can't be used, or if they are those
-    /// of another server. The previous certificates then stay in use.
+    /// Returns [`Error::Settings`] if the server doesn't use TLS, if the files can't be used, or if they
+    /// belong to another server. The previous certificates then remain in use.
     #[cfg(feature = "tls")]
     pub async fn replace_tls(&self, files: crate::tls::TlsFiles) -> Result<(), Error> {
         let Some(tls) = self.renewal.tls.clone() else {
@@ -286,10 +322,10 @@ impl Replica {
         }
     }
 
-    /// Uses another access token for new connections.
+    /// Switches to a different access token for new connections.
     ///
     /// # Errors
-    /// [`Error::Settings`] if the server was started without a token.
+    /// Returns [`Error::Settings`] if the server was started without a token.
     pub fn replace_token(&self, token: AccessToken) -> Result<(), Error> {
         let Some(slot) = &self.renewal.token else {
             return Err(Error::Settings("this server runs without a token: restart it with one".into()));
@@ -299,19 +335,23 @@ impl Replica {
     }
 }
 
-/// # Further clients and local reads
+/// # Additional clients and local reads
 impl Replica {
-    /// Prefer this to [`Replica::atomix`] when a part of the program needs a separate session. Returns a
-    /// builder with the settings and the rights of the replica's own client, and the addresses to pass to
-    /// `connect`. The addresses name only this replica, because the builder knows the other members.
+    /// Returns a builder for an additional client, along with the addresses to pass to its `connect` method.
+    ///
+    /// Use this method instead of [`Replica::atomix`] if part of your application needs a separate session.
+    /// The builder starts with the settings and permissions of the replica's own client. The addresses
+    /// include only this replica, because the client gets the other members from the replica's server.
     pub fn client_builder(&self) -> (AtomixBuilder, Vec<Address>) {
         let mut builder = AtomixBuilder::with_options(self.client_options.clone());
         builder.first_connection = FirstConnection::WaitsForServer;
         (builder.transport(self.transport.clone()), self.client_options.servers.clone())
     }
 
-    /// Returns a reader of this server's own copies of resources. Prefer it to a handle when reads must work
-    /// without a majority, and may be stale.
+    /// Returns a reader for this server's local copies of resources.
+    ///
+    /// Use the reader instead of a handle if your reads must work without a quorum and you can accept stale
+    /// data.
     #[must_use]
     pub fn local_reader(&self) -> LocalReader {
         LocalReader(self.server.machine_reader())

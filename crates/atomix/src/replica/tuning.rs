@@ -11,76 +11,88 @@ use crate::Host;
 
 /// # Timing
 impl ReplicaBuilder {
-    /// Sets the interval between a leader's heartbeats, 50 ms by default.
+    /// Sets the interval between the leader's heartbeats. The default is 50 ms.
     pub fn heartbeat(mut self, heartbeat: Duration) -> Self {
         self.server.heartbeat = heartbeat;
         self
     }
 
-    /// Sets the minimum and the maximum election timeout, 300 and 600 ms by default. Longer timeouts tolerate
-    /// more latency, but make a failover slower.
+    /// Sets the minimum and maximum election timeouts. The defaults are 300 ms and 600 ms.
+    ///
+    /// Longer timeouts tolerate more latency, but make failover slower.
     pub fn election_timeout(mut self, shortest: Duration, longest: Duration) -> Self {
         self.server.election_timeout = (shortest, longest);
         self
     }
 
-    /// Lets the server answer linearizable reads under a lease, while it leads. Without a lease, which is the
-    /// default, a majority must confirm each read.
+    /// Lets this server use a lease to serve linearizable reads without contacting a quorum while it is the
+    /// leader.
     ///
-    /// With each heartbeat, a majority promises for the time `lease` not to elect another leader. `lease` is
-    /// at most the minimum election timeout of every server. If a leader is lost, the next election waits
-    /// until these promises have passed.
+    /// By default, there is no lease, so a quorum must confirm every read, and the correctness of reads
+    /// doesn't depend on clocks.
     ///
-    /// Reads stay linearizable if no machine's clock runs more than 5 % faster or slower than real time.
-    /// Without a lease, they depend on no clock.
+    /// With a lease, a quorum promises at each heartbeat not to elect another leader for the duration of
+    /// `lease`. If the leader fails, the next election has to wait until those promises expire. `lease` must
+    /// not exceed the minimum election timeout of any server.
     ///
-    /// Set no lease on virtual machines that their host can pause or migrate, because the clock of a paused
-    /// machine stands still. A leader that resumes could answer with stale data until its lease expires.
+    /// Reads remain linearizable as long as no machine's clock runs more than 5% faster or slower than real
+    /// time. You must not use a lease on virtual machines that can be paused or migrated, because a paused
+    /// machine's clock stops. After resuming, a former leader could serve stale data until its lease expires.
     pub fn lease_reads(mut self, lease: Duration) -> Self {
         self.server.lease = lease;
         self
     }
 
-    /// Sets the maximum session timeout that the server grants to clients.
+    /// Sets the maximum session timeout that clients can get from this server.
     ///
-    /// If all servers are put back to an older copy of their data, they grant no lock for this time, because
-    /// a client may still rely on a lock that it got after the copy was made. Without this setting, the
-    /// servers know only the timeouts of the sessions in the copy.
+    /// This setting also matters if you reset all servers to an older copy of their data. A client might
+    /// still rely on a lock that it acquired after the copy was made, so the servers wait for this long
+    /// before they hand out any lock. Without this setting, they can only base that wait on the timeouts of
+    /// the sessions in the copy.
     #[doc(alias = "max_session_timeout")]
     pub fn longest_session_timeout(mut self, longest: Duration) -> Self {
         self.server.session_timeouts.1 = longest;
         self
     }
 
-    /// Prefer this to [`longest_session_timeout`](Self::longest_session_timeout) when the minimum must change
-    /// too. Sets the range of session timeouts that the server grants to clients, 200 ms to 24 hours by
-    /// default.
+    /// Sets the minimum and maximum session timeouts that clients can get from this server. The defaults are
+    /// 200 ms and 24 hours.
+    ///
+    /// To change only the maximum, use [`longest_session_timeout`](Self::longest_session_timeout).
     pub fn session_timeouts(mut self, shortest: Duration, longest: Duration) -> Self {
         self.server.session_timeouts = (shortest, longest);
         self
     }
 
-    /// Sets the maximum session timeout of a client that may only read, in a cluster with rules. Writers of
-    /// topics and groups wait at most this long for such a client. The default is 5 seconds.
+    /// Sets the maximum session timeout for clients that the ACL rules only allow to read. The default is 5
+    /// seconds.
+    ///
+    /// This limits how long an unresponsive read-only client can delay writers to topics and groups.
     pub fn reader_session_timeout(mut self, longest: Duration) -> Self {
         self.server.reader_session_timeout = longest;
         self
     }
 
-    /// Sets the time after which a command, a query or a timer of a resource counts as hung. The default is
-    /// 10 s. A shorter call delays other requests, but costs no election and no session.
+    /// Sets how long a resource's command, query or timer can run before it is considered hung. The default
+    /// is 10 seconds.
     ///
-    /// A server with a hung call gives up the lead, and is not ready until the call returns. The client of a hung
-    /// query gets an error.
+    /// A slow call that finishes within this time delays other requests, but doesn't trigger an election or
+    /// expire any sessions.
+    ///
+    /// When a call hangs, the server steps down if it is the leader, and reports that it isn't ready until
+    /// the call returns. If the hung call is a query, its client gets an error.
     pub fn resource_timeout(mut self, timeout: Duration) -> Self {
         self.server.resource_timeout = timeout;
         self
     }
 
-    /// Sets the shortest pause between two comparisons of all members' copies of the resources. The leader's
-    /// setting counts. The default is one minute, and zero switches the comparison off.
+    /// Sets the minimum interval between the checks that compare all members' copies of the resources. The
+    /// default is one minute.
     ///
-    /// [`Atomix::doctor`](crate::Atomix::doctor) reports each difference, and names the repair. No copy is replaced.
+    /// Pass zero to disable the checks. Only the leader's setting is used.
+    ///
+    /// If the copies have diverged, [`Atomix::doctor`](crate::Atomix::doctor) reports the difference and
+    /// explains how to repair it. The servers never replace a copy automatically.
     pub fn compare_interval(mut self, interval: Duration) -> Self {
         self.server.compare_interval = interval;
         self
@@ -89,66 +101,82 @@ impl ReplicaBuilder {
 
 /// # Sizes and threads
 impl ReplicaBuilder {
-    /// Sets the maximum size of a command or query that this server accepts and its own client sends, from 1
-    /// MiB, the default, to 1,664 KiB. The leader's setting counts, so give all servers the same. Other
-    /// clients need [`AtomixBuilder::command_bytes`](crate::AtomixBuilder::command_bytes).
+    /// Sets the maximum size of a command or query that this server accepts and that its own client sends.
+    ///
+    /// The size must be between 1 MiB, which is the default, and 1,664 KiB. You should use the same value on
+    /// all servers, because the current leader's setting applies. To raise the limit for other clients, use
+    /// [`AtomixBuilder::command_bytes`](crate::AtomixBuilder::command_bytes).
     pub fn command_bytes(mut self, bytes: usize) -> Self {
         self.server.command_bytes = bytes;
         self.client.command_bytes = bytes;
         self
     }
 
-    /// Sets how many events, and how many bytes of events, a session may leave unacknowledged. A session
-    /// above the limit expires. The minimum is 5,000 events and 8 MiB. The server adds 13,884 events and
-    /// 28 MiB, so that a slow watch ends its own stream and not the session.
+    /// Limits the number and total size of the events that a session can leave unacknowledged. A session that
+    /// exceeds the limit expires.
+    ///
+    /// The default is 10,000 events and 16 MiB. Values below 5,000 events or 8 MiB are raised to those
+    /// minimums.
+    ///
+    /// The server allows another 13,884 events and 28 MiB on top of your limit, so that a slow watcher loses
+    /// only its stream and not its whole session.
     pub fn outbox(mut self, events: u64, bytes: u64) -> Self {
         self.server.outbox = (events, bytes);
         self
     }
 
-    /// Sets the size of the log at which the server takes a snapshot, 64 MiB by default. The log must also be
-    /// larger than the last snapshot.
+    /// Sets how large the log can grow before the server takes a snapshot. The default is 64 MiB.
+    ///
+    /// If the previous snapshot is larger than this, the server waits until the log has outgrown that
+    /// snapshot.
     pub fn snapshot_log_bytes(mut self, bytes: u64) -> Self {
         self.server.snapshot_log_bytes = bytes;
         self
     }
 
-    /// Sets how many bytes of the log stay after a snapshot. A follower that is further behind gets the
-    /// snapshot instead of entries. By default 16 MiB stay on the disk, and up to 64 MiB in memory.
+    /// Sets how many bytes of the log the server keeps after it takes a snapshot.
+    ///
+    /// A follower that lags further behind than this receives the snapshot instead of log entries. By
+    /// default, the server keeps 16 MiB on disk and up to 64 MiB in memory.
     pub fn log_tail_bytes(mut self, bytes: u64) -> Self {
         self.server.log_tail_bytes = Some(bytes);
         self
     }
 
-    /// Sets the size of a segment file of the log, 64 MiB by default.
+    /// Sets the size of the log's segment files. The default is 64 MiB.
     pub fn segment_bytes(mut self, bytes: u64) -> Self {
         self.segment_bytes = Some(bytes);
         self
     }
 
-    /// Sets the number of threads that read, decrypt and write the connections which this replica accepts. With zero,
-    /// the consensus thread does that. The default is half of the cores, up to eight, and zero below four cores.
+    /// Sets the number of threads that handle I/O and encryption for this replica's incoming connections.
+    ///
+    /// With zero threads, the consensus thread does this work itself. The default is half the number of
+    /// cores, up to eight. On machines with fewer than four cores, the default is zero.
     pub fn socket_threads(mut self, threads: usize) -> Self {
         self.server.socket_threads = Some(threads);
         self
     }
 }
 
-/// # A custom disk, network or clock
+/// # Custom storage, transport and clock
 impl ReplicaBuilder {
-    /// Replaces the data directory with a custom storage. Set either this or [`data_dir`](Self::data_dir).
+    /// Makes the server use a custom storage instead of a data directory.
+    ///
+    /// You must set either a storage or a [`data_dir`](Self::data_dir), but not both.
     pub fn storage(mut self, storage: Box<dyn Storage>) -> Self {
         self.storage = Some(storage);
         self
     }
 
-    /// Replaces TCP with a custom transport.
+    /// Makes the server and its own client use a custom transport instead of TCP.
     pub fn transport(mut self, transport: Arc<dyn Transport>) -> Self {
         self.credentials = self.credentials.over(transport);
         self
     }
 
-    /// Replaces the operating system's clock, random numbers and threads, for example in a simulation.
+    /// Replaces the operating system as the replica's source of time, random numbers and threads, for example
+    /// in a simulation.
     pub fn host(mut self, host: Arc<dyn Host>) -> Self {
         self.client.host = host.clone();
         self.server_host(host)

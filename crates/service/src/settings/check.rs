@@ -19,9 +19,9 @@ pub(super) const FOR_JOINING: [&str; 3] = ["join", "as", "priority"];
 /// Settings that need `seeds`.
 pub(super) const FOR_SEEDS: [&str; 7] =
     ["voters", "standbys", "hand-over-timeout", "zone", "replace-after", "expect-cluster", "ephemeral-disk"];
-/// The settings for TLS.
+/// The names of the settings that configure the cluster's TLS.
 pub const TLS: [&str; 3] = ["tls-ca", "tls-cert", "tls-key"];
-/// The settings for a certificate of the HTTP address.
+/// The names of the settings that configure a separate certificate for the `http` address.
 pub const HTTPS: [&str; 2] = ["http-cert", "http-key"];
 /// The settings for TLS at etcd's address: its own certificate, and then its clients.
 const ETCD_TLS: [&str; 4] = ["etcd-cert", "etcd-key", "etcd-client-ca", "etcd-default-client"];
@@ -32,32 +32,32 @@ const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
 /// A size without a unit that is below this was probably meant as megabytes or gigabytes.
 const PLAUSIBLE_BYTES: u64 = 1 << 20;
 
-/// Settings with which a server can start.
+/// A complete and consistent set of settings that a server can start with.
 #[derive(Debug)]
 pub struct ValidSettings {
     pub(crate) listen: String,
-    /// The place of the storage.
+    /// The server's data directory.
     pub data_dir: PathBuf,
-    /// The files of the cluster's TLS.
+    /// The cluster's TLS files.
     pub tls: Option<TlsFiles>,
-    /// The files of the HTTP address.
+    /// The certificate and key files for the `http` address.
     pub https: Option<Identity>,
-    /// The server's token.
+    /// The server's access token.
     pub token: Option<AccessToken>,
-    /// All settings, parsed.
+    /// The parsed values of all settings.
     pub flags: Flags,
-    /// Their sources.
+    /// Where the settings came from.
     pub origin: Origin,
-    /// Their texts.
+    /// The unparsed values of the settings that were specified.
     pub values: Values,
-    /// Whether other machines can connect without TLS.
+    /// Whether other machines can connect to the server without TLS.
     pub is_open: bool,
-    /// Warnings of values that are valid, but probably mistakes.
+    /// Warnings about values that are valid but are probably mistakes.
     pub warnings: Vec<String>,
 }
 
 impl Layers {
-    /// Checks the settings together.
+    /// Checks that all required settings are present and that the settings don't conflict with each other.
     pub fn check(&self) -> Result<ValidSettings> {
         let settings = self.parse()?;
         let listen = settings.listen.clone().ok_or_else(|| self.missing("listen", &[]))?;
@@ -302,10 +302,10 @@ impl Layers {
 }
 
 impl Flags {
-    /// Returns the certificates for etcd's address. `None` without TLS.
+    /// Returns the certificates for the etcd gateway's address, or `None` if it doesn't use TLS.
     ///
     /// # Errors
-    /// If a file or a name can't be used.
+    /// Fails if a certificate or key file can't be used, or if the name of the default client is invalid.
     pub fn etcd_https(&self, cluster: Option<&TlsTransport>) -> std::result::Result<Option<Https>, TlsError> {
         let mut https = match (self.etcd_cert.as_ref().zip(self.etcd_key.as_ref()), cluster) {
             (Some((certificate, key)), _) => Https::with_certificate(cluster, certificate, key)?,

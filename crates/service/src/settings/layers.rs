@@ -24,17 +24,17 @@ use crate::error::{Result, invalid};
 static FLAGS: LazyLock<Command> =
     LazyLock::new(|| Flags::augment_args(Command::new("serve").no_binary_name(true)));
 
-/// A setting of a server.
+/// The definition of one server setting.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting(&'static Arg);
 
 impl Setting {
-    /// Returns all settings. Hidden flags are for tests, and are no settings.
+    /// Returns all settings. Hidden flags are excluded, because they are only meant for tests.
     pub fn all() -> impl Iterator<Item = Setting> {
         FLAGS.get_arguments().filter(|flag| !flag.is_hide_set()).map(Setting)
     }
 
-    /// Returns the key in a file, which is also the flag.
+    /// Returns the setting's name, which is both its key in the configuration file and its command-line flag.
     pub fn name(self) -> &'static str {
         self.0.get_long().unwrap_or_default()
     }
@@ -51,7 +51,7 @@ impl Setting {
         ["FILE", "DIRECTORY"].contains(&self.unit())
     }
 
-    /// Returns the meaning and the default.
+    /// Returns the setting's description and its default value.
     pub fn help(self) -> (String, String) {
         let help = self.0.get_help().map(ToString::to_string).unwrap_or_default();
         let default = self.0.get_default_values().first().and_then(|default| default.to_str()).unwrap_or("-");
@@ -92,28 +92,28 @@ impl LayerValue {
     }
 }
 
-/// The texts of the settings that differ from their defaults, by name.
+/// The unparsed values of the settings that were specified, by name.
 pub type Values = BTreeMap<&'static str, Vec<OsString>>;
 
-/// Where settings come from, beside the environment.
+/// The sources of a server's settings, in addition to the environment.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
-    /// The file, if `ATOMIX_CONFIG` is not to name it.
+    /// The configuration file. If this is `None`, the file named by `ATOMIX_CONFIG` is used.
     pub file: Option<PathBuf>,
-    /// The command line of `atomix`. A program that embeds the server has none.
+    /// The arguments of the `atomix` command, or `None` for an embedded server.
     pub line: Option<ArgMatches>,
-    /// Why this program can't serve etcd's API, if it can't.
+    /// The reason why this program can't serve the etcd API, or `None` if it can.
     pub lacks_etcd: Option<&'static str>,
 }
 
 impl Origin {
-    /// Reads and checks the settings.
+    /// Reads the settings from all sources and validates them.
     pub fn load(&self) -> Result<ValidSettings> {
         Layers::read(self.clone())?.check()
     }
 }
 
-/// The settings that differ from their defaults, by name.
+/// The settings that were specified in the configuration file, the environment and the flags, merged by name.
 #[derive(Debug, Default)]
 pub struct Layers {
     pub(super) origin: Origin,
@@ -121,7 +121,7 @@ pub struct Layers {
 }
 
 impl Layers {
-    /// Reads the file, the environment and the flags, and checks each value by itself.
+    /// Reads the configuration file, the environment and the flags, and validates each value individually.
     pub fn read(mut origin: Origin) -> Result<Self> {
         origin.file = origin.file.or_else(|| from_environment("config").map(PathBuf::from));
         let in_file = origin.file.as_deref().map(file::read).transpose()?.unwrap_or_default();
@@ -149,7 +149,7 @@ impl Layers {
         Ok(layers)
     }
 
-    /// Returns the source and the value of a setting, unless it has its default.
+    /// Returns the source and the value of a setting, or `None` if the setting wasn't specified.
     pub fn find(&self, name: &str) -> Option<(&str, String)> {
         let given = self.given.get(name)?;
         Some((&given.source, given.texts.join(OsStr::new(",")).to_string_lossy().into_owned()))
@@ -182,8 +182,10 @@ impl Layers {
         Ok(Flags { limits: limits.collect(), ..Flags::from_arg_matches(&matches).map_err(usage)? })
     }
 
-    /// Returns a failure that begins with the sources of these settings. If none of them is given, it begins
-    /// with the file.
+    /// Creates an error about the named settings, whose message starts with where those settings came from.
+    ///
+    /// If none of them was specified, the message starts with the path of the configuration file, if there is
+    /// one.
     pub fn refuse(&self, names: &[&str], problem: &str) -> ServiceError {
         let sources = Vec::from_iter(names.iter().filter_map(|name| Some(&*self.given.get(name)?.source)));
         match (&sources[..], &self.origin.file) {

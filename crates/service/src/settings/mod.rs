@@ -18,34 +18,46 @@ use self::layers::{Layers, Origin};
 use self::variables::Reader;
 use crate::ServiceError;
 
-/// The checked settings of a server. They have the names and the meanings of `atomix serve`, which
-/// `docs/operations/configuration.md` lists, and `atomix config check` checks them.
+/// The validated settings of an embedded server.
 ///
-/// A server needs `listen`, `data-dir` and `seeds`. Two groups belong to the command line: `log` and
-/// `log-format` have no effect, because your program has its own log, and those for etcd's API are refused.
+/// The settings have the same names and meanings as those of `atomix serve`, and are listed in
+/// `docs/operations/configuration.md`. You can validate them ahead of time with `atomix config check`. At a
+/// minimum, a server needs `listen`, `data-dir` and `seeds`.
+///
+/// Some settings only apply to the `atomix` command:
+///
+/// - `log` and `log-format` have no effect, because your application configures its own logging.
+/// - The settings for the etcd gateway are rejected.
 #[derive(Debug)]
 pub struct Settings(pub(crate) Box<ValidSettings>);
 
 impl Settings {
-    /// Reads the TOML file that `ATOMIX_CONFIG` names, if it is set, and then variables such as `ATOMIX_SEEDS`.
-    /// Each variable that looks like a setting and has no effect gets a warning: in the log, or on standard error
-    /// if no subscriber of `tracing` takes it.
+    /// Reads the settings from environment variables such as `ATOMIX_SEEDS`, and from the TOML file that
+    /// `ATOMIX_CONFIG` points to, if it is set.
+    ///
+    /// Environment variables override the file.
+    ///
+    /// If a variable looks like a setting but has no effect, this function logs a warning. The warning goes
+    /// to standard error if no `tracing` subscriber is listening for it.
     ///
     /// # Errors
-    /// If a setting is missing, malformed, or contradicts another one.
+    /// Fails if a setting is missing, is malformed, or conflicts with another setting.
     pub fn from_env() -> Result<Self, ServiceError> {
         Self::read(None)
     }
 
-    /// As [`Settings::from_env`], with this file. Variables override it.
+    /// Reads the settings from the TOML file at `path` and from environment variables.
+    ///
+    /// Environment variables override the file.
     ///
     /// # Errors
-    /// As [`Settings::from_env`], and if the file can't be read.
+    /// Fails if the file can't be read, and for the same reasons as [`Settings::from_env`].
     pub fn from_file(path: impl Into<PathBuf>) -> Result<Self, ServiceError> {
         Self::read(Some(path.into()))
     }
 
-    /// Returns the setting `data-dir`, at which a program opens [its own storage](crate::ServiceBuilder::storage).
+    /// Returns the value of the `data-dir` setting, which is where you should open a
+    /// [custom storage](crate::ServiceBuilder::storage).
     #[must_use]
     pub fn data_dir(&self) -> &Path {
         &self.0.data_dir

@@ -1,4 +1,4 @@
-//! Reads environment variables and text files, for settings and credentials.
+//! Reads settings and credentials from environment variables and text files.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -13,7 +13,7 @@ use crate::error::{Result, invalid};
 /// Maximum size of a file.
 const FILE_BYTES: u64 = 1 << 20;
 
-/// Reads a text in UTF-8 or UTF-16, without its byte order mark, and with `\n` at the ends of its lines.
+/// Reads a UTF-8 or UTF-16 text file, removing any byte order mark and converting line endings to `\n`.
 pub fn read_text(path: &Path) -> Result<String, String> {
     let mut bytes = Vec::new();
     let read = File::open(path).and_then(|file| file.take(FILE_BYTES + 1).read_to_end(&mut bytes));
@@ -36,17 +36,17 @@ pub fn read_text(path: &Path) -> Result<String, String> {
     Ok(text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n"))
 }
 
-/// Returns the name of a setting's variable.
+/// Returns the name of the environment variable for a setting, such as `ATOMIX_DATA_DIR` for `data-dir`.
 pub fn variable(name: &str) -> String {
     format!("ATOMIX_{}", name.to_uppercase().replace('-', "_"))
 }
 
-/// Returns the value of a setting's variable, unless it is empty.
+/// Returns the value of a setting's environment variable, or `None` if the variable is unset or empty.
 pub fn from_environment(name: &str) -> Option<OsString> {
     std::env::var_os(variable(name)).filter(|value| !value.is_empty())
 }
 
-/// Reads the token in a file. Without a file, returns the token in `ATOMIX_TOKEN`.
+/// Reads an access token from `file`, or from `ATOMIX_TOKEN` if `file` is `None`.
 pub fn token(file: Option<&Path>) -> Result<Option<AccessToken>> {
     let (place, text) = match (file, from_environment("token")) {
         (Some(file), _) => {

@@ -1,4 +1,4 @@
-//! Parsers of the values of settings.
+//! Parsers for the values of settings.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use atomix::{Address, MemberKind, parse_addresses};
 pub use atomix_http::transactions::duration;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 
-/// Returns the name of a kind of member.
+/// Returns the name of a member role as it is written in settings, such as `voter`.
 pub fn kind_in_words(kind: MemberKind) -> &'static str {
     match kind {
         MemberKind::Voter => "voter",
@@ -17,7 +17,7 @@ pub fn kind_in_words(kind: MemberKind) -> &'static str {
     }
 }
 
-/// Parses one of these kinds of members.
+/// Returns a parser that accepts the name of one of the given member roles.
 pub fn kind(kinds: &'static [MemberKind]) -> impl TypedValueParser<Value = MemberKind> {
     let names = PossibleValuesParser::new(kinds.iter().map(|kind| kind_in_words(*kind)));
     names.try_map(|name| {
@@ -26,7 +26,7 @@ pub fn kind(kinds: &'static [MemberKind]) -> impl TypedValueParser<Value = Membe
     })
 }
 
-/// Parses `127.0.0.1:8701`, `[::1]:8701` or `server-1.example.org:8701`.
+/// Parses a single address, such as `127.0.0.1:8701`, `[::1]:8701` or `server-1.example.org:8701`.
 pub fn address(text: &str) -> Result<String, String> {
     match &parse_addresses([text]).map_err(|error| error.to_string())?[..] {
         [address] => Ok(address.to_string()),
@@ -35,7 +35,8 @@ pub fn address(text: &str) -> Result<String, String> {
     }
 }
 
-/// Parses the address of the HTTP API. People also write the URL that callers use.
+/// Parses the listening address of the HTTP API. A URL is rejected with a hint, because that is a common
+/// mistake.
 pub fn http_address(text: &str) -> Result<String, String> {
     if text.contains("://") {
         let remedy = "write the address to listen at, such as 127.0.0.1:8700";
@@ -44,13 +45,14 @@ pub fn http_address(text: &str) -> Result<String, String> {
     address(text)
 }
 
-/// Parses a part of a list of addresses. It may have spaces and commas, and no address or several.
+/// Parses one argument of an address list, which can contain any number of addresses separated by spaces or
+/// commas.
 pub fn addresses(text: &str) -> Result<String, String> {
     let addresses = parse_addresses([text]).map_err(|error| error.to_string())?;
     Ok(addresses.iter().map(Address::as_str).collect::<Vec<_>>().join(","))
 }
 
-/// Parses `300ms..600ms`.
+/// Parses a range of durations, such as `300ms..600ms`.
 pub fn range(text: &str) -> Result<(Duration, Duration), String> {
     let (shortest, longest) =
         text.split_once("..").ok_or_else(|| format!("`{text}` is not a range such as 300ms..600ms"))?;
@@ -59,7 +61,9 @@ pub fn range(text: &str) -> Result<(Duration, Duration), String> {
     if shortest < longest { Ok((shortest, longest)) } else { Err(format!("`{text}` is an empty range")) }
 }
 
-/// Parses `4096`, `16MiB`, `512Mi` or `1 GB`. `512M` is refused, because Kubernetes and systemd disagree on it.
+/// Parses a size in bytes, such as `4096`, `16MiB`, `512Mi` or `1 GB`.
+///
+/// `512M` is rejected, because Kubernetes and systemd interpret it differently.
 pub fn size(text: &str) -> Result<u64, String> {
     let (number, unit) = text.split_at(text.find(char::is_alphabetic).unwrap_or(text.len()));
     let units = [
@@ -82,14 +86,14 @@ pub fn size(text: &str) -> Result<u64, String> {
     })
 }
 
-/// Parses a limit, which is a size or a plain number.
+/// Parses a nonzero limit, as a size in bytes if `is_size` is set and as a plain number otherwise.
 pub fn limit(text: &str, is_size: bool) -> Result<u64, String> {
     let no_number = |_| format!("`{text}` is not a whole number such as 1000");
     let max = if is_size { size(text)? } else { text.parse().map_err(no_number)? };
     if max == 0 { Err("a limit of zero allows nothing: raise it".into()) } else { Ok(max) }
 }
 
-/// Parses an address for etcd's clients. etcd's own flags take URLs.
+/// Parses an address for the etcd gateway. A URL is rejected with a hint, because etcd's own flags take URLs.
 pub fn etcd_address(text: &str) -> Result<String, String> {
     if text.contains("://") {
         return Err(
@@ -99,7 +103,7 @@ pub fn etcd_address(text: &str) -> Result<String, String> {
     address(text)
 }
 
-/// Reads the maximum command size.
+/// Parses the maximum command size, and checks that it is within the supported range.
 pub fn command_size(text: &str) -> Result<usize, String> {
     use atomix::resource::limits::{COMMAND_BYTES_MAX, COMMAND_BYTES_MIN};
     let bytes = usize::try_from(size(text)?).ok();
@@ -109,7 +113,7 @@ pub fn command_size(text: &str) -> Result<usize, String> {
     })
 }
 
-/// Parses the hold of upgrades: a duration, or `manual`.
+/// Parses an upgrade hold, which is either a duration or `manual`.
 pub fn hold(text: &str) -> Result<Hold, String> {
     if text.trim().eq_ignore_ascii_case("manual") {
         return Ok(Hold::UntilFinished);
@@ -117,7 +121,7 @@ pub fn hold(text: &str) -> Result<Hold, String> {
     duration(text).map(Hold::For).map_err(|problem| format!("{problem}; or write `manual`"))
 }
 
-/// Parses the form of the log, and returns whether it is JSON.
+/// Parses the log format, returning `true` for `json` and `false` for `text`.
 pub fn is_json(text: &str) -> Result<bool, String> {
     match &*text.trim().to_ascii_lowercase() {
         "json" => Ok(true),

@@ -1,7 +1,7 @@
-//! Warns of environment variables that look like settings and have no effect.
+//! Warnings about environment variables that look like settings but have no effect.
 //!
-//! They are no error, because Kubernetes and scripts set variables with the same prefix. A warning never
-//! shows the value, which may be a secret.
+//! Such variables aren't errors, because Kubernetes and scripts also set variables with the `ATOMIX` prefix.
+//! A warning never includes the variable's value, which could be a secret.
 
 use std::collections::BTreeMap;
 
@@ -61,18 +61,19 @@ const SYNONYMS: [(&str, &str); 13] = [
 /// Variables that users expect for flags of clients.
 const ONLY_FLAGS: [(&str, &str); 2] = [("TIMEOUT", "--timeout"), ("SESSION_TIMEOUT", "--session-timeout")];
 
-/// The kind of command that reads the environment.
+/// The type of program that reads the environment, which determines the variables that have an effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Reader {
-    /// `atomix serve`, `atomix config check`, and a program that embeds a server.
+    /// `atomix serve`, `atomix config check`, or an application with an embedded server.
     Server,
-    /// `atomix dev`, which has no settings but the log filter.
+    /// `atomix dev`, which ignores all server settings except the log filter.
     Dev,
-    /// A client. Scripts run clients often, so only a likely mistake gets a warning.
+    /// A client. Only likely mistakes cause a warning, because scripts run clients frequently.
     Client,
 }
 
-/// Returns the warnings for the environment of this process.
+/// Returns warnings about the variables in this process's environment that look like settings but have no
+/// effect.
 pub fn warnings(reader: Reader) -> Vec<String> {
     let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
     let all = BTreeMap::from_iter(std::env::vars_os().map(|(name, value)| (text(name), text(value))));
@@ -80,7 +81,9 @@ pub fn warnings(reader: Reader) -> Vec<String> {
     all.iter().filter_map(|(name, value)| warning(reader, name, value, &is_set)).take(WARNINGS).collect()
 }
 
-/// Returns the warning for one variable. `is_set` takes a name without the prefix.
+/// Returns a warning if the given variable looks like a setting but has no effect.
+///
+/// `is_set` reports whether another variable is set, given its name without the `ATOMIX_` prefix.
 pub fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) -> bool) -> Option<String> {
     let tidy = name.trim_matches(|c: char| !c.is_alphanumeric()).to_uppercase().replace(['-', '.'], "_");
     let (prefix, rest) = tidy.split_once('_')?;
@@ -113,7 +116,7 @@ pub fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) ->
     Some(format!("{shown} has no effect: {advice}"))
 }
 
-/// Returns warnings for the known variables that a server's other settings make void.
+/// Returns warnings about valid variables that have no effect because of the server's other settings.
 pub fn void(layers: &Layers) -> Vec<String> {
     let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
     let source = |setting: &str| layers.given.get(setting).map(|given| &*given.source);

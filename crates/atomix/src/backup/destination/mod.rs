@@ -21,7 +21,8 @@ const PREFIX: &str = ".atomix-backup-";
 /// Pause before the next attempt to create a draft or a lock.
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// The result of [`Atomix::save_backup`](crate::Atomix::save_backup).
+/// Describes the backup file that [`Atomix::save_backup`](crate::Atomix::save_backup) wrote, including any
+/// warnings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Saved {
     index: Index,
@@ -31,28 +32,37 @@ pub struct Saved {
 }
 
 impl Saved {
-    /// Returns the index of the last log entry in the file.
+    /// Returns the index of the last log entry that the backup file includes.
     #[must_use]
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// Returns whether another run wrote a later backup of the cluster to the file meanwhile. That backup
-    /// stays.
+    /// Returns `true` if a concurrent call wrote a newer backup of the same cluster to the file. In that
+    /// case, the newer backup was kept.
     #[must_use]
     pub fn is_overtaken(&self) -> bool {
         self.is_overtaken
     }
 
-    /// Returns the new name of the file's earlier backup, if that may be the only copy of its state. It is then of
-    /// another cluster, reaches further than this cluster's log, or names none of the present members.
+    /// Returns the path under which the file's previous backup was kept, or `None` if no previous backup had
+    /// to be kept.
+    ///
+    /// A previous backup is kept under a new name if it might be the only copy of its data. This happens if
+    /// any of the following is true:
+    ///
+    /// - It comes from a different cluster.
+    /// - It includes log entries beyond the end of this cluster's log.
+    /// - It lists none of the cluster's current members.
     #[must_use]
     pub fn set_aside(&self) -> Option<&Path> {
         self.set_aside.as_deref()
     }
 
-    /// Returns cause and remedy, if the file could not keep its owner or its group. Only root can give a file
-    /// to another user.
+    /// Returns a message with the cause and a suggested fix if the file's owner or group couldn't be
+    /// preserved.
+    ///
+    /// This can happen because only root can transfer a file to another user.
     #[must_use]
     pub fn lost_access(&self) -> Option<&str> {
         self.lost_access.as_deref()
