@@ -34,8 +34,10 @@ pub(crate) fn deleted() -> Outcome {
     Outcome { index: Index::ZERO, body: codec::to_bytes(&OperationStatus::Deleted) }
 }
 
-/// An operation that was submitted. Await it to get an index and the reply. For a command, the index is that
-/// of its log entry. For a query, it is that of the last entry in the state that was read.
+/// A future for the reply to an operation that has already been submitted.
+///
+/// The future resolves to a log index and the reply. For a command, the index is that of the command's log
+/// entry. For a query, it is that of the last entry applied to the state that the query read.
 #[must_use = "the operation was submitted, but only awaiting this returns its outcome"]
 pub struct Call<T> {
     pub(crate) untyped: UntypedCall,
@@ -59,10 +61,10 @@ pub(crate) struct UntypedCall {
 }
 
 impl<T: DeserializeOwned> Call<T> {
-    /// Waits for the reply, without its index.
+    /// Waits for the reply and returns it without the log index.
     ///
     /// # Errors
-    /// The error that awaiting the call returns, converted to `E`.
+    /// Returns the same error as awaiting the call directly, converted to `E`.
     pub async fn reply<E: From<ResourceError>>(self) -> Result<T, E> {
         Ok(self.await?.1)
     }

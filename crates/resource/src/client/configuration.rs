@@ -13,14 +13,16 @@ use crate::error::ResourceError;
 use crate::state::operation::{Answer, Operation};
 use crate::state::resource::Resource;
 
-/// Opens a resource that needs a configuration, and creates it if there is none. An existing one must have
-/// the same configuration, which `found` takes from the reply to `inspect`. `None` opens an existing resource
-/// as it is.
+/// Opens a resource that requires a configuration, creating the resource if it doesn't exist.
+///
+/// If the resource already exists, its configuration must equal `configuration`. To check this, the function
+/// sends the `inspect` query and calls `found` to extract the configuration from the reply. Pass `None` to
+/// open an existing resource whatever its configuration is.
 ///
 /// # Errors
-/// - [`ResourceError::OtherConfiguration`] if the resource exists with another configuration.
-/// - [`ResourceError::NotConfigured`] if the resource does not exist, and `configuration` is `None`.
-/// - The errors of [`Handle::open`].
+/// - Returns [`ResourceError::OtherConfiguration`] if the resource exists with a different configuration.
+/// - Returns [`ResourceError::NotConfigured`] if the resource doesn't exist and `configuration` is `None`.
+/// - Also fails for the same reasons as [`Handle::open`].
 pub fn open_configured<S, T, Q>(
     session: &Arc<dyn Session>,
     path: &str,
@@ -50,9 +52,12 @@ where
     })
 }
 
-/// As [`open_configured`], for a resource with rules of its own. `check` fails with
-/// [`ResourceError::OtherConfiguration`] if the handle must not use the resource. It runs again if a recovery
-/// finds another resource at the path.
+/// Opens a resource that requires a configuration, and calls `check` to decide whether the resource is
+/// compatible.
+///
+/// Use this function instead of [`open_configured`] if comparing configurations for equality is not enough.
+/// `check` must return [`ResourceError::OtherConfiguration`] if the handle must not use the resource. It runs
+/// again if the client recovers its session and finds a different resource at the path.
 #[doc(hidden)]
 pub fn open_checked<S, T, C, F>(
     session: &Arc<dyn Session>,

@@ -19,13 +19,15 @@ use crate::state::operation::Operation;
 use crate::state::resource::Resource;
 use crate::wire::delegation::{Action, Answer, Command, Key, Name, wake_address};
 
-/// Returns whether the cluster keeps delegated sessions. It does not until an upgrade is final.
+/// Returns `true` if the cluster supports delegated sessions. The feature is disabled until the upgrade that
+/// adds it is finished.
 ///
-/// A cluster that has just formed switches its features on once all servers have reported, and then its kinds.
-/// `R` is a kind of the first release, which tells such a cluster from one in an upgrade.
+/// A newly formed cluster enables its features once all servers have reported, and enables its resource types
+/// after that. `R` must be a resource type that the first release already had. Waiting for `R` to be enabled
+/// distinguishes a cluster that is still forming from one that is being upgraded.
 ///
 /// # Errors
-/// If the cluster does not answer, or is still forming after a short wait.
+/// Returns an error if the cluster doesn't respond, or if it is still forming after a short wait.
 pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, ResourceError> {
     let state = async |name| match state_of(session, name).await {
         // A leader up to 0.1.2 refuses a query that it does not know, if the cluster has rules.
@@ -42,11 +44,11 @@ pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, Re
     Ok(state(Feature::Delegation.name()).await? == Some(KindState::On))
 }
 
-/// Checks that a transaction can complete the task of a delegated session.
+/// Checks that the cluster allows a transaction to complete a task that a delegated session holds.
 ///
 /// # Errors
-/// [`ResourceError::NotUnderstood`] until the upgrade to 0.1.4 is final. The call also fails if the cluster
-/// does not answer.
+/// Returns [`ResourceError::NotUnderstood`] until the upgrade to 0.1.4 is finished. The call also fails if
+/// the cluster doesn't respond.
 pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceError> {
     let kind = Feature::AbsentCallers.name();
     match state_of(session, kind).await? {
@@ -55,7 +57,8 @@ pub async fn check_completions(session: &dyn Session) -> Result<(), ResourceErro
     }
 }
 
-/// Submits a command immediately. The future returns the answer, with the index of its entry.
+/// Submits a delegation command immediately. The returned future resolves to the command's log index and the
+/// response.
 ///
 /// # Errors
 #[doc = crate::errors_doc!(effect)]
@@ -76,23 +79,23 @@ pub fn send(
     }
 }
 
-/// Waits until all live clients have the events of an entry.
+/// Waits until all live clients have received the events of the log entry at `index`.
 ///
 /// # Errors
-/// [`ResourceError::Unconfirmed`] if the cluster has not confirmed the delivery.
+/// Returns [`ResourceError::Unconfirmed`] if the cluster didn't confirm the delivery.
 pub async fn await_delivery(session: &dyn Session, index: Index) -> Result<(), ResourceError> {
     delivered(session, None, index).await
 }
 
-/// Decodes the reply of a resource that an [`Answer`] contains.
+/// Decodes a resource's reply to the operation `O` from the bytes in an [`Answer`].
 ///
 /// # Errors
-/// If the command has not reached the resource.
+/// Returns an error if the command didn't reach the resource, or if the reply can't be decoded.
 pub fn reply_of<R: Resource, O: Operation>(reply: &Bytes) -> Result<O::Reply, ResourceError> {
     codec::from_bytes(&own_reply(reply, R::KIND, O::NUMBER)?).map_err(|_| ResourceError::Undecodable)
 }
 
-/// Returns the error of [`Answer::NotOpened`].
+/// Converts the reply in an [`Answer::NotOpened`] into the matching error.
 #[must_use]
 pub fn open_error(reply: OpenReply, wanted: &'static str, path: &str) -> ResourceError {
     match reply {
@@ -104,7 +107,9 @@ pub fn open_error(reply: OpenReply, wanted: &'static str, path: &str) -> Resourc
     }
 }
 
-/// The gateway's side of one poll. Dropping it [abandons](Action::Abandon) the poll, unless it has ended.
+/// Receives the events that tell a gateway to resume one poll.
+///
+/// Dropping this value without calling [`Wakes::end`] [abandons](Action::Abandon) the poll.
 #[must_use = "dropping it abandons the poll"]
 pub struct Wakes {
     session: Arc<dyn Session>,
@@ -114,7 +119,9 @@ pub struct Wakes {
 }
 
 impl Wakes {
-    /// Listens for the events of the poll with this number. Call it before the poll's first command.
+    /// Starts listening for the events of the poll with this number.
+    ///
+    /// You must call this function before you send the poll's first command.
     pub fn new(session: Arc<dyn Session>, key: Key, name: Name, number: u64) -> Self {
         let woken = Arc::new(Notify::new());
         let wake = woken.clone();
@@ -132,7 +139,8 @@ impl Wakes {
         self.woken.notified().await;
     }
 
-    /// Notes that the caller gets the poll's final answer.
+    /// Marks the poll as finished so that it isn't abandoned. Call this when the caller gets the poll's final
+    /// response.
     pub fn end(mut self) {
         self.abandon = None;
     }

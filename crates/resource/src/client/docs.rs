@@ -1,8 +1,9 @@
 //! Text that the API pages of all handles share.
 
-/// Expands to the end of a method's section `# Errors`, and to what dropping its future does.
+/// Expands to the standard text that ends the `# Errors` section of a handle's method. Most variants also
+/// explain what happens if the method's future is dropped.
 ///
-/// The texts have no links, because rustdoc would resolve them in the module of each method.
+/// The text contains no links, because rustdoc would resolve them relative to each method's own module.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! errors_doc {

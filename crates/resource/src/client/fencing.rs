@@ -10,23 +10,27 @@ use bytes::Bytes;
 use crate::wire::fencing::{self as wire, FencingToken};
 use crate::wire::marks::marked_operation;
 
-/// A guard, or anything else that was granted with a fencing token.
+/// A value that carries a fencing token, such as a lock guard.
 pub trait Fencing {
-    /// Returns the lock and the token.
+    /// Returns the fencing token, together with the ID of the lock that issued it.
     fn fencing_token(&self) -> FencingToken;
 }
 
-/// A token can be used without its guard, for example in another process.
+/// Lets you use a token without its guard, for example after sending the token to another process.
 impl Fencing for FencingToken {
     fn fencing_token(&self) -> FencingToken {
         *self
     }
 }
 
-/// A handle whose commands can carry a fencing token. [`#[resource]`](crate::resource) implements this trait.
+/// A handle whose commands can carry a fencing token.
+///
+/// The [`#[resource]`](crate::resource) attribute implements this trait for the handle that it generates.
 pub trait FencedHandle {
-    /// Returns the same resource, but with commands that are refused once the lock has a later holder. See
-    /// [`Handle::fenced`](crate::Handle::fenced).
+    /// Returns a handle to the same resource whose commands carry the fencing token of `guard`.
+    ///
+    /// The servers reject these commands once the lock has a newer holder. See
+    /// [`Handle::fenced`](crate::Handle::fenced) for details.
     #[must_use]
     fn fenced(&self, guard: &impl Fencing) -> Self;
 }

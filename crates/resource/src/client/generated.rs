@@ -1,4 +1,4 @@
-//! Names for the code that `#[resource]` writes. Programs do not use them.
+//! Support items for the code that `#[resource]` generates. Applications should not use them directly.
 
 use std::fmt::Display;
 use std::marker::PhantomData;
@@ -17,58 +17,62 @@ use crate::error::ResourceError;
 use crate::error::call::CallError;
 pub use crate::state::required::{Form, HasDefault, LacksDefault, Probe, Required};
 
-/// Waits for a reply.
+/// Waits for the reply to `call`, or returns the error that prevented the call from being submitted.
 pub async fn reply<T: DeserializeOwned>(call: Result<Call<T>, ResourceError>) -> Result<T, ResourceError> {
     call?.reply().await
 }
 
-/// Waits for a reply that can be a refusal.
+/// Waits for a reply of type `Result`, and converts its `Err` into [`CallError::Refused`].
 pub async fn refusable<T: DeserializeOwned, E: DeserializeOwned>(
     call: Result<Call<Result<T, E>>, ResourceError>,
 ) -> Result<T, CallError<E>> {
     call?.reply::<ResourceError>().await?.map_err(CallError::Refused)
 }
 
-/// Waits for a read of a transaction.
+/// Waits for the result of a read in a transaction, or returns the error that prevented the read from
+/// starting.
 pub async fn read<T>(read: Result<Read<T>, TransactionError>) -> Result<T, TransactionError> {
     read?.await
 }
 
-/// Chooses the text for a command's error of the concrete type `E`. The inherent constant hides that of
-/// [`LacksDisplay`] where it applies.
+/// Chooses how to format a command's error of the concrete type `E`.
+///
+/// If `E` implements `Display`, the inherent `TEXT` constant takes precedence over the one from
+/// [`LacksDisplay`].
 #[derive(Debug)]
 pub struct Explanation<E>(PhantomData<E>);
 
 impl<E: Display> Explanation<E> {
-    /// Returns the error's own text.
+    /// Formats the error with its `Display` implementation.
     pub const TEXT: fn(E) -> String = |error| error.to_string();
 }
 
-/// The [`Explanation`] of all other types.
+/// The fallback [`Explanation`] for error types that don't implement `Display`.
 pub trait LacksDisplay<E: Serialize> {
-    /// Returns the error as JSON.
+    /// Formats the error as JSON.
     const TEXT: fn(E) -> String = describe;
 }
 
 impl<E: Serialize> LacksDisplay<E> for Explanation<E> {}
 
-/// Finds out whether the concrete type `T` is a `Result`, also behind an alias. The inherent constant hides
-/// that of [`NoResult`] where it applies.
+/// Detects whether the concrete type `T` is a `Result`, even if it is written as a type alias.
+///
+/// If `T` is a `Result`, the inherent `EXPLAIN` constant takes precedence over the one from [`NoResult`].
 #[derive(Debug)]
 pub struct Refusable<T>(PhantomData<T>);
 
 impl<T, E: Serialize> Refusable<Result<T, E>> {
-    /// Returns the error as JSON.
+    /// A function that formats the reply's error as JSON, or returns `None` if the reply is `Ok`.
     pub const EXPLAIN: Option<ExplainReply<Result<T, E>>> = Some(|reply| reply.err().map(describe));
 }
 
-/// The [`Refusable`] of all other types.
+/// The fallback for [`Refusable`] when the reply type is not a `Result`.
 pub trait NoResult<T> {
-    /// No reply of this type refuses a transaction.
+    /// Always `None`, because a reply of this type can't reject a transaction.
     const EXPLAIN: Option<ExplainReply<T>> = None;
 }
 
 impl<T> NoResult<T> for Refusable<T> {}
 
-/// Returns the text of a reply that is an error.
+/// A function that returns the error message of a reply, or `None` if the reply is not an error.
 pub type ExplainReply<T> = fn(T) -> Option<String>;

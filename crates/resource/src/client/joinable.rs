@@ -9,10 +9,10 @@ use pin_project_lite::pin_project;
 use tokio::sync::mpsc;
 
 pin_project! {
-    /// A future whose output is no `Result`, such as the loss of a lock. Await it, or call
-    /// [`Joinable::join`].
+    /// A future that you can either await or block on with [`Joinable::join`].
     ///
-    /// Futures with a `Result` get their `join` from the trait `atomix::Join`.
+    /// Atomix uses this type for futures whose output is not a `Result`, such as waiting for a lock to be
+    /// lost. Futures that return a `Result` get their `join` method from the `atomix::Join` trait instead.
     ///
     /// ```
     /// use atomix_resource::Joinable;
@@ -31,16 +31,20 @@ pin_project! {
 }
 
 impl<F: Future> Joinable<F> {
-    /// Wraps a future that needs no runtime on the thread that polls it. The timers of a
-    /// [`Session`](crate::Session) need none.
+    /// Wraps `future` so that it can be joined.
+    ///
+    /// The future must not require an async runtime on the thread that polls it. The timers of a
+    /// [`Session`](crate::Session) meet this requirement.
     pub fn new(future: F) -> Self {
         Joinable { future }
     }
 
-    /// Blocks this thread until the future is ready. It also works in a job of tokio's `spawn_blocking`.
+    /// Blocks the current thread until the future completes, and returns its output.
+    ///
+    /// You can also call this method inside tokio's `spawn_blocking`.
     ///
     /// # Panics
-    /// In async code, as the blocking methods of tokio do. Use `.await` there.
+    /// Panics if it is called from async code, as tokio's blocking methods do. Use `.await` there instead.
     #[track_caller]
     pub fn join(self) -> F::Output {
         let (sender, mut wakes) = mpsc::channel(1);

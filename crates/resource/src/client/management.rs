@@ -1,4 +1,4 @@
-//! Deleting a resource, looking up its kind, and listing what exists. This works for resources of any kind.
+//! Functions that list, inspect, delete and resume resources of any type.
 
 use std::sync::Arc;
 
@@ -19,30 +19,34 @@ use crate::error::ResourceError;
 use crate::state::footprint::KeysWritten;
 use crate::wire::path::{full_path, is_valid_path};
 
-/// Outcome of a deletion.
+/// The outcome of a call to [`delete`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Deleted {
-    /// The resource was deleted. Handles that have it open get [`ResourceError::Deleted`], even if a new
-    /// resource is created at the path.
+    /// The resource was deleted.
+    ///
+    /// Calls on existing handles to the resource fail with [`ResourceError::Deleted`], even if a new resource
+    /// is later created at the same path.
     Gone,
     /// There was no resource at the path.
     NotThere,
-    /// The resource is revoking what it granted. It is deleted once its holder has let go, or the holder's
-    /// session has ended. [`exists`] returns `None` then.
+    /// The deletion has started, and the resource is revoking the locks or other grants that it issued.
+    ///
+    /// The resource is deleted once its holder releases them or the holder's session ends. From then on,
+    /// [`exists`] returns `None`.
     Revoking,
 }
 
-/// Deletes the resource at a path, with all its data.
+/// Deletes the resource at `path`, along with all of its data.
 ///
-/// If the resource has granted something, such as a lock that is held, it is deleted only with `force`. Its
-/// holder then gets an event first, and the resource is deleted once the holder has let go.
+/// To delete a resource that has a holder, such as a lock that is currently held, you must set `force`. The
+/// holder is then notified by an event, and the resource is deleted once the holder releases it.
 ///
 /// # Errors
-/// [`ResourceError::InUse`] if the resource has a holder, and `force` is false.
+/// Returns [`ResourceError::InUse`] if the resource has a holder and `force` is `false`.
 ///
-/// If the error's `is_unknown()` is true, the resource may have been deleted. A retry is safe, unless another
-/// client may have created a new resource at the path.
+/// If `is_unknown()` returns `true` for the error, the resource may have been deleted. Retrying is safe,
+/// unless another client may have created a new resource at the same path in the meantime.
 pub fn delete(
     session: &Arc<dyn Session>,
     path: &str,
@@ -70,26 +74,29 @@ pub fn delete(
     }
 }
 
-/// Outcome of [`resume`].
+/// The outcome of a call to [`resume`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Resumed {
-    /// The resource goes on.
+    /// The resource is running again.
     Resumed,
-    /// No resource has stopped at the path.
+    /// There is no stopped resource at the path.
     NotStopped,
-    /// Not all servers have later code than when the resource stopped. See
-    /// [`Resource::REVISION`](crate::Resource::REVISION).
+    /// The resource remains stopped, because not all servers run newer code than they did when it stopped.
+    /// See [`Resource::REVISION`](crate::Resource::REVISION).
     SameCode,
-    /// The code panicked again while it handled a timer or the end of a session that it had missed.
+    /// The resource stopped again, because its code panicked while handling a timer or the end of a session
+    /// that it had missed while it was stopped.
     StoppedAgain,
 }
 
-/// Resumes a resource that has stopped because its code panicked. Its state is that before the panic.
+/// Resumes a resource that was stopped because its code panicked.
+///
+/// The resource continues from the state that it had before the panic.
 ///
 /// # Errors
-/// The call fails if the cluster has not confirmed it, for example because the session has ended. Resuming
-/// twice does no harm, so a retry is safe.
+/// Returns an error if the cluster didn't confirm the call, for example because the session ended. Resuming a
+/// resource twice is harmless, so you can safely retry.
 pub fn resume(
     session: &Arc<dyn Session>,
     path: &str,
@@ -105,10 +112,13 @@ pub fn resume(
     }
 }
 
-/// Returns the kind of the resource at a path, or `None` if there is none. The read is linearizable.
+/// Returns the type of the resource at `path`, or `None` if no resource exists there.
+///
+/// The read is linearizable.
 ///
 /// # Errors
-/// The call fails if the cluster can't answer it, for example because the session has ended. A retry is safe.
+/// Returns an error if the path is invalid, or if the cluster can't respond, for example because the session
+/// ended. You can safely retry the call.
 pub fn exists(
     session: &Arc<dyn Session>,
     path: &str,
@@ -125,7 +135,9 @@ pub fn exists(
     }
 }
 
-/// Logs a command without an effect, and returns its index. It needs the right to read the path.
+/// Appends a command that has no effect to the log, and returns its log index.
+///
+/// The client needs the `read` permission for `path`.
 #[doc(hidden)]
 pub fn no_op(
     session: &Arc<dyn Session>,
@@ -136,13 +148,15 @@ pub fn no_op(
     async move { Ok(logged.await?.index) }
 }
 
-/// Returns the resources at a path and below it, in the order of their paths. `/` stands for all. Each part
-/// of a long list is read linearizably.
+/// Lists the resources at and below the path `under`, sorted by path. Pass `/` to list all resources.
+///
+/// A long list is fetched in pages, and each page is a separate linearizable read.
 ///
 /// # Errors
-/// [`ResourceError::NotUnderstood`] while a server has an earlier version.
+/// Returns [`ResourceError::NotUnderstood`] if a server runs an older version that doesn't support this call.
 ///
-/// The call fails if the cluster can't answer it, for example because the session has ended. A retry is safe.
+/// The call also fails if the cluster can't respond, for example because the session ended. You can safely
+/// retry it.
 pub fn list(
     session: &Arc<dyn Session>,
     under: &str,
@@ -164,12 +178,13 @@ pub fn list(
     }
 }
 
-/// Returns the resources that have stopped or have dead tasks, in the order of their paths.
+/// Lists the resources that are stopped or have dead tasks, sorted by path.
 ///
 /// # Errors
-/// [`ResourceError::NotUnderstood`] while a server has an earlier version.
+/// Returns [`ResourceError::NotUnderstood`] if a server runs an older version that doesn't support this call.
 ///
-/// The call fails if the cluster can't answer it, for example because the session has ended. A retry is safe.
+/// The call also fails if the cluster can't respond, for example because the session ended. You can safely
+/// retry it.
 pub async fn troubles(session: &Arc<dyn Session>) -> Result<Vec<Trouble>, ResourceError> {
     let mut all = Vec::new();
     let mut next = Some(FindTroubles::default());

@@ -30,7 +30,10 @@ pub(crate) const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
 type PendingHandle = Pin<Box<dyn Future<Output = Result<UntypedHandle, ResourceError>> + Send>>;
 
-/// A resource that is being opened. Await it to get the handle. Dropping it closes the instance again.
+/// A future that resolves to a [`Handle`] once the resource is open.
+///
+/// The request to open the resource has already been submitted. If you drop the future, the client closes the
+/// new instance in the background.
 #[must_use = "the resource is being opened, but only awaiting this returns the handle"]
 pub struct Opening<R> {
     untyped: UntypedOpening,

@@ -10,13 +10,16 @@ use super::instance::OpenInstance;
 use super::retry::Backoff;
 use crate::state::resource::Resource;
 
-/// What a handle attaches to its open resource. It is attached when it is first used, and again in each later
-/// session of a client that recovers.
+/// Holds client-side state that is valid for only one session, such as a handle's event subscription.
+///
+/// The state is created on first use. If the client recovers from a lost session, the state is created again
+/// on first use in the new session.
 pub struct PerSession<T>(Mutex<Option<(Arc<OpenInstance>, Arc<T>)>>);
 
 impl<T> PerSession<T> {
-    /// Returns what is attached in the session of `handle`, which is [present](Handle::present). If there is
-    /// nothing yet, `attach` makes it.
+    /// Returns the state for the session of `handle`, calling `attach` to create it if it doesn't exist yet.
+    ///
+    /// You must pass a handle that is bound to one session, as returned by [`Handle::present`].
     pub fn of<R: Resource>(&self, handle: &Handle<R>, attach: impl FnOnce() -> T) -> Arc<T> {
         let instance = handle.open_instance();
         let mut attached = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -44,10 +47,10 @@ impl<T> fmt::Debug for PerSession<T> {
     }
 }
 
-/// Repeats an attempt to renew `owner` in a new session, until the attempt returns true or the session ends.
+/// Returns a future that retries `attempt` to restore `owner` in a new session.
 ///
-/// Between the attempts, the future does not keep `owner` alive. It ends when the program has dropped
-/// `owner`.
+/// The future completes when `attempt` returns `true`, when the session ends, or when the application has
+/// dropped `owner`. It doesn't keep `owner` alive between attempts.
 #[doc(hidden)]
 pub fn keep_trying<T, F>(owner: &Arc<T>, session: Arc<dyn Session>, attempt: fn(Arc<T>) -> F) -> Renewing
 where

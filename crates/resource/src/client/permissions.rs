@@ -18,37 +18,41 @@ use crate::wire::permissions::{
 /// Minimum length of a token in bytes. A shorter one could be guessed.
 const MIN_TOKEN: usize = 16;
 
-/// Reads and changes the rules and tokens of a cluster.
+/// A handle for reading and changing a cluster's ACL rules and access tokens.
 ///
-/// See [the module](crate::permissions).
+/// See the [`permissions`](crate::permissions) module for an overview.
 ///
-/// Once there are rules, the client needs the right `manage` at `/`. Repeating a call does no harm, so a
-/// retry is safe even if the error's `is_unknown()` is true.
+/// Once the cluster has any rules, a client needs the `manage` permission at `/` to use this handle.
+/// Repeating any of its calls is harmless, so you can safely retry even if the error's `is_unknown()` returns
+/// `true`.
 #[derive(Clone, Debug)]
 pub struct DistributedPermissions {
     handle: Handle<Permissions>,
 }
 
 impl DistributedPermissions {
-    /// Opens the permissions.
+    /// Opens a handle to the cluster's ACL rules and access tokens.
     ///
     /// # Errors
-    /// [`ResourceError::UnknownKind`] while a server has a version without permissions.
+    /// Returns [`ResourceError::UnknownKind`] if a server runs an older version that doesn't support
+    /// permissions.
     ///
-    /// The call fails if the cluster can't answer it, for example because the session has ended. A retry is
-    /// safe.
+    /// The call also fails if the cluster can't respond, for example because the session ended. You can
+    /// safely retry it.
     pub fn open(
         session: &Arc<dyn Session>,
     ) -> impl Future<Output = Result<Self, ResourceError>> + Send + use<> {
         open(session, PATH, &(), Sharing::Shared)
     }
 
-    /// Gives a client rights at a prefix. Returns whether one of them is new. The first rule must give
-    /// `manage` at `/`.
+    /// Gives `client` the listed permissions at `prefix` and below it. Returns `true` if at least one of them
+    /// is new.
+    ///
+    /// The first rules that you add to a cluster must include the `manage` permission at `/`.
     ///
     /// # Errors
-    /// A [`PermissionRefusal`] if the name or the prefix is invalid, if there are too many rules, or if no
-    /// client could manage the cluster afterwards.
+    /// Returns a [`PermissionRefusal`] if the name or prefix is invalid, if there would be too many rules, or
+    /// if no client could manage the cluster afterward.
     ///
     #[doc = crate::errors_doc!(effect)]
     pub fn add(
@@ -60,11 +64,14 @@ impl DistributedPermissions {
         self.add_all(rules(client, rights, prefix))
     }
 
-    /// Adds rules of several clients at once. Use it for the first rules of a cluster whose clients must go
-    /// on.
+    /// Adds several ACL rules atomically, possibly for different clients. Returns `true` if at least one of
+    /// them is new.
+    ///
+    /// Use this method to add a cluster's first rules without interrupting the clients that are already
+    /// running.
     ///
     /// # Errors
-    /// The same as for [`DistributedPermissions::add`].
+    /// Fails for the same reasons as [`DistributedPermissions::add`].
     pub fn add_all(
         &self,
         rules: Vec<Rule>,
@@ -73,12 +80,14 @@ impl DistributedPermissions {
         async move { call.await?.1.map_err(CallError::Refused) }
     }
 
-    /// Removes rights that a client has at exactly this prefix. Returns whether it had one of them.
+    /// Removes the listed permissions that `client` has at exactly this prefix. Returns `true` if the client
+    /// had at least one of them.
     ///
-    /// A session ends if its client may no longer read a resource that the session has open.
+    /// If the client loses permission to read a resource that one of its sessions has open, the cluster ends
+    /// that session.
     ///
     /// # Errors
-    /// [`PermissionRefusal::NoManager`] if no client could change the rules afterwards.
+    /// Returns [`PermissionRefusal::NoManager`] if no client could change the rules afterward.
     ///
     #[doc = crate::errors_doc!(effect)]
     pub fn remove(
@@ -91,7 +100,7 @@ impl DistributedPermissions {
         async move { call.await?.1.map_err(CallError::Refused) }
     }
 
-    /// Removes all rules. Afterwards every client may do everything.
+    /// Removes all ACL rules, which allows every client to do everything.
     ///
     /// # Errors
     #[doc = crate::errors_doc!(effect)]
@@ -99,12 +108,13 @@ impl DistributedPermissions {
         self.handle.command(&Clear {}).reply()
     }
 
-    /// Adds an access token that authenticates a client. The token must be random. Returns the id of the
-    /// token. A client can have several.
+    /// Adds an access token that authenticates `client`, and returns the token's ID.
+    ///
+    /// You must generate the token randomly so that it can't be guessed. A client can have several tokens.
     ///
     /// # Errors
-    /// A [`PermissionRefusal`] if the name or the token is invalid, if another client has the token, or if
-    /// there are too many tokens.
+    /// Returns a [`PermissionRefusal`] if the name or token is invalid, if the token belongs to another
+    /// client, or if there would be too many tokens.
     ///
     #[doc = crate::errors_doc!(effect)]
     pub fn add_token(
@@ -121,7 +131,7 @@ impl DistributedPermissions {
         async move { call?.await?.1.map_err(CallError::Refused) }
     }
 
-    /// Removes a token, and ends the sessions that use it. Returns whether it existed.
+    /// Removes an access token and ends the sessions that use it. Returns `true` if the token existed.
     ///
     /// # Errors
     #[doc = crate::errors_doc!(effect)]
@@ -129,11 +139,11 @@ impl DistributedPermissions {
         self.handle.command(&RemoveToken { id }).reply()
     }
 
-    /// Returns all rules and tokens. The read is linearizable.
+    /// Returns all ACL rules and access tokens, without the tokens' secrets. The read is linearizable.
     ///
     /// # Errors
-    /// The call fails if the cluster can't answer it, for example because the session has ended. A retry is
-    /// safe.
+    /// Returns an error if the cluster can't respond, for example because the session ended. You can safely
+    /// retry the call.
     pub fn list(&self) -> impl Future<Output = Result<Listing, ResourceError>> + Send + use<> {
         self.handle.query(&List {}, Consistency::Linearizable).reply()
     }

@@ -11,38 +11,43 @@ use bytes::Bytes;
 use crate::error::ResourceError;
 use crate::wire::receipts::{Hash, KEPT_FOR, Keyed, LEVEL, MOST_BYTES, NOTE_BYTES, Verdict, hash};
 
-/// A handle whose write can have an idempotency key.
+/// A handle whose write can carry an idempotency key.
 pub trait Keyable {
-    /// Returns a handle whose command gets the key. Watches, requests for grants and releases get none.
+    /// Returns a copy of this handle whose next write carries the idempotency key of `request`.
     ///
-    /// A further write may follow one that has left no receipt. Otherwise it is not sent, and fails as
-    /// *unknown*. A write with a key does not wait for the client's next session.
+    /// Watches, requests for grants and releases never carry the key.
     ///
-    /// The reply to a repeat lacks the value that a write of a map or a value has replaced.
+    /// A key covers only one write. You can send another write only if the previous one left no idempotency
+    /// record. Otherwise the new write isn't sent, and fails with an *unknown* outcome.
+    ///
+    /// A write with a key doesn't wait for session recovery. If the servers replay the reply to a map or
+    /// value write, that reply omits the value that the write replaced.
     #[must_use]
     fn keyed(&self, request: &KeyedRequest) -> Self;
 }
 
-/// What the servers have found for a key.
+/// What the servers found when they looked up an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Finding {
-    /// The key was new, and has the receipt of this request now.
+    /// The key was new, and the servers stored an idempotency record for this request.
     Recorded,
-    /// An earlier request has made the write. This one has got its index and its reply, and this note.
+    /// An earlier request already performed the write. This request received that write's log index and
+    /// reply. The bytes are the note stored with the record.
     Replayed(Bytes),
-    /// An earlier request has ended without a write, and has left this note. No write with the key follows.
+    /// An earlier request ended without a write and stored this note. No write with this key can take effect.
     Noted(Bytes),
-    /// [`KeyedRequest::close`] came too late: an earlier request has made the write. Repeat it for the reply.
+    /// [`KeyedRequest::close`] was called too late, because an earlier request already performed the write.
+    /// Repeat the write to get its reply.
     Applied,
-    /// The key belongs to another request.
+    /// The key was already used for a different request.
     Reused,
-    /// The table of receipts is full, so a new key is refused.
+    /// The key is new, but was rejected because there is no space for more idempotency records.
     Full,
-    /// A server has an earlier version.
+    /// A server runs an older version that doesn't support idempotency keys.
     Unsupported,
 }
 
-/// A request with an idempotency key. Clones share its progress.
+/// A request that has an idempotency key. All clones share the state of the request.
 #[derive(Clone)]
 pub struct KeyedRequest(Arc<Shared>);
 
@@ -61,27 +66,37 @@ struct Progress {
 }
 
 impl KeyedRequest {
-    /// Makes a request. `key` has the caller's identity and key. `request` has all that decides the effect.
+    /// Creates a request with an idempotency key.
+    ///
+    /// `key` must contain the caller's identity and the key that the caller chose. `request` must contain
+    /// everything that determines the request's effect, so that the servers can detect a key that is reused
+    /// for a different request.
     #[must_use]
     pub fn new(key: &[&[u8]], request: &[&[u8]]) -> Self {
         let fingerprint = hash(key.iter().chain(request));
         KeyedRequest(Arc::new(Shared { key: hash(key), fingerprint, progress: Mutex::default() }))
     }
 
-    /// Sets the bytes that the receipt of the next write keeps. It keeps none of more than [`NOTE_BYTES`].
+    /// Sets the note to store in the idempotency record of the next write.
+    ///
+    /// A note that is longer than [`NOTE_BYTES`] is replaced by an empty one.
     pub fn set_note(&self, note: Bytes) {
         self.progress().note = if note.len() <= NOTE_BYTES { note } else { Bytes::new() };
     }
 
-    /// Returns what the servers have found. `None` if they have not decided about the key.
+    /// Returns what the servers found for the key, or `None` if they haven't made a decision about it.
     #[must_use]
     pub fn finding(&self) -> Option<Finding> {
         self.progress().finding.clone()
     }
 
-    /// Ends a request that has made no write, with a note for its repeats. After [`Finding::Recorded`], no
-    /// write with this key takes effect, also if it is on its way. The client needs the right to write at
-    /// `path`, and the request's write must be at this path too.
+    /// Finishes a request that performed no write, and stores `note` for any retries of the request.
+    ///
+    /// If this method returns [`Finding::Recorded`], no write with this key can take effect, even one that is
+    /// already in flight.
+    ///
+    /// The client needs the `write` permission at `path`. The write that the request would have performed
+    /// must be at the same path.
     ///
     /// # Errors
     #[doc = crate::errors_doc!(effect)]

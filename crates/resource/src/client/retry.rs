@@ -13,15 +13,17 @@ use crate::state::resource::Resource;
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 const MAX_PAUSE: Duration = Duration::from_secs(1);
 
-/// The pauses between the attempts of one call. They double from 50 ms to a second. Each is up to a half shorter,
-/// at random, so that clients which have failed together return apart.
+/// Exponential backoff for the retries of one call.
+///
+/// The pause starts at 50 ms and doubles up to one second. Each pause is randomly shortened by up to half, so
+/// that clients that failed at the same time don't all retry at the same time.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Backoff {
     pauses: u32,
 }
 
 impl Backoff {
-    /// Pauses on the clock of a session. Returns at once if the session has ended.
+    /// Sleeps for the next pause, using the session's clock. Returns immediately if the session has ended.
     pub async fn pause(&mut self, session: &dyn Session) {
         if session.state().is_final() {
             return;
@@ -60,8 +62,9 @@ pub(crate) fn may_pass(error: &ResourceError) -> bool {
 }
 
 impl<R: Resource> Handle<R> {
-    /// Waits until a call that has failed can be made again, in this session or in the next one. Returns
-    /// `false` if a retry can't help.
+    /// Waits until a call that failed with `error` can be retried, in this session or the next one.
+    ///
+    /// Returns `false` if retrying can't help.
     #[doc(hidden)]
     pub async fn wait_to_retry(&self, error: &ResourceError, backoff: &mut Backoff) -> bool {
         if !may_pass(error) {
@@ -73,10 +76,12 @@ impl<R: Resource> Handle<R> {
         self.recovered().await
     }
 
-    /// Repeats a call until it succeeds, or a retry can't help. A second call must be harmless.
+    /// Runs `call` repeatedly until it succeeds or retrying can't help.
+    ///
+    /// The call must be idempotent, because it is retried even after an unknown outcome.
     ///
     /// # Errors
-    /// Those of the last attempt.
+    /// Returns the error of the last attempt.
     #[doc(hidden)]
     pub async fn retry<T, F>(&self, mut call: impl FnMut() -> F) -> Result<T, ResourceError>
     where

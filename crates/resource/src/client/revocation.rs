@@ -21,10 +21,11 @@ use crate::wire::revocation::{Holding, Order, OrderReply, Progress, Selection};
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
-/// The holders that a revocation is meant for, and their time to let go.
+/// Options for [`revoke`] that select the holders and set how long they have to release their grants.
 ///
-/// By default it takes the grants of the session that holds them when the cluster applies it. Name the
-/// holder, so that a retry or a race can't hit the next one.
+/// By default, a revocation applies to whichever session is the holder when the cluster processes it. You
+/// should identify the holder by its token or session, so that a retry or a race can't affect the next
+/// holder.
 ///
 /// ```
 /// use std::time::Duration;
@@ -39,67 +40,74 @@ const MAX_PAUSE: Duration = Duration::from_millis(250);
 pub struct Revocation(Selection);
 
 impl Revocation {
-    /// Selects the only holder.
+    /// Creates a revocation that applies to the current holder, provided that there is only one.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Selects only the grants of this session.
+    /// Restricts the revocation to the grants that this session holds.
     pub fn session(self, session: SessionId) -> Self {
         Revocation(Selection { session: Some(session), ..self.0 })
     }
 
-    /// Selects only the grant with this fencing token or epoch. If its session has earlier shares or permits
-    /// of the resource, it loses those too.
+    /// Restricts the revocation to the grant with this fencing token or epoch.
+    ///
+    /// If the same session holds older read locks or permits of the resource, those are revoked too.
     pub fn token(self, token: impl Into<u64>) -> Self {
         Revocation(Selection { token: Some(Index(token.into())), ..self.0 })
     }
 
-    /// Allows several holders, such as all readers of a lock. Without this, the revocation has no effect if
-    /// it selects more than one session.
+    /// Allows the revocation to apply to several holders, such as all readers of a read-write lock.
+    ///
+    /// Without this option, a revocation that matches more than one session has no effect.
     pub fn all(self) -> Self {
         Revocation(Selection { all: true, ..self.0 })
     }
 
-    /// Sets the time for a holder to give its grants back. Then the cluster expels its session. The default
-    /// is half of the holder's session timeout. The cluster allows at most 24 hours.
+    /// Sets how long a holder has to release its grants before the cluster ends its session.
+    ///
+    /// The default is half of the holder's session timeout. The cluster allows at most 24 hours.
     pub fn grace(self, grace: Duration) -> Self {
         Revocation(Selection { grace_ms: Some(millis(grace)), ..self.0 })
     }
 }
 
-/// Outcome of [`revoke`].
+/// The outcome of a call to [`revoke`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub enum Revoked {
-    /// The grants are revoked. The cluster hands them over by itself.
+    /// The grants were revoked. The cluster will pass them on to the next waiters automatically.
     Begun(Handover),
-    /// No session holds a grant at the path. Nothing was changed.
+    /// No session holds a grant at the path, so nothing was changed.
     NotHeld,
-    /// The named session or token holds no grant, but others do. Nothing was changed.
+    /// The resource has holders, but none of them matches the given session or token. Nothing was changed.
     OtherHolder,
-    /// Several sessions are selected, and [`Revocation::all`] was not set. Nothing was changed.
+    /// The revocation matched several sessions, but [`Revocation::all`] wasn't set. Nothing was changed.
     SeveralHolders,
 }
 
-/// A session whose grants are revoked.
+/// A session whose locks, permits or leadership were revoked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct RevokedHolder {
-    /// The session.
+    /// The ID of the holder's session.
     pub session: SessionId,
-    /// The holder's client. `None` if the session has just ended, and for all but the first 100 holders.
+    /// Information about the holder's client.
+    ///
+    /// This is `None` if the session has just ended. It is also `None` for every holder after the first 100.
     pub client: Option<ClientInfo>,
-    /// Greatest token of its revoked grants.
+    /// The highest fencing token among the holder's revoked grants.
     pub token: Index,
-    /// Time that the holder has to give the grants back.
+    /// How long the holder has to release the grants.
     pub grace: Duration,
-    /// The holder's session timeout. A holder that keeps the grants loses them about this long after the
-    /// grace period.
+    /// The holder's session timeout. If the holder doesn't release its grants, it loses them about this long
+    /// after the grace period ends.
     pub session_timeout: Duration,
 }
 
-/// A revocation that is in progress. It goes on if this is dropped.
+/// A revocation in progress, which you can use to wait until the holders have released their grants.
+///
+/// Dropping this value doesn't cancel the revocation.
 #[derive(Clone)]
 pub struct Handover {
     caller: Arc<dyn Session>,
@@ -109,22 +117,23 @@ pub struct Handover {
 }
 
 impl Handover {
-    /// Returns the caller, as the logs of the servers name it.
+    /// Returns the client that requested the revocation, as it appears in the servers' logs.
     #[must_use]
     pub fn operator(&self) -> &ClientInfo {
         &self.operator
     }
 
-    /// Returns the sessions whose grants are revoked, in ascending order.
+    /// Returns the holders whose grants were revoked, in ascending order of session ID.
     #[must_use]
     pub fn holders(&self) -> &[RevokedHolder] {
         &self.holders
     }
 
-    /// Waits until the holders have given their revoked grants back, or their sessions have ended.
+    /// Waits until every holder has released its revoked grants or its session has ended.
     ///
     /// # Errors
-    /// If the cluster does not answer. The revocation goes on, and the caller can wait again.
+    /// Returns an error if the cluster doesn't respond. The revocation continues regardless, and you can call
+    /// this method again.
     pub async fn completed(&self) -> Result<(), ResourceError> {
         for &RevokedHolder { session, token, .. } in &self.holders {
             let progress = Progress::Handover { path: self.path.clone(), session, through: token };
@@ -143,8 +152,9 @@ impl fmt::Debug for Handover {
     }
 }
 
-/// A session that an operator has ended, while the cluster waits out its timeout. That goes on if this is
-/// dropped.
+/// A session that an operator ended, and whose timeout the cluster is still waiting out.
+///
+/// Dropping this value doesn't stop the session from ending.
 #[derive(Clone)]
 pub struct EndingSession {
     caller: Arc<dyn Session>,
@@ -154,20 +164,21 @@ pub struct EndingSession {
 }
 
 impl EndingSession {
-    /// Returns the client whose session ends.
+    /// Returns the client whose session is ending.
     #[must_use]
     pub fn client(&self) -> &ClientInfo {
         &self.client
     }
 
-    /// Returns the caller, as the logs of the servers name it.
+    /// Returns the client that asked to end the session, as it appears in the servers' logs.
     #[must_use]
     pub fn operator(&self) -> &ClientInfo {
         &self.operator
     }
 
-    /// Returns the session's timeout. The session keeps its grants for at most this long. After a change of
-    /// leader, the time begins again.
+    /// Returns the session's timeout, which is how much longer the session can keep its grants.
+    ///
+    /// A leader change restarts this timeout.
     #[must_use]
     pub fn timeout(&self) -> Duration {
         self.timeout
@@ -176,7 +187,8 @@ impl EndingSession {
     /// Waits until the session has ended.
     ///
     /// # Errors
-    /// The same as for [`Handover::completed`].
+    /// Returns an error if the cluster doesn't respond. As with [`Handover::completed`], you can call this
+    /// method again.
     pub async fn completed(&self) -> Result<(), ResourceError> {
         wait_for(&*self.caller, &Progress::Ending(self.client.session)).await
     }
@@ -191,15 +203,17 @@ impl fmt::Debug for EndingSession {
     }
 }
 
-/// Takes a lock, shares of it, permits or a leadership away from their holder. Waiting requests stay, and the
-/// next one gets the grant. It needs the right `manage` at the path.
+/// Revokes a lock, read locks, permits or a leadership from the holders that `revocation` selects.
+///
+/// Waiting requests stay in the queue, and the next waiter gets the grant. The calling client needs the
+/// `manage` permission at `path`.
 ///
 /// # Errors
-/// [`ResourceError::Declined`] if the resource has no grants that can be revoked, such as a map, or if a
-/// server has an earlier version.
+/// Returns [`ResourceError::Declined`] if the resource has nothing that can be revoked, as is the case for a
+/// map. The same error is returned if a server runs an older version that doesn't support revocation.
 ///
-/// If the error's `is_unknown()` is true, the revocation may have begun. A retry is safe if the revocation
-/// [names a token](Revocation::token), because it then can't hit the next holder.
+/// If the error's `is_unknown()` returns `true`, the revocation may have started. You can safely retry a
+/// revocation that [specifies a token](Revocation::token), because it can't affect the next holder.
 pub fn revoke(
     operator: &Arc<dyn Session>,
     path: &str,
@@ -229,16 +243,19 @@ pub fn revoke(
     }
 }
 
-/// Ends the session of another client. Returns `None` if no such session is open. It needs the right `manage`
-/// at `/`.
+/// Ends another client's session. Returns `None` if no such session is open.
 ///
-/// The client learns of the end at once. The session keeps its grants until its timeout has passed, because a
-/// client that is out of reach counts on them for that long.
+/// The calling client needs the `manage` permission at `/`.
+///
+/// The other client is notified immediately. Its session still keeps its locks and other grants until the
+/// session timeout has elapsed, because a client that is unreachable may keep relying on them for that long.
 ///
 /// # Errors
-/// [`ResourceError::Declined`] for the caller's own session, or if a server has an earlier version.
+/// Returns [`ResourceError::Declined`] if you pass the caller's own session, or if a server runs an older
+/// version that doesn't support this call.
 ///
-/// Ending a session twice does no harm, so a retry is safe even if the error's `is_unknown()` is true.
+/// Ending a session twice is harmless, so you can safely retry even if the error's `is_unknown()` returns
+/// `true`.
 pub fn end_session(
     operator: &Arc<dyn Session>,
     session: SessionId,

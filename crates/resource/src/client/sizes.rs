@@ -9,16 +9,19 @@ use atomix_session::Session;
 use crate::error::ResourceError;
 use crate::wire::path::full_path;
 
-/// Returns the resources at a path and below it with their sizes, in the order of their paths. `/` stands for
-/// all. Each part of a long list is read linearizably.
+/// Lists the resources at and below the path `under` with their sizes, sorted by path. Pass `/` to list all
+/// resources.
 ///
-/// Servers measure a resource of a program's own kind in the background once it has more than 64 KiB. Its
-/// size then follows a change by a second, or by longer if it is very large.
+/// A long list is fetched in pages, and each page is a separate linearizable read.
+///
+/// The servers measure custom resources that are larger than 64 KiB in the background. The reported size of
+/// such a resource lags behind changes by about a second, or longer if the resource is very large.
 ///
 /// # Errors
-/// [`ResourceError::NotUnderstood`] while a server has an earlier version.
+/// Returns [`ResourceError::NotUnderstood`] if a server runs an older version that doesn't support this call.
 ///
-/// The call fails if the cluster can't answer it, for example because the session has ended. A retry is safe.
+/// The call also fails if the cluster can't respond, for example because the session ended. You can safely
+/// retry it.
 pub fn sizes(
     session: &Arc<dyn Session>,
     under: &str,

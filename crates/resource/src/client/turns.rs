@@ -31,15 +31,16 @@ const OUTAGE: Duration = Duration::from_secs(2);
 /// Maximum number of doublings of a turn.
 const MAX_DOUBLINGS: u32 = 7;
 
-/// A resource whose state has [`Turns`](crate::turns::Turns).
+/// A resource that supports reservations for contended keys, by keeping [`Turns`](crate::turns::Turns) in its
+/// state.
 pub trait TakesTurns: Resource + Apply<Self::Take> + Apply<Self::End> {
-    /// The command that asks for a turn.
+    /// The command that requests a reservation.
     type Take: Operation<Reply = Turn> + From<TurnRequest>;
-    /// The command that ends a turn, or withdraws its request.
+    /// The command that ends a reservation, or cancels the request for one.
     type End: Operation + From<Sequence>;
 }
 
-/// The updates of one resource that are in progress in one client.
+/// Tracks one client's in-progress updates to a resource, so that updates to the same key run one at a time.
 #[derive(Debug, Default)]
 pub struct Updates(Mutex<Queues>);
 
@@ -88,7 +89,7 @@ fn hold() -> Duration {
 }
 
 impl Updates {
-    /// Returns the updates that all handles of this resource share in their client.
+    /// Returns the `Updates` value that all of the client's handles to this resource share.
     #[must_use]
     pub fn of<R: Resource>(handle: &Handle<R>) -> Arc<Self> {
         Self::at(&**handle.session(), handle.path())
@@ -102,7 +103,8 @@ impl Updates {
         }
     }
 
-    /// Waits for the earlier updates of an encoded key in this client.
+    /// Starts an update of the encoded `key`, after waiting for this client's earlier updates of the same
+    /// key.
     pub async fn begin<'a>(&'a self, session: &'a Arc<dyn Session>, key: &[u8]) -> Update<'a> {
         let key = KeyHash::of(key);
         let now = session.now();
@@ -154,7 +156,7 @@ impl Updates {
     }
 }
 
-/// An update that is in progress. Dropping it lets the next one run.
+/// An in-progress update of one key. Dropping it lets the client's next update of that key run.
 #[must_use = "dropping it lets the next update run"]
 pub struct Update<'a> {
     updates: &'a Updates,
@@ -172,13 +174,17 @@ pub struct Update<'a> {
 }
 
 impl Update<'_> {
-    /// Reads the key for the next attempt, after waiting for a turn if the key is contended. `probe` replies
-    /// as `get` does, and adds whether a caller has the turn.
+    /// Reads the key for the next attempt. If the key is contended, this method first waits for a
+    /// reservation.
     ///
-    /// If nothing is written, this read alone decides the result. So it is linearizable.
+    /// `get` is the query that reads the key. `probe` must return the same response as `get`, along with
+    /// whether any caller holds a reservation for the key.
+    ///
+    /// The read is linearizable, because it alone determines the update's result if the update writes
+    /// nothing.
     ///
     /// # Errors
-    /// The same as for [`Update::read_without_turn`].
+    /// Fails for the same reasons as [`Update::read_without_turn`].
     pub async fn read<R, G, P>(
         &mut self,
         handle: &Handle<R>,
@@ -209,15 +215,16 @@ impl Update<'_> {
         self.read_after_pause(handle, get).await
     }
 
-    /// Reads the key for the next attempt at a resource without turns. After a failed write, this pauses
-    /// first.
+    /// Reads the key for the next attempt, for a resource that doesn't support reservations.
+    ///
+    /// If the previous attempt's write failed, this method pauses before it reads.
     ///
     /// # Errors
-    /// [`ResourceError::PartlyDone`] if the last attempt has failed because the program's closure has written
-    /// the key itself.
+    /// Returns [`ResourceError::PartlyDone`] if the previous attempt failed because the application's closure
+    /// wrote to the key itself.
     ///
-    /// The call fails if the cluster can't answer it, for example because the session has ended. A retry is
-    /// safe.
+    /// The call also fails if the cluster can't respond, for example because the session ended. You can
+    /// safely retry in that case.
     pub async fn read_without_turn<R, G>(
         &mut self,
         handle: &Handle<R>,
@@ -231,7 +238,10 @@ impl Update<'_> {
         self.read_after_pause(handle, get).await
     }
 
-    /// Calls the program's closure with the result of the last read.
+    /// Runs `call`, which should pass the result of the latest read to the application's closure.
+    ///
+    /// Writes that the closure makes are recorded, so that the update can detect a conflict that the closure
+    /// caused itself.
     pub fn decide<T>(&self, call: impl FnOnce() -> T) -> T {
         self.closure.enter(call)
     }
@@ -258,8 +268,10 @@ impl Update<'_> {
         Ok(handle.query(get, Consistency::Linearizable).await?.1)
     }
 
-    /// Ends the turn. Call this right after submitting the write, so that the next turn begins without a
-    /// further round trip.
+    /// Ends the reservation, if this update has one.
+    ///
+    /// You should call this method right after you submit the write, so that the next reservation can start
+    /// without an extra round trip.
     pub fn end_turn(&mut self) {
         self.closure.end_attempt();
         self.turn = None;

@@ -20,20 +20,20 @@ use crate::error::ResourceError;
 use crate::state::operation::{Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
 
-/// The meaning of an event for a client that follows a value.
+/// Tells a [`ValueWatch`] how to interpret one of the resource's events.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WatchEvent<T> {
-    /// The value has changed.
+    /// The watched value changed to this value.
     Value(T),
-    /// Nothing.
+    /// The event doesn't affect the watched value, so the watch ignores it.
     Nothing,
-    /// This was the last event.
+    /// The resource will send no more events, so the watch ends.
     End,
 }
 
-/// The values of a resource, one after the other. Dropping this ends the watch.
+/// A stream of the successive values of a watched resource. Dropping the stream cancels the watch.
 ///
-/// This is also a [`Stream`], whose last item is the error that ended it.
+/// This type implements [`Stream`], and yields the error that ended the watch as its last item.
 #[must_use = "dropping it ends the watch"]
 pub struct ValueWatch<T> {
     values: Values<T>,
@@ -111,23 +111,28 @@ impl<T> Stream for Values<T> {
 }
 
 impl<T> ValueWatch<T> {
-    /// Waits for the next value. If the future is dropped, no value is lost.
+    /// Waits for the next value.
+    ///
+    /// This method is cancel safe: if you drop the future, no value is lost.
     ///
     /// # Errors
-    /// [`StreamEnd::Lagged`] if the program has read too slowly, so that events are missing.
-    /// [`StreamEnd::Ended`] if no more events will come, for example because the session has ended. Each
-    /// later call returns the same error.
+    /// - Returns [`StreamEnd::Lagged`] if values were dropped because the application read them too slowly.
+    /// - Returns [`StreamEnd::Ended`] if there will be no more values, for example because the session ended.
+    ///
+    /// After either error, every later call returns the same error.
     pub async fn next(&mut self) -> Result<T, StreamEnd> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Polls for the next value, like [`ValueWatch::next`].
+    /// Polls for the next value. This is the poll-based version of [`ValueWatch::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, StreamEnd>> {
         self.values.poll(cx).map_err(StreamEnd::from)
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged. If the stream
-    /// began with the current value, the current value also follows each gap.
+    /// Converts this watch into a stream that automatically watches again after session recovery or after it
+    /// lags.
+    ///
+    /// If the watch started with the current value, the stream also returns the current value after each gap.
     pub fn resubscribing(self) -> Resubscribing<T, StreamEnd> {
         (self.resubscribe)(self.values)
     }
@@ -148,8 +153,10 @@ impl<T> Stream for ValueWatch<T> {
 }
 
 impl<T: Send + 'static> ValueWatch<T> {
-    /// Immediately registers a watch with the command `watch`, whose reply is the current value. `read`
-    /// interprets events. The command `U` ends the watch.
+    /// Immediately registers a watch that yields the resource's current value, followed by each new value.
+    ///
+    /// `watch` is the command that registers the watch, and its reply must be the current value. `read`
+    /// interprets the resource's events. `U` is the command that cancels the watch.
     ///
     /// # Errors
     #[doc = crate::errors_doc!(watch)]
@@ -166,7 +173,10 @@ impl<T: Send + 'static> ValueWatch<T> {
         Self::begin::<R, W, U>(handle, watch, read, Some)
     }
 
-    /// As [`ValueWatch::start`], for a command that replies no value. The first value is the next one.
+    /// Immediately registers a watch that yields only the values that follow its registration.
+    ///
+    /// Use this function instead of [`ValueWatch::start`] if the `watch` command doesn't reply with the
+    /// current value. The arguments have the same meaning.
     ///
     /// # Errors
     #[doc = crate::errors_doc!(watch)]

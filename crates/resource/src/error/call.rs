@@ -7,7 +7,7 @@ use atomix_protocol::{Effect, HasEffect};
 
 use crate::error::ResourceError;
 
-/// Why a call that the resource can refuse has no result.
+/// The error returned by a call that the resource can reject with its own error type, `E`.
 ///
 /// ```
 /// use atomix_resource::CallError;
@@ -29,13 +29,13 @@ use crate::error::ResourceError;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CallError<E> {
-    /// The resource has refused the operation.
+    /// The resource rejected the operation with this error.
     Refused(E),
-    /// There is no reply.
+    /// The call failed without a reply from the resource, for example because the session ended.
     Resource(ResourceError),
 }
 
-/// A long refusal is shortened.
+/// Formats the error, truncating the resource's message if it is long.
 impl<E: Display> Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -67,7 +67,8 @@ struct Cause(Effect);
 
 static CAUSES: [Cause; 3] = [Cause(Effect::NotDone), Cause(Effect::Unknown), Cause(Effect::Done)];
 
-/// Returns the effect of an error that is a [`CallError`] with any type of refusal.
+/// Returns the effect of `error` if it is a [`CallError`], whatever its type parameter is. Returns `None` for
+/// other errors.
 #[doc(hidden)]
 #[must_use]
 pub fn effect_of_call_error(error: &dyn std::error::Error) -> Option<Effect> {
@@ -83,14 +84,15 @@ impl<E> From<ResourceError> for CallError<E> {
 }
 
 impl<E> CallError<E> {
-    /// Returns whether the operation certainly was not done, and never will be. That is so after a refusal
-    /// too.
+    /// Returns `true` if the operation did not take effect and cannot take effect later.
+    ///
+    /// This includes every operation that the resource rejected.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the operation was done, or may yet be.
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -22,90 +22,109 @@ use crate::wire::permissions::PermissionRefusal;
 /// Beginning of the text of an error whose effect is unknown.
 const UNKNOWN: &str = "unknown whether it was done: ";
 
-/// Why an operation has no reply.
+/// The error returned when an operation on a resource fails without a usable reply.
 ///
-/// [`HasEffect::effect`] tells whether the operation was done. After *not done* or a refusal, it certainly
-/// was not ([`ResourceError::is_not_done`]). After *unknown*, it may have been done, or may yet be
-/// ([`ResourceError::is_unknown`]). After *done*, only its result is missing.
+/// An error doesn't always mean that nothing happened. Before you retry a write, you should call
+/// [`HasEffect::effect`], which returns one of three effects:
 ///
-/// A resource can also refuse an operation itself, for example because a key is too long. Such a refusal is
-/// part of the operation's reply, not an error of this type.
+/// - *Not done* ([`ResourceError::is_not_done`]): the operation did not take effect, so it is safe to retry.
+/// - *Unknown* ([`ResourceError::is_unknown`]): the operation may have taken effect, or may still do so.
+///   Retrying could apply it twice.
+/// - *Done*: the operation took effect, and only its result is missing.
+///
+/// A resource can also reject an operation for its own reasons, for example because a key is too long. It
+/// reports such a rejection in the operation's reply rather than as a `ResourceError`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ResourceError {
-    /// The operation was not done, and never will be.
+    /// The operation did not take effect and cannot take effect later. The value gives the reason.
     NotDone(NotDone),
-    /// The operation may have been done, or may yet be.
+    /// The outcome is unknown: the operation may have taken effect, or may still do so. The string gives the
+    /// reason.
     Unknown(String),
-    /// The operation was done. It is unknown whether all clients concerned have received its events.
+    /// The operation took effect, but the cluster didn't confirm that all affected clients received its
+    /// events.
     Unconfirmed(String),
-    /// The value could not be encoded. Nothing was sent.
+    /// A value could not be encoded, so nothing was sent to the cluster.
     Unencodable,
-    /// The operation was done, but its reply does not decode as the type that this handle expects.
+    /// The operation took effect, but its reply could not be decoded as the type that this handle expects.
     Undecodable,
-    /// The operation was done, but its reply is larger than a server can send.
+    /// The operation took effect, but its reply is too large for the server to send.
     ReplyTooLarge {
-        /// Length of the reply.
+        /// The size of the reply, in bytes.
         bytes: u64,
-        /// Maximum size of a reply that the server can send.
+        /// The size of the largest reply that the server can send, in bytes.
         most: u64,
     },
-    /// The value could not be encoded, or could not be read back from its encoding. Nothing was sent.
+    /// A value could not be encoded, or could not be decoded again from its own encoding. Nothing was sent to
+    /// the cluster.
     Refused(EncodingError),
-    /// Events are missing because they arrived faster than this client took them.
+    /// Some events were dropped because they arrived faster than this client consumed them.
     Lagged,
-    /// The path holds a resource of another kind.
+    /// The path holds a resource of a different type than the handle expects.
     WrongKind {
-        /// The path.
+        /// The path of the resource.
         path: String,
-        /// The kind that this handle expects.
+        /// The resource type that the handle expects.
         wanted: &'static str,
-        /// The kind of the resource at the path.
+        /// The type of the resource that exists at the path.
         found: String,
     },
-    /// The cluster has no level for this kind yet: not all servers are known to support it. In a new cluster,
-    /// that lasts until each server has reported its kinds to the leader. If a release adds the kind, it lasts
-    /// until that upgrade is finished. A call gets this error after it has waited for that in vain.
+    /// The cluster hasn't enabled this resource type, because it doesn't know that every server supports it.
+    ///
+    /// A new cluster enables its resource types once every server has reported them to the leader. If a new
+    /// release adds a resource type, the cluster enables it when the upgrade is finished. A call waits for
+    /// the type to be enabled, and returns this error only if that wait times out.
     UnknownKind(&'static str),
-    /// The path is invalid. A path is `/` and a name, once or more, at most 512 bytes in total. Of a very
-    /// long one, the error has the beginning.
+    /// The path is invalid.
+    ///
+    /// A path consists of one or more nonempty names, each preceded by `/`, and is at most 512 bytes long.
+    /// The string holds the invalid path, or only its start if the path is very long.
     BadPath(String),
-    /// The configuration is invalid.
+    /// The configuration for the resource is invalid. The string holds the resource's path.
     BadConfiguration(String),
-    /// There is no resource, and it can't be created without a configuration.
+    /// No resource exists at this path, and creating one requires a configuration.
     NotConfigured(String),
-    /// The resource was created with another configuration.
+    /// The resource already exists, and was created with a different configuration than the one requested.
     OtherConfiguration {
-        /// The path.
+        /// The path of the resource.
         path: String,
-        /// The requested configuration.
+        /// The configuration that the caller requested.
         wanted: String,
-        /// The configuration of the resource.
+        /// The configuration of the existing resource.
         found: String,
     },
-    /// The resource has stopped on all servers, because its code panicked, or because servers have different
-    /// copies. The operation has changed nothing. See [`management::resume`](crate::management::resume).
+    /// The resource is stopped on all servers, so the operation changed nothing.
+    ///
+    /// The cluster stops a resource when its code panics, or when the servers' copies of it diverge. See
+    /// [`management::resume`](crate::management::resume) for how to restart it.
     Stopped(String),
     /// The resource was deleted after this handle opened it.
     Deleted,
-    /// The resource is in use and was not deleted.
+    /// The resource at this path was not deleted because it is in use. For example, it is a lock that a
+    /// client holds.
     InUse(String),
-    /// The resource is not open in this session.
+    /// The resource is not open in the current session.
     NotOpen,
-    /// The servers do not know the operation, or could not decode it: they run another version.
+    /// The servers don't recognize the operation or could not decode it, because they run a different version
+    /// than the client.
     NotUnderstood {
-        /// The kind of the resource.
+        /// The resource type that the operation belongs to.
         kind: &'static str,
-        /// The operation's number.
+        /// The number that identifies the operation within its resource type.
         operation: u16,
     },
-    /// The call has taken effect, but has no result. The text names the reason.
+    /// The call took effect, but its result is not available. The string explains why.
     Done(String),
-    /// A call of several steps has failed after some of them may have taken effect. Its effect is *unknown*.
+    /// A call that consists of several steps failed, and some of the steps may have taken effect.
+    ///
+    /// The effect of this error is *unknown*.
     PartlyDone(String),
-    /// The call has changed nothing. The text names the reason, for which this type has no other variant.
+    /// The call changed nothing, and failed for a reason that no other variant covers. The string explains
+    /// why.
     Declined(String),
-    /// The servers refused the token of a [fenced](crate::Handle::fenced) command. Nothing was changed.
+    /// The servers rejected the fencing token of a [fenced](crate::Handle::fenced) command, so nothing was
+    /// changed.
     Fenced(FenceRefusal),
 }
 
@@ -158,7 +177,8 @@ impl Display for ResourceError {
     }
 }
 
-/// A full quota, disk or queue is the source, so that a worker finds it through any wrapper.
+/// If the call failed because a quota, disk or queue is full, `source` returns that cause. This lets a task
+/// queue worker detect the cause even when your own error type wraps this error.
 impl std::error::Error for ResourceError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
@@ -204,14 +224,16 @@ impl ResourceError {
         }
     }
 
-    /// Returns whether the operation certainly was not done, and never will be.
+    /// Returns `true` if the operation did not take effect and cannot take effect later.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether a rule, a limit of resources or the quota has refused the operation. A retry does not
-    /// help until that has changed.
+    /// Returns `true` if the operation was rejected by an ACL rule, by a limit on the number of resources or
+    /// handles, or by the quota.
+    ///
+    /// Retrying won't help until the rule changes or the usage is below the limit again.
     #[must_use]
     pub fn is_denied(&self) -> bool {
         matches!(
@@ -222,11 +244,13 @@ impl ResourceError {
         )
     }
 
-    /// Returns whether the cause can pass while the program waits: a timeout, an outage, backpressure, a full
-    /// disk or a full quota. Workers, schedules, candidates, members and views retry after these errors.
+    /// Returns `true` if the cause of the error is temporary, so that a later attempt may succeed.
     ///
-    /// This does not say that a retry is harmless. After an [unknown](ResourceError::is_unknown) outcome, it
-    /// may repeat a write.
+    /// Temporary causes include timeouts, outages, backpressure, a full disk and a full quota. Workers,
+    /// schedules, election candidates, members and views retry automatically after these errors.
+    ///
+    /// A transient error isn't necessarily safe to retry. If the outcome is
+    /// [unknown](ResourceError::is_unknown), a retry may apply a write twice.
     ///
     /// ```
     /// use atomix_resource::{NotDone, ResourceError};
@@ -255,13 +279,13 @@ impl ResourceError {
         }
     }
 
-    /// Returns whether it is unknown if the operation was done, or may yet be.
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
     }
 
-    /// Converts any error to one with the same effect and the same reason.
+    /// Converts another error into a `ResourceError` that has the same effect and reports the same reason.
     ///
     /// ```
     /// use atomix_resource::ResourceError;
@@ -367,7 +391,7 @@ impl HasEffect for PermissionRefusal {
     }
 }
 
-/// Reading a stream changes nothing.
+/// The effect is always *not done*, because reading from a stream changes nothing.
 impl HasEffect for StreamEnd {
     fn effect(&self) -> Effect {
         match self {
@@ -376,7 +400,8 @@ impl HasEffect for StreamEnd {
     }
 }
 
-/// The work was dropped at any of its steps. Its earlier steps have taken effect.
+/// The effect is always *unknown*. The work may have been canceled at any point, and the steps that it had
+/// already completed remain in effect.
 impl HasEffect for Lost {
     fn effect(&self) -> Effect {
         Effect::Unknown
@@ -393,13 +418,14 @@ impl HasEffect for BadConfiguration {
 macro_rules! effect_methods {
     ($($error:ty),*) => {$(
         impl $error {
-            /// Returns whether the operation certainly was not done, and never will be.
+            /// Returns `true` if the operation did not take effect and cannot take effect later.
             #[must_use]
             pub fn is_not_done(&self) -> bool {
                 self.effect() == Effect::NotDone
             }
 
-            /// Returns whether it is unknown if the operation was done, or may yet be.
+            /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do
+            /// so.
             #[must_use]
             pub fn is_unknown(&self) -> bool {
                 self.effect() == Effect::Unknown

@@ -1,16 +1,19 @@
-//! Finds a full quota, disk or queue among the sources of an error.
+//! Detects errors that were caused by a full quota, disk or queue.
 
 use std::error::Error;
 use std::iter::successors;
 
 use atomix_session::NotDone;
 
-/// The source of an error that a full queue has caused.
+/// The `source` of an error that was caused by a full queue.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the queue is full")]
 pub struct FullQueue;
 
-/// Returns whether an error of a handler says that a full quota, disk or queue has refused a write.
+/// Returns `true` if `error` or one of its sources reports that a write was rejected because a quota, disk or
+/// queue is full.
+///
+/// Workers use this function to classify the errors that handlers return.
 #[must_use]
 pub fn is_shortage(error: &(dyn Error + 'static)) -> bool {
     // A faulty error could be its own source.
@@ -20,7 +23,10 @@ pub fn is_shortage(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// Returns the source for a released variant that keeps only the text of one of Atomix's errors.
+/// Returns the error for a full quota, disk or queue if `text` contains its message.
+///
+/// Some error variants store only the message of the Atomix error that caused them, and can't be changed
+/// because they are already released. They use this function to implement `source`.
 #[must_use]
 pub fn named_in(text: &str) -> Option<&'static (dyn Error + 'static)> {
     let causes: [&'static (dyn Error + 'static); 3] = [&FullQueue, &NotDone::Full, &NotDone::OverQuota];

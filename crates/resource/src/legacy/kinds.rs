@@ -18,12 +18,15 @@ use crate::state::resource::Resource;
 /// How often a resource is opened again that another client deletes meanwhile, and creates as the other kind.
 const ATTEMPTS: usize = 5;
 
-/// An open resource: of the kind `C`, or of the legacy kind `L` that it replaces.
+/// A handle to a resource that has either the current resource type `C` or the legacy type `L` that `C`
+/// replaces.
+///
+/// Existing resources keep their type after an upgrade, so a client may find either type at a path.
 #[derive(Clone, Debug)]
 pub enum CurrentOrLegacy<C: Resource, L: Resource> {
-    /// The current kind.
+    /// A handle to a resource of the current type.
     Current(Handle<C>),
-    /// The legacy kind.
+    /// A handle to a resource of the legacy type.
     Legacy(Handle<L>),
 }
 
@@ -32,12 +35,13 @@ where
     C: Resource<Configuration = ()>,
     L: Resource<Configuration = ()>,
 {
-    /// Opens the resource at a path, whichever of the two kinds it has. If there is none, one of the current
-    /// kind is created. While a server of the cluster does not know that kind, one of the legacy kind is
-    /// created.
+    /// Opens the resource at `path`, whichever of the two types it has.
+    ///
+    /// If no resource exists at the path, this creates one of the current type. If some server in the cluster
+    /// doesn't support the current type yet, this creates one of the legacy type instead.
     ///
     /// # Errors
-    /// The same as for [`Handle::open`].
+    /// Fails for the same reasons as [`Handle::open`].
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,

@@ -37,7 +37,8 @@ where
     N: Resource<Configuration = ()>,
     E: Resource<Configuration = ()>,
 {
-    /// See [`CurrentOrLegacy::open`].
+    /// Opens the resource at `path`, whichever of the two types it has. Use [`CurrentOrLegacy::open`]
+    /// instead.
     pub fn open(
         session: &Arc<dyn Session>,
         path: &str,
@@ -54,8 +55,10 @@ where
 }
 
 impl CommandContext<'_> {
-    /// Holds back the reply until the events of this command are acknowledged. Each session to which it
-    /// publishes has to acknowledge them, or to end (E6).
+    /// Delays the reply to this command until its events are acknowledged.
+    ///
+    /// The reply is sent once every session that the command publishes to has either acknowledged the events
+    /// or ended.
     #[doc(hidden)]
     #[deprecated = "the reply holds back later commands of the client: use `confirm_delivery`, and `Handle::command_delivered`"]
     pub fn hold_reply(&mut self) {

@@ -10,16 +10,17 @@ use crate::state::operation::Operation;
 use crate::wire::path::is_valid_path;
 use crate::wire::receipts::{Hash, hash};
 
-/// The sequence with which a resource sees the request of each holding.
+/// The sequence number that a resource sees for every request that a delegated session makes for a grant.
 pub const REQUEST: Sequence = Sequence(1);
-/// The code of [`Action::End`] for a take that is done. A transaction that completes a take records it too.
+/// The [`Action::End`] code for a task that was completed. A transaction that completes the task records the
+/// same code.
 pub const DONE: u8 = 1;
 /// Maximum bytes of the key of a take, and of each call that a holding keeps.
 const KEPT_BYTES: usize = 255;
 /// The bit of a [`wake_address`].
 const WAKE: u64 = 1 << 61;
 
-/// Hashes several parts.
+/// Returns a 16-byte hash of a list of byte strings.
 #[must_use]
 pub fn digest(parts: &[&[u8]]) -> [u8; 16] {
     hash(parts)
@@ -30,127 +31,134 @@ pub(crate) fn wake_address(poll: u64) -> InstanceId {
     InstanceId(WAKE | (poll % WAKE))
 }
 
-/// A command of a gateway.
+/// A command that a gateway sends to create or use a delegated session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// Delegates the session that sends it. The answer is that of [`Action::Renew`].
+    /// Turns the session that sends this command into a delegated session. The response is the same as for
+    /// [`Action::Renew`].
     Delegate(Terms),
-    /// Acts in a delegated session.
+    /// Performs an action in the delegated session that the key identifies.
     Act(Key, Action),
 }
 
-/// The terms of a delegated session.
+/// The credentials, TTL and limits of a new delegated session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
-    /// See [`Key::secret`].
+    /// The value that later requests must present in [`Key::secret`].
     pub secret: Hash,
-    /// See [`Key::caller`].
+    /// The value that later requests must present in [`Key::caller`].
     pub caller: Hash,
-    /// Time without a request after which the session ends.
+    /// How long the session stays open without a request, in milliseconds.
     pub ttl_ms: u64,
-    /// Whose limits it counts for.
+    /// The gateway and the caller whose session limits this session counts toward.
     pub origin: Origin,
-    /// Maximum number of sessions of the origin's gateway.
+    /// The maximum number of sessions that the origin's gateway may have.
     pub gateway_sessions: u64,
-    /// Maximum number of sessions of the origin.
+    /// The maximum number of sessions that the origin's caller may have at that gateway.
     pub caller_sessions: u64,
 }
 
-/// The gateway that has opened a session, and its caller there.
+/// Identifies the gateway that opened a delegated session, and the caller that it was opened for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Origin {
-    /// A random number of the gateway.
+    /// A random number that identifies the gateway.
     pub gateway: u64,
     /// A number that the gateway derives from the caller's credentials.
     pub caller: u64,
 }
 
-/// The proof that a request comes from the caller of a session.
+/// The credentials that show that a request comes from the caller who owns a delegated session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key {
-    /// The session.
+    /// The ID of the delegated session.
     pub session: SessionId,
-    /// Digest of the secret that the caller has.
+    /// The digest of the caller's session secret.
     pub secret: Hash,
-    /// Digest of that secret and the caller's credentials. For a client with a name, only that name counts.
+    /// The digest of the session secret and the caller's credentials. If the client has a name, only that
+    /// name counts.
     pub caller: Hash,
 }
 
-/// What a caller does in its session.
+/// An action that a caller performs in its delegated session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Action {
-    /// Promises the session and its grants.
+    /// Renews the session and all of its grants.
     Renew,
-    /// Ends the session, and gives everything back.
+    /// Closes the session and releases everything that it holds.
     Close,
-    /// Promises the grant with a name, and requests it if the session neither has it nor waits for it.
+    /// Renews the named grant. If the session neither holds the grant nor waits for it, this requests the
+    /// grant.
     Ask(Box<Ask>, Poll),
-    /// Continues the poll of a request with these [terms](Ask::terms). It never makes a request, because the caller
-    /// may have released the grant meanwhile.
+    /// Continues polling for the request that has these [terms](Ask::terms).
+    ///
+    /// This action never creates a request, because the caller may have released the grant in the meantime.
     Resume(Name, Hash, Poll),
-    /// Ends the poll with this number, whose caller has gone. Gives back a grant that only this poll was promised.
+    /// Ends the poll with this number because its caller went away. If a grant was promised only to this
+    /// poll, the grant is released.
     Abandon(Name, u64),
-    /// Ends a request that waits.
+    /// Cancels a request that is still waiting.
     Withdraw(Name),
-    /// Ends a grant.
+    /// Ends a grant that the session holds.
     End {
-        /// Kind and path of the grant.
+        /// The type and path of the grant.
         name: Name,
-        /// Its number.
+        /// The number of the grant within the session.
         number: u64,
-        /// The gateway's code for this kind of end. A repetition must have the same one.
+        /// The gateway's code for how the grant ends. A retry must use the same code.
         how: u8,
-        /// The command that ends the grant, in place of [`Ask::release`].
+        /// The command to apply instead of [`Ask::release`], if any.
         call: Option<Call>,
     },
-    /// Applies a command that prolongs the grant with this number, and promises the grant.
+    /// Applies a command that extends the grant with this number, and then renews the grant.
     Extend(Name, u64, Call),
 }
 
-/// What makes two requests of a session the same.
+/// Identifies a request within a delegated session. Two requests with the same name count as the same
+/// request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Name {
-    /// The gateway's code for the kind of grant.
+    /// The gateway's code for the type of grant.
     pub kind: u8,
     /// The path of the resource.
     pub path: String,
-    /// The idempotency key of a *take*. A session can have many takes at one path, and uses each key once.
+    /// The idempotency key, if this is a request to take a task. A session can take many tasks at the same
+    /// path, and uses each key only once.
     pub key: Option<String>,
 }
 
-/// A request for a grant.
+/// A delegated session's request for a grant, together with the commands that manage the grant later.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ask {
-    /// Its name.
+    /// The name that identifies the request within the session.
     pub name: Name,
-    /// Digest of the parameters that a repetition must not change.
+    /// A digest of the parameters that must be the same when the request is repeated.
     pub terms: Hash,
-    /// The kind of the resource, which is created with its default configuration.
+    /// The resource type. If the resource doesn't exist, it is created with its default configuration.
     pub resource_kind: String,
     /// The command that requests the grant.
     pub request: Call,
-    /// The command that a repetition applies to the grant.
+    /// The command to apply to the grant when the request is repeated.
     pub repeat: Option<Call>,
-    /// The command that ends the request, or a grant that the caller has not seen.
+    /// The command that cancels the request, or releases a grant that the caller hasn't seen yet.
     pub cancel: Call,
-    /// The command that gives the grant back.
+    /// The command that releases the grant.
     pub release: Call,
-    /// Whether `release` precedes the clean-up after a session that its caller closes.
+    /// Whether to apply `release` before the usual session cleanup when the caller closes the session.
     pub is_released_at_close: bool,
-    /// Maximum number of grants that the session holds or waits for.
+    /// The maximum number of grants that the session may hold or wait for at the same time.
     pub max_holdings: u64,
 }
 
-/// One wait of a gateway for a grant.
+/// One period during which a gateway waits for a grant on behalf of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Poll {
-    /// Unique among the polls of the gateway's session.
+    /// A number that is unique among the polls of the gateway's own session.
     pub number: u64,
-    /// Time within which the gateway resumes the poll. With zero, the poll ends.
+    /// The time within which the gateway will resume the poll, in milliseconds. Zero ends the poll.
     pub wait_ms: u64,
 }
 
-/// An encoded command of one of Atomix's own kinds.
+/// An encoded command for one of the built-in resource types.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Call {
     pub(crate) number: u16,
@@ -158,107 +166,108 @@ pub struct Call {
 }
 
 impl Call {
-    /// Encodes a command.
+    /// Encodes `command` together with its operation number.
     #[must_use]
     pub fn of<O: Operation>(command: &O) -> Self {
         Call { number: O::NUMBER, body: codec::to_bytes(command) }
     }
 }
 
-/// The answer to a [`Command`].
+/// The response to a [`Command`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// The action is done, or was done before.
+    /// The action was performed, either now or by an earlier request.
     Done,
-    /// The session and its grants are promised.
+    /// The session and its grants were renewed.
     Renewed(Renewal),
-    /// One grant is promised. The bytes are the reply to [`Ask::repeat`], if that was applied.
+    /// The session holds the requested grant. If [`Ask::repeat`] was applied, the bytes hold its reply.
     Granted(Box<Promise>, Option<Bytes>),
-    /// The request waits. An event wakes the poll.
+    /// The request is waiting. An event will wake the poll when the gateway should resume it.
     Waiting,
-    /// There was no grant in time.
+    /// The request wasn't granted before the wait ended.
     Busy,
-    /// The resource has ended the wait. A further request gets the reason.
+    /// The resource ended the wait. Repeating the request returns the reason.
     Dismissed,
-    /// The resource was deleted during the wait.
+    /// The resource was deleted while the request was waiting.
     Deleted,
     /// The resource could not be opened.
     NotOpened(OpenReply),
-    /// The resource has not done the command, and has sent this reply.
+    /// The resource didn't perform the command. The bytes hold its reply.
     Refused(Bytes),
-    /// The session has ended, or never had this secret.
+    /// The session has ended, or the secret is wrong.
     Ended,
     /// The session belongs to another client.
     Foreign,
-    /// The session has asked for the grant with other terms.
+    /// The session already requested this grant with different terms.
     OtherTerms,
-    /// The take with this key has ended.
+    /// The idempotency key was already used to take a task, and that grant has ended.
     KeyUsed,
-    /// A limit is reached.
+    /// The command was rejected because it would exceed a limit.
     Full(Shortage),
-    /// The session still holds the grant, under this number.
+    /// The session still holds the grant, which has this number.
     StillHeld(u64),
-    /// The session never had a grant with this number there.
+    /// The session never held a grant with this number at this path.
     NoSuchGrant,
-    /// The session has lost the grant.
+    /// The session lost the grant.
     Lost,
-    /// The take has ended too long ago to tell how.
+    /// The grant of the task ended too long ago for the servers to know how it ended.
     Forgotten,
-    /// The take has ended with this other code.
+    /// The grant of the task already ended in a different way, which this code identifies.
     EndedOtherwise(u8),
 }
 
-/// The limit that a command has reached.
+/// The limit that caused the servers to reject a command of a delegated session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Shortage {
-    /// [`Terms::gateway_sessions`].
+    /// The gateway reached its session limit, [`Terms::gateway_sessions`].
     GatewaySessions,
-    /// [`Terms::caller_sessions`].
+    /// The caller reached its session limit, [`Terms::caller_sessions`].
     CallerSessions,
-    /// [`Ask::max_holdings`].
+    /// The session reached its limit on grants, [`Ask::max_holdings`].
     Holdings,
-    /// A renewal with a further grant would not fit into a reply.
+    /// With one more grant, the response to a renewal would be too large to send.
     Bytes,
 }
 
-/// What a session holds.
+/// The result of renewing a delegated session, which lists what the session holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
-    /// Cluster time from this entry for which the session stays.
+    /// How long the session stays open, in milliseconds of cluster time from the renewal's log entry.
     pub valid_ms: u64,
-    /// The grants that are promised, by their numbers.
+    /// The grants that the session holds, ordered by number.
     pub grants: Vec<Promise>,
-    /// The grants that were lost lately, by their numbers.
+    /// The grants that the session recently lost, ordered by number.
     pub lost: Vec<Loss>,
 }
 
-/// A grant that is promised.
+/// A grant that a delegated session holds, and the time for which the caller can rely on it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Promise {
-    /// Its number in the session.
+    /// The number of the grant within the session.
     pub number: u64,
-    /// Its name.
+    /// The name under which the grant was requested.
     pub name: Name,
-    /// Cluster time from this entry for which no other request gets it.
+    /// How long no other request can get the grant, in milliseconds of cluster time from this response's log
+    /// entry.
     pub valid_ms: u64,
-    /// The resource.
+    /// The ID of the resource that issued the grant.
     pub resource: ResourceId,
-    /// See [`Held::token`](crate::delegation::Held::token).
+    /// The grant's fencing token. See [`Held::token`](crate::delegation::Held::token).
     pub token: Option<Index>,
-    /// See [`Held::details`](crate::delegation::Held::details).
+    /// The resource's description of the grant. See [`Held::details`](crate::delegation::Held::details).
     pub details: Bytes,
-    /// See [`Held::data`](crate::delegation::Held::data).
+    /// The data that was delivered with the grant. See [`Held::data`](crate::delegation::Held::data).
     pub data: Bytes,
 }
 
-/// A grant that is promised no more.
+/// A grant that a delegated session lost.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Loss {
-    /// Its number in the session.
+    /// The number of the grant within the session.
     pub number: u64,
-    /// Its name.
+    /// The name under which the grant was requested.
     pub name: Name,
-    /// Whether an operator has revoked it. Otherwise its resource has withdrawn it.
+    /// `true` if an operator revoked the grant, and `false` if the resource withdrew it.
     pub is_revoked: bool,
 }
 

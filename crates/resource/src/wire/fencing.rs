@@ -17,38 +17,44 @@ use thiserror::Error;
 
 use crate::encoding::{Encoding, decode_self_describing_request};
 
-/// Proof that its bearer was granted a lock. The servers accept the token until the lock has a later holder.
+/// A fencing token, together with the ID of the lock that issued it.
+///
+/// The token shows that its bearer acquired the lock. The servers accept it until the lock has a newer
+/// holder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FencingToken {
-    /// Id of the lock.
+    /// The ID of the lock that issued the token.
     pub lock: ResourceId,
-    /// Index of the log entry that granted the lock. It is greater than the token of every earlier holder.
+    /// The index of the log entry in which the lock was acquired. It is greater than the token of every
+    /// previous holder.
     pub token: Index,
 }
 
-/// Why a fenced operation was refused. The state is unchanged.
+/// The reason why the servers rejected a fenced operation. A rejected operation changes nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum FenceRefusal {
-    /// The lock has had a later holder.
+    /// The token is out of date, because the lock has had a newer holder.
     #[error("token {token} is out of date: a later holder or leader has token {greatest}")]
     OutOfDate {
-        /// Token of the refused operation.
+        /// The token that the rejected operation carried.
         token: Index,
-        /// Token of the later holder.
+        /// The token of the newer holder.
         greatest: Index,
     },
     /// The lock was deleted, so it has no holder.
     #[error("the lock was deleted")]
     NoSuchLock,
-    /// The lock has not granted this token.
+    /// The lock never issued this token.
     #[error("the lock has not granted this token")]
     NotAToken,
-    /// Too many locks guard this resource.
+    /// The resource is already fenced by the maximum number of different locks.
     #[error("too many locks guard this resource")]
     TooManyLocks,
-    /// The lock is a program's own resource that does not tell its tokens, and the command has no
-    /// [`Fenced`](crate::fencing::Fenced) form.
+    /// The servers can't verify the token, because the lock is a custom resource that doesn't report its
+    /// tokens and the command has no [`Fenced`](crate::fencing::Fenced) form.
+    ///
+    /// To report its tokens, the custom lock must get them from `Context::grant_token`.
     #[error(
         "the lock does not tell which tokens it has granted: its code must get them from `Context::grant_token`"
     )]

@@ -4,33 +4,36 @@ use atomix_protocol::{Index, Sequence};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// How long a request waits for its grant.
+/// How long a request for a lock, permit or other grant may wait in the resource's queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wait {
-    /// Does not wait.
+    /// The request is rejected if it can't be granted immediately.
     No,
-    /// This many milliseconds of cluster time.
+    /// The request waits for up to this many milliseconds of cluster time.
     Milliseconds(u64),
-    /// Until it is granted.
+    /// The request waits until it is granted, with no time limit.
     Forever,
 }
 
-/// The reply to a request. After `Waiting`, an event brings the final verdict.
+/// A resource's decision on a request for a lock, permit or other grant.
 ///
-/// A grant is named by the command that requested it. Its fencing token is the index of the entry that
-/// granted it, which comes with every reply and event.
+/// If the reply to the request is `Waiting`, the final verdict arrives later in an event.
+///
+/// A grant is identified by the command that requested it. Its fencing token is the index of the log entry
+/// that granted it. The verdict doesn't include that index, because every reply and event already comes with
+/// one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Verdict<G> {
-    /// The request has its grant, with the data `G` of the resource.
+    /// The request was granted. `G` is the data that the resource returns with a grant.
     Granted(G),
-    /// The request waits.
+    /// The request is waiting in the resource's queue.
     Waiting,
-    /// The request has ended without a grant.
+    /// The request ended without being granted.
     Refused(Refusal),
 }
 
 impl<G> Verdict<G> {
-    /// Converts the data of a grant.
+    /// Applies `change` to the data of a granted request. Other verdicts are returned unchanged.
     pub fn map<T>(self, change: impl FnOnce(G) -> T) -> Verdict<T> {
         match self {
             Verdict::Granted(grant) => Verdict::Granted(change(grant)),
@@ -40,53 +43,54 @@ impl<G> Verdict<G> {
     }
 }
 
-/// Why a request got no grant.
+/// The reason why a resource rejected a request for a lock, permit or other grant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Refusal {
-    /// Other clients hold the grant, and the request does not wait.
+    /// Other clients hold what was requested, and the request asked not to wait.
     #[error("held by another client")]
     Held,
-    /// The timeout passed while it waited.
+    /// The request timed out while it was waiting.
     #[error("the timeout has passed")]
     TimedOut,
-    /// Too many requests wait already ([`LOCK_WAITERS`](crate::limits::LOCK_WAITERS)).
+    /// Too many requests are already waiting. The limit is [`LOCK_WAITERS`](crate::limits::LOCK_WAITERS).
     #[error("too many requests wait")]
     QueueFull,
     /// The resource is being deleted.
     #[error("the resource was deleted")]
     Deleted,
-    /// The request exceeds the capacity of the resource.
+    /// The request asks for more than the resource's total capacity, such as more permits than a semaphore
+    /// has.
     #[error("it wants more than there is in all")]
     TooMany,
-    /// Another party of the round has left.
+    /// The round at a barrier can't complete, because another party left it.
     #[error("another party has left")]
     Broken,
-    /// The resource has taken back the grant of this request. See
+    /// The resource revoked the grant that this request had received. See
     /// [`Granting::REVOKES_SINGLE_GRANTS`](crate::grant::Granting).
     #[error("the grant was taken back")]
     Revoked,
 }
 
-/// An event about a request or a grant.
+/// An event that tells a client that a waiting request was decided, or that its grants were revoked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum GrantEvent<G> {
-    /// The final verdict on a request that waited.
+    /// The resource reached its final verdict on a request that was waiting.
     Decided {
-        /// The request.
+        /// The sequence number of the command that made the request.
         request: Sequence,
-        /// The verdict.
+        /// The resource's decision on the request.
         verdict: Verdict<G>,
     },
-    /// All grants up to this index have ended. Their holders must give them back.
+    /// All grants up to and including a log index were revoked. Their holders must release them.
     Revoked {
-        /// The greatest index of a revoked grant.
+        /// The log index of the newest revoked grant.
         through: Index,
     },
 }
 
 impl<G> GrantEvent<G> {
-    /// Converts the data of a grant.
+    /// Applies `change` to the data of a granted request. Other events are returned unchanged.
     pub fn map<T>(self, change: impl FnOnce(G) -> T) -> GrantEvent<T> {
         match self {
             GrantEvent::Decided { request, verdict } => {

@@ -7,15 +7,19 @@ use atomix_protocol::limits;
 /// Bytes beyond which a path is cut off. It stays too long, but no command or error holds all of it.
 pub(crate) const KEPT_PATH_BYTES: usize = 2 * limits::PATH_BYTES;
 
-/// Returns the path with a slash at its beginning: `jobs` means the same as `/jobs`.
+/// Returns `path` with a leading slash, so that `jobs` means the same as `/jobs`.
+///
+/// An empty path stays empty. A path that is far too long to be valid is truncated, but remains invalid.
 #[must_use]
 pub fn full_path(path: &str) -> Cow<'_, str> {
     let path = &path[..path.ceil_char_boundary(path.len().min(KEPT_PATH_BYTES + 1))];
     if path.is_empty() || path.starts_with('/') { path.into() } else { format!("/{path}").into() }
 }
 
-/// Returns whether a text is a valid path: `/` and a name, once or more, at most
-/// [`PATH_BYTES`](limits::PATH_BYTES) in total.
+/// Returns `true` if `path` is a valid resource path.
+///
+/// A valid path consists of one or more nonempty names, each preceded by `/`, and is at most
+/// [`PATH_BYTES`](limits::PATH_BYTES) bytes long.
 ///
 /// ```
 /// assert!(atomix_resource::is_valid_path("/jobs/nightly"));
@@ -28,7 +32,9 @@ pub fn is_valid_path(path: &str) -> bool {
     path.len() <= limits::PATH_BYTES && names.split('/').all(|name| !name.is_empty())
 }
 
-/// Returns whether a path is the prefix itself or lies below it.
+/// Returns `true` if `path` equals `prefix` or is below it.
+///
+/// For example, `/jobs/nightly` is below `/jobs`, but `/jobs2` is not.
 #[must_use]
 pub fn is_below(path: &str, prefix: &str) -> bool {
     prefix == "/" || path.strip_prefix(prefix).is_some_and(|rest| rest.is_empty() || rest.starts_with('/'))

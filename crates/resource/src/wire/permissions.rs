@@ -1,5 +1,7 @@
-//! The operations of the permissions. Wire format: a released operation never changes, and a new one gets the
-//! next number.
+//! The operations that read and change a cluster's ACL rules and access tokens.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation takes
+//! the next unused number.
 
 use atomix_protocol::access::{AccessToken, Right};
 use serde::{Deserialize, Serialize};
@@ -9,40 +11,43 @@ use thiserror::Error;
 use crate::wire::path::full_path;
 
 crate::operations! {
-    /// The operations of the permissions.
+    /// The operations that read and change a cluster's ACL rules and access tokens.
     pub struct PermissionOperations;
     commands {
-        /// Adds rules, all or none. Replies whether one of them is new.
+        /// Adds ACL rules atomically. The reply is `true` if at least one of the rules is new.
         1: Add(rules: Vec<Rule>) -> Result<bool, PermissionRefusal> [without_data],
-        /// Removes rules, all or none. Replies whether one of them existed.
+        /// Removes ACL rules atomically. The reply is `true` if at least one of the rules existed.
         2: Remove(rules: Vec<Rule>) -> Result<bool, PermissionRefusal> [frees],
-        /// Removes all rules. Tokens stay.
+        /// Removes all ACL rules, but keeps the access tokens.
         3: Clear() -> () [frees],
-        /// Adds the hash of a client's token. Replies with the id of the token.
+        /// Stores the hash of a client's access token. The reply is the ID of the token.
         4: AddToken(client: String, hash: [u8; 32]) -> Result<u64, PermissionRefusal> [without_data],
-        /// Removes a token. Replies whether it existed.
+        /// Removes an access token. The reply is `true` if the token existed.
         5: RemoveToken(id: u64) -> bool [frees],
     }
     queries {
-        /// Returns all rules and tokens.
+        /// Returns all ACL rules and access tokens.
         6: List() -> Listing,
     }
     close { 7 }
 }
 
-/// One right of one client.
+/// An ACL rule, which gives one client one permission for a path prefix.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Rule {
-    /// Name of the client, from its certificate or its token.
+    /// The name of the client, as established by its certificate or access token.
     pub client: String,
-    /// The right covers this path and all paths below it. `/jobs` covers `/jobs/nightly`, but not `/jobs2`.
+    /// The path that the rule covers, along with all paths below it. For example, `/jobs` covers
+    /// `/jobs/nightly`, but not `/jobs2`.
     pub prefix: String,
-    /// The right.
+    /// The permission that the rule gives to the client.
     pub right: Right,
 }
 
 impl Rule {
-    /// Creates a rule. The prefixes `jobs` and `/jobs/` mean `/jobs`.
+    /// Creates a rule that gives `client` the permission `right` at `prefix` and below it.
+    ///
+    /// The prefix is normalized, so `jobs` and `/jobs/` both mean `/jobs`.
     #[must_use]
     pub fn new(client: &str, right: Right, prefix: &str) -> Self {
         let prefix = full_path(prefix);
@@ -52,48 +57,52 @@ impl Rule {
     }
 }
 
-/// A token, without its secret.
+/// The ID and owner of an access token. The secret itself is not included.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenInfo {
-    /// Number by which an operator removes the token. Later tokens have greater numbers.
+    /// The ID that an operator uses to remove the token. Newer tokens have higher IDs.
     pub id: u64,
-    /// Name of the client.
+    /// The name of the client that the token authenticates.
     pub client: String,
 }
 
-/// All rules and tokens.
+/// All ACL rules and access tokens of a cluster.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listing {
-    /// The rules, ordered by client and prefix.
+    /// The ACL rules, ordered by client and then by prefix.
     pub rules: Vec<Rule>,
-    /// The tokens, ordered by id.
+    /// The access tokens, ordered by ID.
     pub tokens: Vec<TokenInfo>,
 }
 
-/// Why rules or tokens were not changed.
+/// The reason why the cluster rejected a change to its ACL rules or access tokens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum PermissionRefusal {
-    /// The name of a client is malformed.
+    /// The client name is invalid. A name consists of 1 to 128 letters, digits or the characters `-_.@`, and
+    /// starts with a letter or a digit.
     #[error(
         "the name of a client has 1 to 128 letters, digits or `-_.@`, and begins with a letter or a digit"
     )]
     BadName,
-    /// The prefix is malformed.
+    /// The prefix is invalid. A prefix is either `/` or a path such as `/jobs`, and can't contain `*`.
     #[error("a prefix is `/` or a path such as `/jobs`, without `*`: it covers all paths below it")]
     BadPrefix,
-    /// No client could change the rules afterwards.
+    /// The change would leave no client with the `manage` permission at `/`, so nobody could change the rules
+    /// afterward.
     #[error("no client could change the rules afterwards: first give a client the right `manage` at `/`")]
     NoManager,
-    /// There are too many rules or tokens.
+    /// The change would exceed the limit on the number of ACL rules or access tokens.
     #[error("a cluster has at most 4,096 rules and 4,096 tokens: remove some")]
     TooMany,
-    /// The token is too short or too long, or another client has it, or it is for the anonymous client.
+    /// The access token can't be added. It is too short or too long, already belongs to another client, or
+    /// was meant for the anonymous client.
     #[error("a token has 16 to 256 bytes, and belongs to one client, which is not `anonymous`")]
     BadToken,
 }
 
-/// Returns the SHA-256 hash of a token. Log and snapshots contain only this hash.
+/// Returns the SHA-256 hash of an access token. The log and snapshots store only this hash, never the token
+/// itself.
 #[must_use]
 pub fn hash(token: &AccessToken) -> [u8; 32] {
     Sha256::digest(token.expose()).into()

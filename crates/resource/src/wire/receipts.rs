@@ -14,17 +14,20 @@ use sha2::{Digest, Sha256};
 
 use crate::wire::request::Request;
 
-/// Cluster time for which a receipt stays at least.
+/// The minimum time for which the servers keep an idempotency record, measured in cluster time.
 pub const KEPT_FOR: Duration = Duration::from_secs(600);
 
-/// Bytes of receipts at which the servers refuse the new keys of a client that has them all. A client never has
-/// more than it leaves free of twice this amount, so the others still have room.
+/// The maximum total size of one client's idempotency records, in bytes.
+///
+/// A client can reach this limit only if no other client has records. The servers reject a client's new keys
+/// once its records are as large as the unused part of twice this amount, which leaves space for other
+/// clients.
 #[doc(alias = "MAX_BYTES")]
 pub const MOST_BYTES: usize = 128 << 20;
 
-/// The pseudo kind of commands with a key.
+/// The name of the pseudo resource type under which commands with an idempotency key are sent.
 pub const LEVEL: &str = Feature::Receipts.name();
-/// Maximum bytes of a note.
+/// The maximum size of the note that a gateway can store in an idempotency record, in bytes.
 pub const NOTE_BYTES: usize = 256 << 10;
 
 /// First byte of a [`Verdict`].

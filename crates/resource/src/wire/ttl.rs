@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// How long an entry or a value will still live.
+/// The remaining time to live (TTL) of an entry or value.
 ///
 /// ```
 /// use std::time::Duration;
@@ -17,16 +17,17 @@ use serde::{Deserialize, Serialize};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum Ttl {
-    /// There is no such entry.
+    /// The entry doesn't exist.
     Absent,
-    /// The entry has no deadline.
+    /// The entry exists and never expires.
     Unlimited,
-    /// The time until the servers remove the entry, in whole milliseconds. Zero if its removal is due.
+    /// The entry expires after this time, which is a whole number of milliseconds. Zero means that the entry
+    /// is due to be removed but the servers haven't removed it yet.
     Remaining(Duration),
 }
 
 impl Ttl {
-    /// Returns the time until the deadline. `None` if there is no deadline, or no entry.
+    /// Returns the time until the entry expires, or `None` if the entry never expires or doesn't exist.
     #[must_use]
     pub fn remaining(self) -> Option<Duration> {
         match self {
@@ -36,32 +37,35 @@ impl Ttl {
     }
 }
 
-/// The deadline that the writes of a handle set. By default, they set none and end an earlier one.
+/// The TTL settings that a handle applies to its writes.
+///
+/// With the default settings, a write sets no TTL and removes any TTL that the entry had.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Lifetime {
-    /// The time to live in milliseconds.
+    /// The TTL that writes set, in milliseconds, or `None` for no TTL.
     pub keep_ms: Option<u64>,
-    /// Whether an entry that exists keeps its deadline. Then `keep_ms` is only for new entries.
+    /// Whether an existing entry keeps its expiration time. If so, `keep_ms` applies only to new entries.
     pub keeps_deadline: bool,
 }
 
 impl Lifetime {
-    /// Returns the lifetime of writes that always set a deadline. It is rounded up, so that no entry goes
-    /// early.
+    /// Returns the settings for writes that always set the given TTL.
+    ///
+    /// The TTL is rounded up to whole milliseconds, so that no entry expires early.
     #[must_use]
     pub fn of(ttl: Duration) -> Self {
         let keep_ms = u64::try_from(ttl.as_micros().div_ceil(1_000)).unwrap_or(u64::MAX);
         Lifetime { keep_ms: Some(keep_ms), keeps_deadline: false }
     }
 
-    /// Returns this lifetime with another time to live.
+    /// Returns these settings with the TTL replaced by `ttl`.
     #[must_use]
     pub fn with_ttl(self, ttl: Duration) -> Self {
         Lifetime { keeps_deadline: self.keeps_deadline, ..Lifetime::of(ttl) }
     }
 
-    /// Returns this lifetime for writes that keep deadlines.
+    /// Returns these settings, changed so that writes keep the expiration time of existing entries.
     #[must_use]
     pub fn keeping_ttl(self) -> Self {
         Lifetime { keeps_deadline: true, ..self }

@@ -3,7 +3,8 @@
 use atomix_protocol::InstanceId;
 use serde::{Deserialize, Serialize};
 
-/// The checksum of a key. Keys with the same checksum share their turns.
+/// The checksum that identifies a key in a reservation. Keys with the same checksum share one reservation
+/// queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct KeyHash(u32);
 
@@ -21,22 +22,23 @@ impl KeyHash {
     }
 }
 
-/// A request for a turn. This is a wire format.
+/// A request to reserve a contended key for one update attempt. This type is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TurnRequest {
-    /// The key.
+    /// The checksum of the key to reserve.
     pub key: KeyHash,
-    /// Milliseconds after which the turn ends, unless the caller has ended it before.
+    /// How long the reservation lasts, in milliseconds, unless the caller ends it sooner.
     pub hold_ms: u32,
 }
 
-/// The reply to a [`TurnRequest`]. This is a wire format.
+/// The reply to a [`TurnRequest`]. This type is part of the wire format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Turn {
-    /// The turn has begun.
+    /// The caller holds the reservation now.
     Now,
-    /// An event with the sequence number of the request will begin the turn.
+    /// The request is queued. When the reservation starts, the caller receives an event that contains the
+    /// request's sequence number.
     Later,
-    /// Too many requests wait at this resource.
+    /// The request was rejected because too many requests are already waiting at this resource.
     Refused,
 }

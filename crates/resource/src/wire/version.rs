@@ -5,16 +5,18 @@ use std::fmt;
 use atomix_protocol::Index;
 use serde::{Deserialize, Serialize};
 
-/// Identifies a write by its index in the log. Of two versions, the greater one is later, even across keys
-/// and resources.
+/// The version of an entry or value, which is the log index of the write that set it.
 ///
-/// Versions can be stored and passed on, because they are serde types. They stay valid as long as the cluster
-/// exists.
+/// A greater version always belongs to a newer write, even if you compare versions of different keys or
+/// resources.
+///
+/// You can serialize a version with serde to store it or send it to another process. It remains valid for as
+/// long as the cluster exists.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Version(Index);
 
 impl Version {
-    /// Returns the index in the log.
+    /// Returns the log index of the write that this version identifies.
     #[must_use]
     pub fn index(self) -> Index {
         self.0
@@ -33,11 +35,11 @@ impl fmt::Display for Version {
     }
 }
 
-/// A value and its version.
+/// A value together with its [`Version`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Versioned<V> {
-    /// The value.
+    /// The stored value.
     pub value: V,
-    /// Version of the write that set the value.
+    /// The version of the write that set the value.
     pub version: Version,
 }

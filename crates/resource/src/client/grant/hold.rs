@@ -21,14 +21,18 @@ use crate::client::joinable::Joinable;
 use crate::error::ResourceError;
 use crate::wire::fencing::FencingToken;
 
-/// A grant that this process holds. Dropping it gives the grant back, also outside a runtime.
+/// A lock, permit or other grant that this process holds. Guard types, such as a lock's guard, are built on
+/// it.
 ///
-/// Guards such as that of a lock are built on it. A grant is lost for good: once [`Hold::valid_for`] has
-/// returned zero, or [`Hold::lost`] has resolved, both stay so, even if the session recovers.
+/// Dropping the hold releases the grant. This works even outside an async runtime.
 ///
-/// A revoked grant is lost at once. The server grants nothing to others until the hold is dropped or the
-/// session has ended, so the program has the time to stop. After an operator's revocation that time is
-/// limited: see [`revocation`](crate::revocation).
+/// Losing a grant is permanent. Once [`Hold::valid_for`] has returned zero or [`Hold::lost`] has resolved,
+/// the grant never becomes valid again, even if the session recovers.
+///
+/// A grant counts as lost as soon as it is revoked. To give your application time to stop its work, the
+/// cluster waits until the hold is dropped or the session ends before it grants the same thing to another
+/// client. If an operator revoked the grant, that time is limited, as described in
+/// [`revocation`](crate::revocation).
 #[must_use = "dropping it gives the grant back"]
 pub struct Hold {
     grant: Arc<Grant>,
@@ -54,32 +58,36 @@ struct Grant {
     guard: Mutex<Option<Guard>>,
 }
 
-/// A grant was lost. The work that relied on it has been dropped, so it is *unknown* how much of the work was
-/// done.
+/// The error returned when work is canceled because the lock or other grant that it relied on was lost.
+///
+/// The work's future was dropped and may have been partly completed, so the effect of this error is
+/// *unknown*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("what was held is lost")]
 pub struct Lost;
 
-/// Why a grant was lost.
+/// The reason why a lock, permit or other grant was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Loss {
-    /// An operator has revoked it. Drop the guard soon, or the cluster ends the session.
+    /// An operator revoked the grant. You must drop the guard soon, or the cluster will end your session.
     #[error("an operator has revoked it")]
     Revoked,
-    /// The resource has taken it back. For example, the resource is being deleted, or a client has evicted
-    /// the leader.
+    /// The resource withdrew the grant, for example because the resource is being deleted or because a client
+    /// evicted the elected leader.
     #[error("the resource has taken it back")]
     Withdrawn,
-    /// The session has ended.
+    /// The session that held the grant ended.
     #[error("{0}")]
     SessionEnded(SessionEnd),
-    /// The cluster has not confirmed the session in time. The session may go on.
+    /// The cluster didn't confirm the session in time, so the client can no longer rely on the grant. The
+    /// session itself may still be open.
     #[error("the cluster has not confirmed the session in time")]
     Lapsed,
 }
 
-/// Gives `run` its `join()`. *Unknown* is true of every error.
+/// Lets you call `join()` on the future that `run` returns. The conversion is valid for every error, because
+/// `Lost` claims only that the outcome is *unknown*.
 impl From<ResourceError> for Lost {
     fn from(_: ResourceError) -> Self {
         Lost
@@ -107,21 +115,23 @@ impl Hold {
         Hold { grant: Arc::new(grant), held: true }
     }
 
-    /// Returns the index of the log entry that made the grant. Later grants have greater indices.
+    /// Returns the index of the log entry that issued the grant. Newer grants have higher indexes.
     #[must_use]
     pub fn index(&self) -> Index {
         self.grant.index
     }
 
-    /// Returns the sequence number of the command that requested the grant. This number and the instance
-    /// identify the grant.
+    /// Returns the sequence number of the command that requested the grant.
+    ///
+    /// Together with the handle's instance, this number identifies the grant.
     #[must_use]
     pub fn request(&self) -> Sequence {
         self.grant.request
     }
 
-    /// Drops the hold without sending a release. Call this after another command has ended the grant, such as
-    /// the completion of a task.
+    /// Drops the hold without sending a release command.
+    ///
+    /// Call this method when another command has already ended the grant, for example by completing a task.
     pub fn ended(mut self) {
         self.held = false;
     }
@@ -132,15 +142,19 @@ impl Hold {
         self.grant.requests.session()
     }
 
-    /// Returns how much longer the grant is valid, on the session's clock, if the cluster sends nothing more.
-    /// Returns zero after the grant is lost, revoked or given back.
+    /// Returns how much longer the grant remains valid if the client hears nothing more from the cluster.
+    ///
+    /// The time is measured on the session's clock. It is zero once the grant has been lost, revoked or
+    /// released.
     #[must_use]
     pub fn valid_for(&self) -> Duration {
         self.grant.valid_for()
     }
 
-    /// Returns why the grant is lost, or `None` while it is valid. [`Loss::Lapsed`] gives way to another
-    /// reason when the client learns of one.
+    /// Returns the reason why the grant was lost, or `None` if the grant is still valid.
+    ///
+    /// The reason can change from [`Loss::Lapsed`] to a more specific one when the client learns what
+    /// happened.
     #[must_use]
     pub fn loss(&self) -> Option<Loss> {
         if !self.valid_for().is_zero() {
@@ -154,33 +168,40 @@ impl Hold {
         }
     }
 
-    /// Returns a reference through which a later request can end this grant once it is lost.
+    /// Returns a weak reference to this hold, which a later request can use to release the grant once it is
+    /// lost.
     #[must_use]
     pub fn downgrade(&self) -> WeakHold {
         WeakHold(Arc::downgrade(&self.grant))
     }
 
-    /// Resolves when the grant is lost: its session has ended, it was revoked, or [`Hold::valid_for`] has
-    /// reached zero. It is on time also while the client's runtime stands still.
+    /// Waits until the grant is lost.
+    ///
+    /// A grant is lost when its session ends, when it is revoked, or when [`Hold::valid_for`] reaches zero.
+    /// The future resolves on time even if the client's runtime is stalled.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         Joinable::new(self.downgrade().wait_for_loss())
     }
 
-    /// Runs a future as long as the grant is valid. Checks that before each poll, and drops the future as
-    /// soon as the grant is lost.
+    /// Runs `work` for as long as the grant is valid, and returns its output.
+    ///
+    /// This method checks the grant before each poll of `work`, and drops `work` as soon as the grant is
+    /// lost.
     ///
     /// # Errors
-    /// [`Lost`] if the grant is lost, even before the call or during the last poll of `work`.
+    /// Returns [`Lost`] if the grant is lost. This includes a grant that was lost before the call, or during
+    /// the poll in which `work` completed.
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         run_while_valid(|| !self.valid_for().is_zero(), self.downgrade().wait_for_loss(), work).await
     }
 
-    /// Gives the grant back. Returns when the cluster has confirmed the release. From this call on, the grant
-    /// is no longer valid.
+    /// Releases the grant and waits for the cluster to confirm the release.
+    ///
+    /// The grant stops being valid as soon as you call this method.
     ///
     /// # Errors
-    /// The call fails if the cluster has not confirmed the release. No retry is needed: the grant is given
-    /// back as soon as the cluster can be reached, or when the session ends.
+    /// Returns an error if the cluster didn't confirm the release. You don't need to retry, because the grant
+    /// is released as soon as the client can reach the cluster, or when the session ends.
     pub fn release(self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<> {
         self.grant.end();
         let release = self.grant.requests.leave(self.grant.request);
@@ -230,23 +251,26 @@ impl Grant {
     }
 }
 
-/// A reference to a [`Hold`] that does not keep it. It gives nothing back after the hold was dropped, or
-/// while the grant is valid.
+/// A weak reference to a [`Hold`], which doesn't keep the hold alive.
+///
+/// A `WeakHold` can release a grant that was lost while the application still has the hold. It never releases
+/// a valid grant, and it releases nothing after the hold is dropped.
 #[derive(Clone, Debug)]
 pub struct WeakHold(Weak<Grant>);
 
 impl WeakHold {
-    /// Returns whether the program still has the hold, and no [`WeakHold`] has given the grant back.
+    /// Returns `true` if the application still has the hold and no [`WeakHold`] has released the grant.
     #[must_use]
     pub fn is_held(&self) -> bool {
         self.0.upgrade().is_some_and(|grant| !grant.is_given_back.load(Ordering::Acquire))
     }
 
-    /// Gives the grant back if its validity has run out or an operator has revoked it, while its session may
-    /// go on.
+    /// Releases the grant if it is no longer valid, unless the resource itself withdrew it.
     ///
-    /// A grant that the resource has taken back stays, so that its holder has the time to stop. The hold
-    /// still keeps the client from opening its next session.
+    /// This covers a grant that ran out of time, or that an operator revoked, while its session may still be
+    /// open. A grant that the resource withdrew is left in place so that its holder has time to stop.
+    ///
+    /// Even after the release, the hold prevents the client from opening a new session.
     pub fn give_back_if_lapsed(&self) {
         if let Some(grant) = self.lost().filter(|grant| !grant.is_revoked() || grant.is_revoked_by_operator())
         {
@@ -254,7 +278,9 @@ impl WeakHold {
         }
     }
 
-    /// Acts as dropping the hold would, if the grant is lost for any reason.
+    /// Releases the grant if it was lost for any reason, and allows the client to open a new session.
+    ///
+    /// For a lost grant, this has the same effect as dropping the hold.
     pub fn give_up_if_lost(&self) {
         let Some(grant) = self.lost() else { return };
         grant.give_back();
@@ -263,18 +289,22 @@ impl WeakHold {
         drop(guard);
     }
 
-    /// As [`Hold::run`], for another task than the one that has the hold. It does not rely on that task, which
-    /// may be blocked.
+    /// Runs `work` for as long as the grant is valid, from a task that doesn't own the hold.
+    ///
+    /// This method behaves like [`Hold::run`]. It doesn't depend on the task that owns the hold, so it works
+    /// even if that task is blocked.
     ///
     /// # Errors
-    /// [`Lost`], also after the hold was dropped.
+    /// Returns [`Lost`] if the grant is lost or the hold was dropped.
     #[doc(hidden)]
     pub async fn run<F: Future>(&self, work: F) -> Result<F::Output, Lost> {
         run_while_valid(|| self.is_valid(), self.clone().wait_for_loss(), work).await
     }
 
-    /// As [`Hold::lost`]. Dropping the hold does not wake this future, so the owner of the hold must tell the
-    /// waiting task, or abort it.
+    /// Waits until the grant is lost, like [`Hold::lost`].
+    ///
+    /// Dropping the hold doesn't wake this future, so the owner of the hold must notify or abort the waiting
+    /// task.
     #[doc(hidden)]
     pub async fn wait_for_loss(self) {
         // The wait must not keep the grant, because that would delay the client's next session.

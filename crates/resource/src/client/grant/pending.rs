@@ -13,8 +13,9 @@ use super::request::Request;
 use super::requests::Denied;
 use super::waiters::Decision;
 
-/// The future of a request that waits for its grant. Dropping the future ends the request, or gives the grant
-/// back.
+/// A future that resolves when a request for a lock, permit or other grant is granted or denied.
+///
+/// Dropping the future cancels the request. If the request was already granted, the grant is released.
 #[must_use = "the request was submitted, but only awaiting this returns the grant"]
 pub struct Pending<G>(pub(super) Pin<Box<dyn Future<Output = GrantResult<G>> + Send>>);
 
@@ -38,7 +39,9 @@ impl<G> fmt::Debug for Pending<G> {
 /// The reply to a request. `None` if the request waits for an event.
 pub(super) type Reply<G> = Option<Decision<G>>;
 
-/// A request in the queue. Dropping it ends the request, or gives the grant back.
+/// A request for a grant that the resource has accepted into its queue.
+///
+/// Dropping this value cancels the request. If the request was already granted, the grant is released.
 #[must_use = "dropping it ends the request"]
 pub struct Queued<G> {
     pub(super) request: Request<G>,
@@ -46,20 +49,22 @@ pub struct Queued<G> {
 }
 
 impl<G: Send + 'static> Queued<G> {
-    /// Waits for the grant.
+    /// Waits until the request is granted.
     ///
     /// # Errors
-    /// [`Denied::Refused`] if the resource refuses the request, for example because its queue is full.
-    /// [`Denied::Resource`] if the request fails, for example because the session ends.
+    /// - Returns [`Denied::Refused`] if the resource rejects the request, for example because its queue is
+    ///   full.
+    /// - Returns [`Denied::Resource`] if the request fails, for example because the session ends.
     pub fn granted(self) -> Pending<G> {
         Pending(Box::pin(self.request.grant(ready(self.reply), None)))
     }
 
-    /// Waits for a grant that the resource does not keep: see
-    /// [`Requests::pass`](crate::grant::Requests::pass).
+    /// Waits for a grant that doesn't need to be released, such as permission to pass a barrier.
+    ///
+    /// See [`Requests::pass`](crate::grant::Requests::pass) for more about these grants.
     ///
     /// # Errors
-    /// The same as for [`Queued::granted`].
+    /// Fails for the same reasons as [`Queued::granted`].
     pub fn passed(self) -> impl Future<Output = Decision<G>> + Send + use<G> {
         self.request.pass(ready(self.reply), None)
     }
@@ -72,13 +77,14 @@ impl<G> Queued<G> {
         self.request.request
     }
 
-    /// Returns the data of the grant, if the request got it immediately.
+    /// Returns the grant's data if the request was granted immediately, or `None` otherwise.
     #[must_use]
     pub fn decided(&self) -> Option<&G> {
         self.reply.as_ref()?.as_ref().ok().map(|(_, grant)| grant)
     }
 
-    /// Leaves the request in the queue, and ignores its outcome.
+    /// Drops this value without canceling the request. The request stays in the queue, and its outcome is
+    /// ignored.
     pub fn detach(mut self) {
         self.request.decided();
     }

@@ -24,35 +24,43 @@ use crate::state::resource::{CodecOf, Resource, is_user_defined};
 use crate::wire::grant::{GrantEvent, Refusal, Verdict};
 use crate::wire::revocation::notice_address;
 
-/// A resource that grants something to the requests of clients.
+/// A resource that hands out grants, such as locks, permits or tasks, to the clients that request them.
+///
+/// Implement this trait so that the resource's handle can use [`Requests`].
 pub trait Granting: Resource + Apply<Self::Leave> {
-    /// Data that the resource returns with a grant, beside its index.
+    /// The data that the resource returns with a grant, in addition to the grant's log index.
     type Grant: Send + 'static;
 
-    /// The command that ends a grant, or the wait for one. It names the request.
+    /// The command that releases a grant or cancels a waiting request. It is built from the request's
+    /// sequence number.
     type Leave: Operation<Reply: Send> + From<Sequence>;
 
-    /// Whether the resource revokes grants one by one, with the second verdict [`Refusal::Revoked`] on their
-    /// requests. It then does not use [`GrantEvent::Revoked`].
+    /// Whether the resource revokes grants individually.
+    ///
+    /// If this is `true`, the resource revokes a grant by sending a second verdict, [`Refusal::Revoked`], for
+    /// the request that received it. Such a resource doesn't use [`GrantEvent::Revoked`].
     const REVOKES_SINGLE_GRANTS: bool = false;
 
-    /// Returns the command that ends a request whose grant the program has not seen.
+    /// Returns the command that cancels a request whose grant the application hasn't seen.
+    ///
+    /// By default, this is the same command that releases a grant.
     fn cancel(request: Sequence) -> Self::Leave {
         request.into()
     }
 
-    /// Returns the part of an event that concerns requests and grants, if there is one.
+    /// Extracts the [`GrantEvent`] from one of the resource's events, or returns `None` if the event isn't
+    /// about requests or grants.
     fn told(event: Self::Event) -> Option<GrantEvent<Self::Grant>>;
 }
 
-/// Why a request has ended without a grant.
+/// The error returned when a request for a lock, permit or other grant ends without being granted.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 pub enum Denied {
-    /// The resource has refused the request.
+    /// The resource rejected the request.
     #[error("not done: {0}")]
     Refused(Refusal),
-    /// The request has failed, or its outcome is unknown. If the request did get a grant, the client gives it
-    /// back.
+    /// The request failed, or its outcome is unknown. If the request was in fact granted, the client releases
+    /// the grant automatically.
     #[error(transparent)]
     Resource(#[from] ResourceError),
 }
@@ -63,7 +71,9 @@ impl Denied {
     }
 }
 
-/// An open resource that grants something. Its handles share it.
+/// Sends requests for grants to an open resource, and tracks them until they are decided.
+///
+/// The typed handles of the resource share one `Requests` value.
 pub struct Requests<S: Granting> {
     handle: Handle<S>,
     present: PerSession<InSession<S>>,
@@ -119,26 +129,33 @@ impl<S: Granting> InSession<S> {
 }
 
 impl<S: Granting> Requests<S> {
-    /// Wraps an open resource, so that a handle can request its grants.
+    /// Wraps an open resource so that a typed handle can request grants from it.
     #[must_use]
     pub fn new(handle: Handle<S>) -> Arc<Self> {
         Arc::new(Requests { handle, present: PerSession::default() })
     }
 
-    /// The open resource.
+    /// Returns the handle to the underlying resource.
     #[must_use]
     pub fn handle(&self) -> &Handle<S> {
         &self.handle
     }
 
-    /// Returns whether a request that has ended without a grant can be made again, in a later session of the
-    /// client. Waits for that session. A request with an unknown outcome was withdrawn, so a retry is safe.
-    /// After a temporary refusal, such as for a full disk, the call only pauses.
+    /// Waits until a denied request can be retried. Returns `true` if you can retry the request, and `false`
+    /// if you should report the error.
+    ///
+    /// If the request failed because the session ended, this method waits for the client's next session.
+    /// After a temporary rejection, such as for a full disk, it only pauses briefly.
+    ///
+    /// Retrying is safe even if the request's outcome was unknown, because the client cancels such a request.
     pub async fn recover_from(&self, denied: &Denied) -> bool {
         self.wait_to_recover(denied, &mut Backoff::default()).await
     }
 
-    /// As [`Requests::recover_from`], with a pause that grows from call to call.
+    /// Waits until a denied request can be retried, and returns `false` if it shouldn't be.
+    ///
+    /// This method behaves like [`Requests::recover_from`], but uses `backoff` so that the pause grows with
+    /// each call.
     #[doc(hidden)]
     pub async fn wait_to_recover(&self, denied: &Denied, backoff: &mut Backoff) -> bool {
         // A program that does not recover learns of an outage from this error.
@@ -146,7 +163,10 @@ impl<S: Granting> Requests<S> {
         !ends_with_outage && self.wait_to_retry(denied, backoff).await
     }
 
-    /// As [`Handle::wait_to_retry`], for a request. A full queue of requests passes too.
+    /// Waits until a denied request can be retried, and returns `false` if retrying can't help.
+    ///
+    /// This method behaves like [`Handle::wait_to_retry`], but also treats a full request queue as a
+    /// temporary error.
     #[doc(hidden)]
     pub async fn wait_to_retry(&self, denied: &Denied, backoff: &mut Backoff) -> bool {
         match denied {
@@ -159,12 +179,15 @@ impl<S: Granting> Requests<S> {
         }
     }
 
-    /// Immediately submits a command that requests a grant. The request ends at `deadline`, even if the
-    /// cluster can't be reached. Dropping the future ends the request, or gives the grant back.
+    /// Immediately submits a command that requests a grant, and returns a future that waits for the grant.
+    ///
+    /// If you pass a `deadline`, the request times out at that time, even if the cluster is unreachable.
+    /// Dropping the future cancels the request, or releases the grant if it was already issued.
     ///
     /// # Errors
-    /// [`Denied::Refused`] if the resource refuses the request, for example because its queue is full.
-    /// [`Denied::Resource`] if the request fails, for example because the session ends.
+    /// - Returns [`Denied::Refused`] if the resource rejects the request, for example because its queue is
+    ///   full.
+    /// - Returns [`Denied::Resource`] if the request fails, for example because the session ends.
     #[track_caller]
     pub fn request<O>(self: &Arc<Self>, command: &O, deadline: Option<LocalTime>) -> Pending<S::Grant>
     where
@@ -174,11 +197,13 @@ impl<S: Granting> Requests<S> {
         self.request_from(Location::caller(), command, deadline)
     }
 
-    /// As [`Requests::request`], for a request that the library makes later on behalf of the program's call
-    /// at `location`.
+    /// Requests a grant on behalf of an earlier application call at `location`.
+    ///
+    /// The library uses this method instead of [`Requests::request`] when it makes the request after that
+    /// call has returned.
     ///
     /// # Errors
-    /// The same as for [`Requests::request`].
+    /// Fails for the same reasons as [`Requests::request`].
     #[doc(hidden)]
     pub fn request_from<O>(
         self: &Arc<Self>,
@@ -270,12 +295,15 @@ impl<S: Granting> Requests<S> {
         }
     }
 
-    /// Immediately submits a command that requests a grant which the resource does not keep, such as the
-    /// passage of a barrier. Returns its index and data. Dropping the future ends the request.
+    /// Immediately submits a command that requests a grant that doesn't need to be released, such as
+    /// permission to pass a barrier.
+    ///
+    /// The resource doesn't keep track of such a grant, so the future resolves to the grant's log index and
+    /// data instead of a hold. Dropping the future cancels the request.
     ///
     /// # Errors
-    /// The same as for [`Requests::request`]. If the session ends meanwhile, it is unknown whether the
-    /// request was granted.
+    /// Fails for the same reasons as [`Requests::request`]. If the session ends during the wait, it is
+    /// unknown whether the request was granted.
     pub fn pass<O>(
         self: &Arc<Self>,
         command: &O,
@@ -288,11 +316,13 @@ impl<S: Granting> Requests<S> {
         self.passage(command, deadline, Repetition::AsWrite)
     }
 
-    /// As [`Requests::pass`], for a command that only waits, such as for a latch. If calls wait for a
-    /// recovery, this wait goes on in the next session.
+    /// Immediately submits a command whose only purpose is to wait, for example for a latch to reach zero.
+    ///
+    /// This method behaves like [`Requests::pass`], except when the session ends. If the client is configured
+    /// to make calls wait for session recovery, the wait continues in the next session.
     ///
     /// # Errors
-    /// The same as for [`Requests::request`].
+    /// Fails for the same reasons as [`Requests::request`].
     pub fn wait<O>(
         self: &Arc<Self>,
         command: &O,
@@ -323,11 +353,13 @@ impl<S: Granting> Requests<S> {
         Box::pin(self.across_sessions(command, deadline, repetition, attempt))
     }
 
-    /// Immediately submits a command that requests a grant. The future completes as soon as the request is in
-    /// the queue.
+    /// Immediately submits a command that requests a grant, and returns a future that resolves as soon as the
+    /// request is queued.
+    ///
+    /// Use the returned [`Queued`] to wait for the grant itself.
     ///
     /// # Errors
-    /// The same as for [`Requests::request`].
+    /// Fails for the same reasons as [`Requests::request`].
     #[track_caller]
     pub fn enqueue<O>(
         self: &Arc<Self>,
@@ -340,11 +372,13 @@ impl<S: Granting> Requests<S> {
         self.enqueue_from(Location::caller(), command)
     }
 
-    /// As [`Requests::enqueue`], for a request that the library makes later on behalf of the program's call
-    /// at `location`.
+    /// Queues a request for a grant on behalf of an earlier application call at `location`.
+    ///
+    /// The library uses this method instead of [`Requests::enqueue`] when it makes the request after that
+    /// call has returned.
     ///
     /// # Errors
-    /// The same as for [`Requests::request`].
+    /// Fails for the same reasons as [`Requests::request`].
     #[doc(hidden)]
     pub fn enqueue_from<O>(
         self: &Arc<Self>,

@@ -6,17 +6,19 @@ use std::task::Poll;
 
 use super::hold::Lost;
 
-/// Runs `work` as long as `is_valid` holds. `lost` wakes the task when the grant is lost.
+/// Runs `work` for as long as `is_valid` returns `true`. The `lost` future wakes the task when the grant is
+/// lost.
 ///
-/// `lost` alone would not do. It waits for timers and events, which are late while a runtime stands still.
-/// So `is_valid` reads the clock before each poll of the work. It does so again after the last one, which may
-/// have lasted beyond the grant.
+/// Waiting for `lost` isn't enough, because it depends on timers and events, which arrive late if a runtime
+/// stalls. This function therefore calls `is_valid`, which reads the clock, before each poll of `work`. It
+/// checks again after the final poll, because the grant may have run out during that poll.
 ///
-/// All code of a program that runs under a grant goes through this function, in the task that polls that code.
-/// A check in the task that has spawned it is not enough: that task may be blocked, or wake later after a pause.
+/// All application code that runs under a grant must go through this function, in the task that polls that
+/// code. Checking in the task that spawned the code isn't enough, because that task may be blocked or may
+/// wake up later after a pause.
 ///
 /// # Errors
-/// [`Lost`], after the work was dropped.
+/// Drops `work` and returns [`Lost`] if the grant is lost.
 #[doc(hidden)]
 // Implements L2 of protocol.md.
 pub async fn run_while_valid<F: Future>(

@@ -12,7 +12,10 @@ impl<R: Resource> Handle<R> {
         self.untyped.enclosing.and_running()
     }
 
-    /// Wraps a handle that was just opened. It and the clones that the wrapper makes belong to no closure.
+    /// Wraps a newly opened handle in the typed handle `H`.
+    ///
+    /// Even if this is called inside the closure of a transaction or update, neither the handle nor any
+    /// clones that `H` makes during construction are associated with that closure.
     #[doc(hidden)]
     pub fn wrap<H: ResourceHandle<State = R>>(mut self) -> H {
         self.untyped.enclosing = Enclosing::default();

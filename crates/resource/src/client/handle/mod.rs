@@ -35,19 +35,21 @@ use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::{CodecOf, Resource};
 use crate::wire::fencing::FenceRefusal;
 
-/// A typed handle that users call, such as `DistributedMap`. It wraps a [`Handle`].
+/// A typed handle that applications use to call a resource, such as `DistributedMap`. It wraps a [`Handle`].
 pub trait ResourceHandle: Sized {
-    /// The replicated state of the resource.
+    /// The type that implements the resource's replicated state.
     type State: Resource;
 
-    /// Wraps an open handle.
+    /// Creates the typed handle from an open [`Handle`].
     fn from_handle(handle: Handle<Self::State>) -> Self;
 
-    /// Opens the resource at a path. Users call [`open`], which calls this method. Override it if the handle
-    /// serves several kinds, or compares configurations.
+    /// Opens the resource at `path` and returns the typed handle.
+    ///
+    /// Applications call [`open`], which calls this method. You should override it if your handle supports
+    /// several resource types, or needs to compare configurations.
     ///
     /// # Errors
-    /// The same as for [`Handle::open`].
+    /// Fails for the same reasons as [`Handle::open`].
     fn open_at(
         session: &Arc<dyn Session>,
         path: &str,
@@ -59,10 +61,12 @@ pub trait ResourceHandle: Sized {
     }
 }
 
-/// Opens the resource at a path, and creates it if there is none. See [`Handle::open`].
+/// Opens the resource at `path`, creating it if it doesn't exist, and returns a typed handle to it.
+///
+/// See [`Handle::open`] for the meaning of the arguments.
 ///
 /// # Errors
-/// The same as for [`Handle::open`].
+/// Fails for the same reasons as [`Handle::open`].
 pub fn open<H: ResourceHandle>(
     session: &Arc<dyn Session>,
     path: &str,
@@ -73,11 +77,16 @@ pub fn open<H: ResourceHandle>(
     async move { opening.await.map_err(ResourceError::for_users) }
 }
 
-/// An open resource with the state `R`. Clones share the instance.
+/// A handle that sends commands and queries to a resource whose state has the type `R`, and receives its
+/// events.
 ///
-/// If the client recovers, the handle goes on in each later session. Then the sinks of [`Handle::events`]
-/// have ended. A handle that keeps more than single calls attaches that with
-/// [`PerSession`](crate::PerSession).
+/// Opening a resource creates an *instance*, which is the servers' record that a session has the resource
+/// open. Clones of a handle share the same instance.
+///
+/// If the client recovers from a lost session, the handle keeps working in the new session. Callbacks that
+/// you registered with [`Handle::events`] don't carry over. If your typed handle keeps state between calls,
+/// such as an event subscription, store it in a [`PerSession`](crate::PerSession) so that it is recreated for
+/// each session.
 pub struct Handle<R> {
     untyped: UntypedHandle,
     state: PhantomData<fn() -> R>,
@@ -90,21 +99,28 @@ impl<R> Handle<R> {
 }
 
 impl<R: Resource> Handle<R> {
-    /// Opens the resource at `path`. If there is none, it is created with `configuration`. An existing
-    /// resource keeps its own configuration.
+    /// Opens the resource at `path`, creating it with `configuration` if it doesn't exist.
     ///
-    /// With [`Sharing::Shared`], all handles of this session use one instance. With [`Sharing::Own`], this
-    /// handle gets a new one. For example, it is then a contender of its own for a lock.
+    /// An existing resource keeps its original configuration.
     ///
-    /// During an upgrade that adds one of a program's own kinds, the opening succeeds if some server has the
-    /// kind. Calls then wait for the end of the upgrade. After their timeout, they fail with
-    /// [`ResourceError::UnknownKind`]. Until the resource is really open, its ids are zero, and
-    /// [`Handle::command_numbered`] waits only inside [`Handle::in_open_session`].
+    /// With [`Sharing::Shared`], all handles to the resource in this session share one instance. With
+    /// [`Sharing::Own`], the handle gets a separate instance. For example, it then competes for a lock
+    /// independently of the session's other handles.
+    ///
+    /// # Opening during an upgrade
+    /// If a rolling upgrade adds a custom resource type, this call succeeds as soon as some server supports
+    /// the type. Until the upgrade is finished, the resource isn't actually open, which has these
+    /// consequences:
+    ///
+    /// - Calls wait for the upgrade to finish. If they time out first, they fail with
+    ///   [`ResourceError::UnknownKind`].
+    /// - [`Handle::command_numbered`] waits only if you call it inside [`Handle::in_open_session`].
+    /// - The handle's instance ID and resource ID are zero.
     ///
     /// # Errors
-    /// - [`ResourceError::BadPath`] if the path is invalid.
-    /// - [`ResourceError::BadConfiguration`] if the resource refuses the configuration.
-    /// - [`ResourceError::UnknownKind`] if the servers have not registered the kind.
+    /// - Returns [`ResourceError::BadPath`] if the path is invalid.
+    /// - Returns [`ResourceError::BadConfiguration`] if the resource rejects the configuration.
+    /// - Returns [`ResourceError::UnknownKind`] if the resource type isn't registered on the servers.
     ///
     #[doc = crate::errors_doc!(open)]
     pub fn open(
@@ -116,31 +132,41 @@ impl<R: Resource> Handle<R> {
         Opening::new(session, path, configuration, sharing, LEVEL_TIMEOUT)
     }
 
-    /// Returns this handle in the client's current session. It ends with that session.
+    /// Returns a copy of this handle that is bound to the client's current session.
+    ///
+    /// The returned handle stops working when that session ends, even if the client opens a new one.
     #[must_use]
     pub fn present(&self) -> Self {
         Handle::new(self.untyped.present())
     }
 
-    /// As [`Handle::present`], for operations that make sense only in that session. After its end, errors
-    /// state that a retry can't help.
+    /// Returns a copy of this handle for operations that make sense only in the current session.
+    ///
+    /// As with [`Handle::present`], the returned handle stops working when the session ends. In addition, its
+    /// errors then report that retrying won't help, even if the client is recovering.
     #[must_use]
     pub fn pinned(&self) -> Self {
         Handle::new(self.untyped.pinned())
     }
 
-    /// Returns this handle for commands that the library sends by itself, such as a release or the report
-    /// that a task is done. Under backpressure they wait, however many calls of the program wait.
+    /// Returns a copy of this handle for commands that the library sends automatically, such as releasing a
+    /// lock or reporting that a task is done.
+    ///
+    /// Under backpressure, these commands wait instead of being rejected, no matter how many of the
+    /// application's calls are already waiting.
     #[must_use]
     pub fn reserved(&self) -> Self {
         Handle::new(self.untyped.reserved())
     }
 
-    /// Returns the value that all [shared](Sharing::Shared) handles of this resource have in this client, so
-    /// that they agree. The first caller's `create` makes it. `handle_of` returns the handle that the value
-    /// keeps. Neither may call this method.
+    /// Returns a value that all [shared](Sharing::Shared) handles to this resource have in common within this
+    /// client.
     ///
-    /// A handle with an instance of its own gets a value of its own.
+    /// Use this method for client-side state on which those handles must agree. The first call runs `create`
+    /// to build the value. `handle_of` must return the handle that is stored in the value. Neither function
+    /// may call `shared` itself.
+    ///
+    /// A handle that was opened with its own instance always gets a new value.
     pub fn shared<T: Send + Sync + 'static>(
         &self,
         handle_of: fn(&T) -> &Self,
@@ -157,33 +183,39 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Returns this handle with commands that carry the token of a lock's guard. Once the lock has a later
-    /// holder, they fail with
-    /// [`ResourceError::Fenced`]: see [`fencing`](crate::fencing). Queries are not affected.
-    /// The returned handle ends with the current session.
+    /// Returns a copy of this handle whose commands carry the fencing token of `guard`.
     ///
-    /// While a server has an earlier version, the commands fail with [`ResourceError::NotUnderstood`].
+    /// Once the lock has a newer holder, the commands fail with [`ResourceError::Fenced`]. Queries are not
+    /// affected. See the [`fencing`](crate::fencing) module for details.
+    ///
+    /// The returned handle stops working when the current session ends.
+    ///
+    /// If a server runs an older version that doesn't support fenced handles, the commands fail with
+    /// [`ResourceError::NotUnderstood`].
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         Handle::new(self.untyped.for_fencing(Some(guard.fencing_token())))
     }
 
-    /// Returns a [pinned](Handle::pinned) handle for fenced commands. Asks the servers to record the tokens
-    /// of locks from now on, so that they know a token after its holder has given it back.
+    /// Returns a [pinned](Handle::pinned) copy of this handle for sending fenced commands.
+    ///
+    /// This also asks the servers to record the tokens that locks issue from now on, so that the servers can
+    /// still verify a token after its holder has released the lock.
     #[must_use]
     #[doc(hidden)]
     pub fn for_fencing(&self) -> Self {
         Handle::new(self.untyped.for_fencing(self.untyped.fence))
     }
 
-    /// Returns whether the handle's write has an [idempotency key](Keyable).
+    /// Returns `true` if this handle's write carries an [idempotency key](Keyable).
     #[must_use]
     #[doc(hidden)]
     pub fn is_keyed(&self) -> bool {
         self.untyped.keyed.is_some()
     }
 
-    /// Returns this handle as that of another kind, which has the same operations and events.
+    /// Converts a copy of this handle into a handle for the resource type `Q`, which must have the same
+    /// operations and events as `R`.
     #[must_use]
     pub fn as_kind<Q>(&self) -> Handle<Q>
     where
@@ -192,22 +224,28 @@ impl<R: Resource> Handle<R> {
         Handle::new(self.untyped.clone())
     }
 
-    /// Waits until the resource is open in a session that goes on. Returns `false` if no later session will
-    /// follow.
+    /// Waits until the resource is open in a live session.
+    ///
+    /// Returns `true` once it is, or `false` if the session has ended and the client won't open another one.
     pub async fn recovered(&self) -> bool {
         self.untyped.recovered().await
     }
 
-    /// Declares that the program holds a grant of the current session, such as a lock. The client opens no
-    /// later session before the returned value is dropped.
+    /// Prevents the client from opening a new session until the returned guard is dropped.
+    ///
+    /// Call this method when the application holds something that belongs to the current session, such as a
+    /// lock. It returns `None` if the client doesn't use session recovery or the handle is
+    /// [pinned](Handle::pinned).
     #[must_use]
     #[track_caller]
     pub fn hold_back_recovery(&self) -> Option<Guard> {
         self.hold_back_recovery_from(Location::caller())
     }
 
-    /// As [`Handle::hold_back_recovery`]. Logs and errors name the guard by the resource's path and by
-    /// `location`.
+    /// Prevents the client from opening a new session until the returned guard is dropped.
+    ///
+    /// This method behaves like [`Handle::hold_back_recovery`], but takes the caller's location as an
+    /// argument. Logs and errors identify the guard by the resource's path and `location`.
     #[must_use]
     #[doc(hidden)]
     pub fn hold_back_recovery_from(&self, location: &'static Location<'static>) -> Option<Guard> {
@@ -217,8 +255,10 @@ impl<R: Resource> Handle<R> {
             .map(|client| client.guard_from(GuardOrigin::new(self.untyped.path.clone(), location)))
     }
 
-    /// A resource that was removed while it was unused may have been created by another client, with another
-    /// configuration. Then `is_same` decides whether this handle can use it.
+    /// Registers a check that runs if session recovery finds a different resource at this handle's path.
+    ///
+    /// A resource that was removed while it was unused may have been created again by another client, with a
+    /// different configuration. `is_same` then decides whether this handle can use the new resource.
     #[doc(hidden)]
     pub fn check_again(&self, is_same: impl Fn(Self) -> CheckFuture + Send + Sync + 'static) {
         if let InstanceRef::Recovering(recovering) = &self.untyped.instance_ref {
@@ -237,7 +277,7 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Returns the error for a call that was not done because the session has ended.
+    /// Returns the error to report for a call that was not done because the session ended.
     #[must_use]
     pub fn session_ended(&self) -> ResourceError {
         ResourceError::NotDone(
@@ -245,7 +285,10 @@ impl<R: Resource> Handle<R> {
         )
     }
 
-    /// Submits a command immediately.
+    /// Submits a command immediately, and returns a future for its reply.
+    ///
+    /// Commands take effect in the order in which you call this method, whether or not you poll their
+    /// futures. Dropping the future discards the reply, but doesn't cancel the command.
     pub fn command<O: Operation>(&self, command: &O) -> Call<O::Reply>
     where
         R: Apply<O>,
@@ -253,14 +296,16 @@ impl<R: Resource> Handle<R> {
         self.submit(command, Submission::Plain)
     }
 
-    /// Submits a command immediately, and passes its sequence number to `numbered`. The resource knows the
-    /// command by this number (see [`Caller`](crate::Caller)).
+    /// Submits a command immediately, and passes its sequence number to the `numbered` callback.
     ///
-    /// `numbered` is called before any event that the command causes can arrive. It is not called if the
-    /// session refuses the command. It must not use the session.
+    /// The resource sees the same number in the command's [`Caller`](crate::Caller), so you can use it to
+    /// match later events to the command.
     ///
-    /// While the handle waits for the upgrade that adds its kind, the command is refused. Inside
-    /// [`Handle::in_open_session`], it waits.
+    /// `numbered` runs before any event that the command causes can arrive. It doesn't run if the session
+    /// rejects the command. The callback must not use the session.
+    ///
+    /// If the handle is still waiting for the upgrade that adds its resource type, the command is rejected.
+    /// To wait for the upgrade instead, call this method inside [`Handle::in_open_session`].
     pub fn command_numbered<O: Operation>(
         &self,
         command: &O,
@@ -272,10 +317,12 @@ impl<R: Resource> Handle<R> {
         self.submit(command, Submission::Numbered(&mut numbered))
     }
 
-    /// Submits the fenced form of a command immediately. It is refused once the lock has a later holder.
+    /// Immediately submits `operation` in its [`Fenced`] form, with the fencing token of `guard`.
     ///
-    /// While a server has an earlier version, it is refused only after a later holder has used its token at
-    /// this resource.
+    /// The servers reject the command once the lock has a newer holder.
+    ///
+    /// The check is weaker while a server runs an older version. The command is then rejected only if a newer
+    /// holder has already used its own token at this resource.
     pub fn command_fenced<O: Fenceable>(
         &self,
         guard: &impl Fencing,
@@ -287,10 +334,15 @@ impl<R: Resource> Handle<R> {
         self.submit(&Fenced { token: guard.fencing_token(), operation }, Submission::Fenced)
     }
 
-    /// Submits a command immediately. The future waits for the reply, and until all live clients have
-    /// received the command's events. The resource has to call
-    /// [`CommandContext::confirm_delivery`](crate::CommandContext::confirm_delivery). A client that does not
-    /// answer delays this by its session timeout at most. Later commands of this client do not wait.
+    /// Submits a command immediately, and returns a future that resolves once the reply has arrived and all
+    /// live clients have received the command's events.
+    ///
+    /// For this to work, the resource must call
+    /// [`CommandContext::confirm_delivery`](crate::CommandContext::confirm_delivery) when it applies the
+    /// command.
+    ///
+    /// An unresponsive client delays the future by at most that client's session timeout. The wait doesn't
+    /// delay your client's later commands.
     pub fn command_delivered<O>(
         &self,
         command: &O,
@@ -309,7 +361,7 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Waits until this client has all events of commands that completed before this call.
+    /// Waits until this client has received the events of all commands that completed before this call.
     pub fn synchronize(&self) -> impl Future<Output = Result<(), ResourceError>> + Send + use<R> {
         self.in_open_session(|present| {
             let query = Delivered { index: Index::ZERO }.encode();
@@ -319,8 +371,9 @@ impl<R: Resource> Handle<R> {
         })
     }
 
-    /// Submits a command without waiting for its reply, for use in `Drop`. The session reserves room for such
-    /// commands.
+    /// Submits a command and ignores its reply. This method is meant for `Drop` implementations.
+    ///
+    /// The session reserves capacity for these commands.
     pub fn command_detached<O: Operation>(&self, command: &O)
     where
         R: Apply<O>,
@@ -328,7 +381,7 @@ impl<R: Resource> Handle<R> {
         Self::request(command, |command| self.untyped.command_detached(command));
     }
 
-    /// Sends a query immediately.
+    /// Sends a query immediately with the given consistency level, and returns a future for its response.
     pub fn query<O: Operation>(&self, query: &O, consistency: Consistency) -> Call<O::Reply>
     where
         R: Answer<O>,
@@ -337,15 +390,20 @@ impl<R: Resource> Handle<R> {
         Call { untyped, decode: CodecOf::<R>::decode }
     }
 
-    /// Passes every event of this instance to `sink`, with the index at which it was published. When the
-    /// subscription is dropped or the session ends, the sink is dropped. Each handle of an instance can have
-    /// sinks of its own.
+    /// Registers `sink` as a callback for every event that the resource publishes to this handle's instance.
     ///
-    /// The session calls the sink while it holds its own lock. The sink may update local state and wake
-    /// tasks. It must not block, and must not use the session.
+    /// The callback receives each event along with the log index at which it was published. It is dropped
+    /// when you drop the returned subscription, or when the session ends. Every handle that shares the
+    /// instance can register its own callbacks.
     ///
-    /// The sink gets [`ResourceError::Lagged`] if events are missing. It gets [`ResourceError::Undecodable`]
-    /// if the event is not an `R::Event`, because the servers run another version.
+    /// The session holds an internal lock while it runs the callback. The callback may update local state and
+    /// wake tasks, but it must not block or use the session.
+    ///
+    /// Instead of an event, the callback can receive one of these errors:
+    ///
+    /// - [`ResourceError::Lagged`] means that some events were dropped.
+    /// - [`ResourceError::Undecodable`] means that an event could not be decoded as an `R::Event`, because
+    ///   the servers run a different version.
     pub fn events(
         &self,
         mut sink: impl FnMut(Index, Result<R::Event, ResourceError>) + Send + 'static,
@@ -358,13 +416,16 @@ impl<R: Resource> Handle<R> {
         self.open_instance().events(Box::new(decode))
     }
 
-    /// Returns the session. If the client recovers, this stands for its sessions one after the other.
+    /// Returns the session that this handle uses.
+    ///
+    /// If the client uses session recovery, the returned value represents whichever session is current.
     #[must_use]
     pub fn session(&self) -> &Arc<dyn Session> {
         self.untyped.instance_ref.session()
     }
 
-    /// Returns the instance: the session's opening of the resource.
+    /// Returns the ID of this handle's instance, which is the servers' record that the session has the
+    /// resource open.
     #[must_use]
     pub fn instance(&self) -> InstanceId {
         self.untyped.instance_ref.current().id
@@ -374,8 +435,10 @@ impl<R: Resource> Handle<R> {
         self.untyped.instance_ref.current()
     }
 
-    /// Returns the id of the resource. If it is deleted and created again at the same path, the new resource
-    /// has another id.
+    /// Returns the ID of the resource.
+    ///
+    /// If the resource is deleted and then created again at the same path, the new resource has a different
+    /// ID.
     #[must_use]
     pub fn resource(&self) -> ResourceId {
         self.untyped.instance_ref.current().resource
@@ -387,8 +450,9 @@ impl<R: Resource> Handle<R> {
         &self.untyped.path
     }
 
-    /// Returns the encoder for keys and values in this handle's operations. It stops at the client's limit
-    /// for a command.
+    /// Returns the encoder to use for keys and values in this handle's operations.
+    ///
+    /// The encoder gives up once its output exceeds the client's size limit for a command.
     #[must_use]
     pub fn encoder(&self) -> Encoder {
         self.untyped.encoder

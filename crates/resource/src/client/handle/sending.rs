@@ -23,17 +23,21 @@ use crate::state::resource::{CodecOf, Resource};
 use crate::wire::fencing::FencingToken;
 
 impl<R: Resource> Handle<R> {
-    /// Immediately calls `attempt` with the [present](Handle::present) handle. Use it for a call that ties
-    /// something to a session, such as a watch.
+    /// Runs `attempt` with a handle that is [bound to the current session](Handle::present), and returns its
+    /// result.
     ///
-    /// If the program has asked that calls wait for the next session, an attempt is repeated there that was
-    /// *not done* because its session had ended.
+    /// Use this method for a call that ties something to a session, such as a watch. Normally, `attempt` is
+    /// called immediately.
     ///
-    /// While the handle waits for the upgrade that adds its kind, the future makes the first attempt. So later
-    /// calls may overtake it, unless the program awaits it first.
+    /// The application can configure its client to make calls wait for session recovery. In that case, an
+    /// attempt that was *not done* because its session had ended is repeated in the next session.
+    ///
+    /// If the handle is still waiting for the upgrade that adds its resource type, the first attempt is made
+    /// only when the returned future is polled. Later calls can then overtake it, unless the application
+    /// awaits the future first.
     ///
     /// # Errors
-    /// The error of the last attempt.
+    /// Returns the error of the last attempt.
     pub fn in_open_session<T, F, A>(
         &self,
         mut attempt: A,
@@ -105,9 +109,11 @@ impl<R: Resource> Handle<R> {
         Subscription::new(move || drop((waiting, subscription)))
     }
 
-    /// Returns this handle for a write that goes through [`Handle::in_open_session`]. If the client holds a
-    /// guard, the guard may protect the write. Then the returned handle ends with the current session, so
-    /// that no later one repeats the write.
+    /// Returns a copy of this handle for a write that you send through [`Handle::in_open_session`].
+    ///
+    /// If the client holds any guard, the write may depend on that guard for protection. The returned handle
+    /// is then bound to the current session, so that the write isn't repeated in a new session after the
+    /// guard is lost.
     #[must_use]
     pub fn for_write(&self) -> Self {
         if self.holds_guards() { self.present() } else { self.clone() }

@@ -14,12 +14,13 @@ use crate::client::handle::Handle;
 use crate::error::ResourceError;
 use crate::state::resource::{CodecOf, Resource};
 
-/// The events that a resource publishes to this client. Dropping this ends the stream.
+/// A stream of the events that a resource publishes to this client.
 ///
-/// The stream also ends at an event that this program can't decode, such as one from a newer release.
+/// The stream ends when you drop it or when the session ends. It also ends at the first event that the
+/// application can't decode, such as an event from a newer release. [`Handle::resubscribing_events`] returns
+/// a stream that survives session recovery.
 ///
-/// This is also a [`Stream`], whose last item is the error that ended it. [`Handle::resubscribing_events`]
-/// returns a stream that outlasts a recovery.
+/// This type implements [`Stream`], and yields the error that ended the stream as its last item.
 #[derive(Debug)]
 #[must_use = "dropping it ends the stream"]
 pub struct Events<E> {
@@ -28,12 +29,15 @@ pub struct Events<E> {
 }
 
 impl<E> Events<E> {
-    /// Waits for the next event. If the future is dropped, no event is lost.
+    /// Waits for the next event.
+    ///
+    /// This method is cancel safe: if you drop the future, no event is lost.
     ///
     /// # Errors
-    /// [`StreamEnd::Lagged`] if the program has read too slowly, so that events are missing.
-    /// [`StreamEnd::Ended`] if no more events will come, for example because the session has ended. Each
-    /// later call returns the same error.
+    /// - Returns [`StreamEnd::Lagged`] if events were dropped because the application read them too slowly.
+    /// - Returns [`StreamEnd::Ended`] if there will be no more events, for example because the session ended.
+    ///
+    /// After either error, every later call returns the same error.
     pub async fn next(&mut self) -> Result<E, StreamEnd> {
         self.events.next().await
     }
@@ -48,7 +52,7 @@ impl<E> Stream for Events<E> {
 }
 
 impl<R: Resource> Handle<R> {
-    /// Returns the events of this instance from now on, as a stream for users.
+    /// Returns a stream of the events that the resource publishes to this handle's instance from now on.
     pub fn event_stream(&self) -> Events<R::Event> {
         let (mut feed, events) = stream(limits::STREAM_EVENTS);
         let sink = move |_, event, bytes| match event {
@@ -60,13 +64,13 @@ impl<R: Resource> Handle<R> {
         Events { events, _subscription: subscription }
     }
 
-    /// Returns the events of this instance as a stream that outlasts a recovery and an overflow.
+    /// Returns a stream of this instance's events that continues after session recovery and after it lags.
     ///
-    /// `subscribe` submits the command that asks the resource for its events. It is called immediately, and
-    /// again after each gap.
+    /// `subscribe` must submit the command that asks the resource to publish its events. It is called
+    /// immediately, and again after each gap.
     ///
     /// # Errors
-    /// Those of the first call of `subscribe`.
+    /// Returns the error of the first call to `subscribe`.
     #[doc(hidden)]
     pub fn resubscribing_events<S, F>(
         &self,
@@ -87,8 +91,10 @@ impl<R: Resource> Handle<R> {
         async move { Ok(Resubscribing::new(&handle, first.await?, |_| Interruption::Gap, attempt)) }
     }
 
-    /// As [`Handle::events`]. The sink also gets the length of the encoded event, for
-    /// [`Feed::push_sized`](super::Feed::push_sized).
+    /// Registers `sink` as a callback that receives each event along with its encoded size in bytes.
+    ///
+    /// You can pass the size to [`Feed::push_sized`](super::Feed::push_sized). In all other respects, this
+    /// method behaves like [`Handle::events`].
     pub fn sized_events(
         &self,
         mut sink: impl FnMut(Index, Result<R::Event, ResourceError>, usize) + Send + 'static,

@@ -1,12 +1,15 @@
-//! Streams that carry events to the user's task.
+//! Streams that deliver a resource's events to your application's tasks.
 //!
-//! The events of a stream wait in a queue. The streams of handles have room for
+//! Each stream buffers its events in a bounded queue. The streams that handles return can hold up to
 //! [`STREAM_EVENTS`](crate::limits::STREAM_EVENTS) events and [`STREAM_BYTES`](crate::limits::STREAM_BYTES)
-//! bytes. If the queue overflows, the stream ends with an error.
+//! bytes. If you read too slowly and the queue overflows, the stream ends with an error.
 //!
-//! Each stream has a method `next`, which repeats the error that ended the stream. Each is also a [`Stream`],
-//! whose last item is that error. A [`Resubscribing`] stream goes on after an overflow or a recovery, and
-//! reports the gap.
+//! You can read a stream with its own `next` method, or through the [`Stream`] trait. After the stream has
+//! ended, `next` returns the same error on every call. The [`Stream`] implementation yields that error once,
+//! as its last item.
+//!
+//! A [`Resubscribing`] stream continues after an overflow or after session recovery, and reports a gap where
+//! events may be missing.
 
 mod events;
 mod queue;
@@ -22,32 +25,32 @@ pub use self::queue::{EventStream, Feed, stream};
 pub use self::resubscribing::{Interruption, Resubscribing, StreamItem};
 use crate::error::ResourceError;
 
-/// Why a stream has ended.
+/// The reason why an event stream ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum StreamEnd {
-    /// The queue was full, so events are missing from here on. All events that were queued have been
-    /// returned.
+    /// The stream's queue overflowed, so events are missing from this point on. The stream returns all the
+    /// events that were already queued before it returns this error.
     #[error("the stream has lagged behind: events are missing")]
     Lagged,
-    /// No more events will come: the session has ended, the resource was deleted, or the client may not read
-    /// it any more.
+    /// There will be no more events, because the session ended, the resource was deleted, or the client lost
+    /// permission to read it.
     #[error("the stream has ended")]
     Ended,
-    /// Not an end: `join` could not wait for the stream, for example in async code. No event is lost.
+    /// `join` could not wait for the stream, for example because it was called from async code. The stream
+    /// has not ended, and no event was lost.
     #[error("`join` could not wait for the stream; in async code, use `.await`")]
     Interrupted,
 }
 
 impl StreamEnd {
-    /// Returns whether the call certainly has changed nothing. That is always so for reading a stream.
+    /// Returns `true` if the call changed nothing, which is always the case when reading from a stream.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the call has changed something. That is never so for reading a
-    /// stream.
+    /// Returns `true` if the call's outcome is unknown, which is never the case when reading from a stream.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -15,11 +15,13 @@ use super::StreamEnd;
 /// Capacity that an empty queue keeps. The memory of a larger burst is freed.
 const IDLE_CAPACITY: usize = 64;
 
-/// The sending side of a stream. If it is dropped, the stream ends after the events that are already queued.
+/// The sending half of an event stream, created by [`stream`].
+///
+/// If you drop the feed, the stream ends after it has returned the events that are already queued.
 #[must_use = "dropping it ends the stream"]
 pub struct Feed<T>(Arc<Mutex<Queue<T>>>);
 
-/// The receiving side of a stream.
+/// The receiving half of an event stream, created by [`stream`].
 #[must_use = "dropping it ends the stream"]
 pub struct EventStream<T> {
     queue: Arc<Mutex<Queue<T>>>,
@@ -48,12 +50,14 @@ enum Overflow<T> {
     DropsOldest(Option<T>),
 }
 
-/// Creates a stream whose queue has room for `capacity` events, and for
-/// [`STREAM_BYTES`](limits::STREAM_BYTES) bytes of the events that [`Feed::push_sized`] queues. Handles use
-/// the capacity [`STREAM_EVENTS`](limits::STREAM_EVENTS) by default.
+/// Creates a bounded event stream, and returns its sending and receiving halves.
+///
+/// The stream's queue holds up to `capacity` events. Events that you add with [`Feed::push_sized`] are also
+/// limited to a total of [`STREAM_BYTES`](limits::STREAM_BYTES) bytes. By default, handles use a capacity of
+/// [`STREAM_EVENTS`](limits::STREAM_EVENTS).
 ///
 /// # Panics
-/// If `capacity` is zero.
+/// Panics if `capacity` is zero.
 pub fn stream<T>(capacity: usize) -> (Feed<T>, EventStream<T>) {
     assert!(capacity > 0, "a stream needs room for one event");
     let queue = Queue {
@@ -118,13 +122,18 @@ fn locked<T>(queue: &Mutex<Queue<T>>) -> MutexGuard<'_, Queue<T>> {
 }
 
 impl<T> Feed<T> {
-    /// Queues an event without waiting. If the queue is full, the stream ends as lagged: this event and all
-    /// later ones are dropped. For events that can be large, use [`Feed::push_sized`].
+    /// Adds an event to the queue without waiting.
+    ///
+    /// If the queue is full, this event and all later ones are dropped, and the stream ends with
+    /// [`StreamEnd::Lagged`]. If your events can be large, you should use [`Feed::push_sized`] instead.
     pub fn push(&mut self, event: T) {
         self.push_sized(event, 0);
     }
 
-    /// As [`Feed::push`], for an event that keeps this many bytes in memory.
+    /// Adds an event that occupies `bytes` bytes of memory to the queue, without waiting.
+    ///
+    /// This method behaves like [`Feed::push`], but the event also counts toward the queue's size limit. An
+    /// empty queue accepts an event of any size.
     ///
     /// ```
     /// use atomix_resource::limits::STREAM_BYTES;
@@ -138,17 +147,18 @@ impl<T> Feed<T> {
         self.change(|queue| queue.push(event, bytes));
     }
 
-    /// Ends the stream as lagged, after the events that are already queued.
+    /// Ends the stream with [`StreamEnd::Lagged`], which the receiver sees after the events that are already
+    /// queued.
     pub fn lag(&mut self) {
         self.change(|queue| queue.end = Some(StreamEnd::Lagged));
     }
 
-    /// Ends the stream after the events that are already queued.
+    /// Ends the stream. The receiver still gets the events that are already queued.
     pub fn end(&mut self) {
         self.change(|queue| queue.end = queue.end.or(Some(StreamEnd::Ended)));
     }
 
-    /// Returns whether the stream has lagged.
+    /// Returns `true` if the stream has ended with [`StreamEnd::Lagged`].
     #[must_use]
     pub fn has_lagged(&self) -> bool {
         locked(&self.0).end == Some(StreamEnd::Lagged)
@@ -180,17 +190,20 @@ impl<T> fmt::Debug for Feed<T> {
 }
 
 impl<T> EventStream<T> {
-    /// Waits for the next event. If the future is dropped, no event is lost.
+    /// Waits for the next event.
+    ///
+    /// This method is cancel safe: if you drop the future, no event is lost.
     ///
     /// # Errors
-    /// [`StreamEnd::Lagged`] if the program has read too slowly, so that events are missing.
-    /// [`StreamEnd::Ended`] if no more events will come, for example because the session has ended. Each
-    /// later call returns the same error.
+    /// - Returns [`StreamEnd::Lagged`] if events were dropped because the application read them too slowly.
+    /// - Returns [`StreamEnd::Ended`] if there will be no more events, for example because the session ended.
+    ///
+    /// After either error, every later call returns the same error.
     pub async fn next(&mut self) -> Result<T, StreamEnd> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Polls for the next event, like [`EventStream::next`].
+    /// Polls for the next event. This is the poll-based version of [`EventStream::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<T, StreamEnd>> {
         let mut queue = locked(&self.queue);
         let Some(event) = queue.next()? else {
@@ -200,20 +213,21 @@ impl<T> EventStream<T> {
         Poll::Ready(Ok(event))
     }
 
-    /// Returns the next event if one is already queued, or `None`.
+    /// Returns the next event without waiting, or `None` if no event is queued.
     ///
     /// # Errors
-    /// The same as for [`EventStream::next`].
+    /// Fails for the same reasons as [`EventStream::next`].
     pub fn try_next(&mut self) -> Result<Option<T>, StreamEnd> {
         locked(&self.queue).next()
     }
 }
 
-/// A watch must receive events before the index of its registration is known. Some of them can belong to
-/// earlier watches of its instance.
+/// Methods for watches, which must start receiving events before the log index of their registration is
+/// known. Some of those early events can belong to older watches of the same instance.
 impl<T> EventStream<(Index, T)> {
-    /// Creates the stream of a watch that is not registered yet. Until [`EventStream::start_after`], a full
-    /// queue drops its oldest events.
+    /// Creates the stream for a watch that isn't registered yet.
+    ///
+    /// Until you call [`EventStream::start_after`], the queue drops its oldest events when it is full.
     #[doc(hidden)]
     pub fn unstarted(capacity: usize) -> (Feed<(Index, T)>, Self) {
         let (feed, events) = stream(capacity);
@@ -221,8 +235,10 @@ impl<T> EventStream<(Index, T)> {
         (feed, events)
     }
 
-    /// Drops the events up to the index of the registration. If a later one was dropped for lack of room, the
-    /// stream ends as lagged.
+    /// Starts the stream at the watch's registration, discarding all events up to and including that log
+    /// index.
+    ///
+    /// If the queue already overflowed and dropped a newer event, the stream ends with [`StreamEnd::Lagged`].
     #[doc(hidden)]
     pub fn start_after(&mut self, registration: Index) {
         let mut queue = locked(&self.queue);

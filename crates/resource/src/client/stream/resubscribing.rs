@@ -13,18 +13,20 @@ use crate::client::retry::may_pass;
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
-/// An item of a [`Resubscribing`] stream.
+/// An item of a [`Resubscribing`] stream, which is either a value or a marker for missed values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StreamItem<T> {
     /// The next value, change or message.
     Value(T),
-    /// Values may be missing here. The new subscription stands already, so the stream returns each change
-    /// that a read from now on misses.
+    /// Some values may have been missed at this point.
+    ///
+    /// The new subscription is already active when you receive this item. If you read the resource's current
+    /// state now, the stream will return every change that your read doesn't include.
     Gap,
 }
 
 impl<T> StreamItem<T> {
-    /// Returns the value, or `None` for a gap.
+    /// Returns the value, or `None` if this item is a gap.
     #[must_use]
     pub fn value(self) -> Option<T> {
         match self {
@@ -34,26 +36,28 @@ impl<T> StreamItem<T> {
     }
 }
 
-/// What an error of a subscription means for a [`Resubscribing`] stream.
+/// Tells a [`Resubscribing`] stream how to handle an error from its underlying subscription.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Interruption {
-    /// One value is unusable. The stream returns the error, and the subscription goes on.
+    /// The error affects only one value. The stream returns the error and keeps the subscription.
     OneValue,
-    /// The subscription has ended, and another one may succeed.
+    /// The subscription ended, but a new one may succeed. The stream subscribes again and reports a gap.
     Gap,
-    /// The stream ends with this error.
+    /// The error is permanent. The stream returns it and ends.
     End,
 }
 
-/// A stream that subscribes again after its client has recovered, or after it has lagged. In place of the
-/// events that it has missed, the stream returns [`StreamItem::Gap`].
+/// A stream that automatically subscribes again after session recovery or after it lags.
 ///
-/// It ends only if the resource was deleted or has stopped, the client has ended, or the servers refuse the
-/// subscription. It subscribes again while the program waits for the next item. To get such a stream, call
-/// `resubscribing` on a watch or a subscription.
+/// To get such a stream, call `resubscribing` on a watch or a subscription. Where events may have been
+/// missed, the stream returns [`StreamItem::Gap`]. It subscribes again only while you are waiting for the
+/// next item.
 ///
-/// This is also a [`Stream`], whose last item is the error that ended it.
+/// The stream ends only if the resource is deleted or stopped, the client ends, or the servers reject the
+/// subscription.
+///
+/// This type implements [`Stream`], and yields the error that ended the stream as its last item.
 #[must_use = "dropping the stream ends the subscription"]
 pub struct Resubscribing<T, E> {
     /// The mutex is never locked. It makes the stream `Sync`.
@@ -83,11 +87,13 @@ enum Phase<S, A, E> {
 }
 
 impl<T: 'static, E: 'static> Resubscribing<T, E> {
-    /// Continues the subscription `first` of a resource. Authors of handles use this.
+    /// Creates a resubscribing stream that starts with the existing subscription `first`.
     ///
-    /// `interruption` interprets the errors of a subscription. After a gap, `subscribe` gets the
-    /// [present](Handle::present) handle of an open session. The stream retries `subscribe` after each
-    /// temporary failure.
+    /// This function is for authors of typed handles. The stream calls `interruption` to decide how to handle
+    /// each error from a subscription.
+    ///
+    /// When the stream needs a new subscription, it calls `subscribe` with a handle that is [bound to an open
+    /// session](Handle::present). If `subscribe` fails with a temporary error, the stream calls it again.
     pub fn new<R, S, A, F>(
         handle: &Handle<R>,
         first: S,
@@ -135,8 +141,10 @@ impl<T: 'static, E: 'static> Resubscribing<T, E> {
         })
     }
 
-    /// Converts the values, and the errors with `error`. The stream skips a value for which `value` returns
-    /// `Ok(None)`. If `value` returns an error, the stream returns it and goes on.
+    /// Returns a stream that converts each value with `value` and each error with `error`.
+    ///
+    /// If `value` returns `Ok(None)`, the new stream skips that value. If `value` returns an error, the new
+    /// stream returns the error and then continues.
     pub fn convert<U: 'static, F: 'static>(
         self,
         mut value: impl FnMut(T) -> Result<Option<U>, F> + Send + 'static,
@@ -182,11 +190,15 @@ where
 }
 
 impl<T, E> Resubscribing<T, E> {
-    /// Waits for the next value or gap. If the future is dropped, neither is lost.
+    /// Waits for the next value or gap.
+    ///
+    /// This method is cancel safe: if you drop the future, no value or gap is lost.
     ///
     /// # Errors
-    /// The error that has ended the stream, on this call and every later one. After the error of one
-    /// unreadable value, the stream goes on.
+    /// If the stream has ended, this call and every later call return the error that ended it.
+    ///
+    /// The call also returns an error if a single value can't be decoded. In that case the stream continues,
+    /// and you can call `next` again.
     pub async fn next(&mut self) -> Result<StreamItem<T>, E> {
         poll_fn(|cx| self.poll_step(cx)).await.into_item()
     }

@@ -14,9 +14,10 @@ pub(super) type Slot = OnceLock<Bytes>;
 
 type Decode<T> = Box<dyn Fn(&[u8]) -> Result<T, EncodingError> + Send + Sync>;
 
-/// The result of an effect, such as the sum after an addition. It exists once the transaction has committed.
+/// The result of a write in a transaction, such as a counter's new value, which becomes available after the
+/// commit.
 ///
-/// If the program drops this before the commit, the servers do not send the result.
+/// If you drop this value before the commit, the servers don't send the result.
 pub struct Deferred<T> {
     pub(super) slot: Arc<Slot>,
     decode: Decode<T>,
@@ -27,7 +28,8 @@ impl<T: 'static> Deferred<T> {
         Deferred { slot: Arc::default(), decode: Box::new(decode) }
     }
 
-    /// Converts the result. Handles use this to decode the values of users.
+    /// Returns a `Deferred` that applies `convert` to the result. Typed handles use this method to decode the
+    /// application's values.
     pub fn and_then<U: 'static>(
         self,
         convert: impl Fn(T) -> Result<U, EncodingError> + Send + Sync + 'static,
@@ -38,10 +40,10 @@ impl<T: 'static> Deferred<T> {
 }
 
 impl<T> Deferred<T> {
-    /// Returns the result.
+    /// Returns the result of the write. Call this method after the transaction has committed.
     ///
     /// # Errors
-    /// If no commit has returned the result, or if the result does not decode.
+    /// Returns an error if no successful commit has provided the result, or if the result can't be decoded.
     pub fn get(&self) -> Result<T, TransactionError> {
         let Some(reply) = self.slot.get() else {
             let reason = "an effect has its result only after the commit of its transaction has succeeded";
@@ -51,7 +53,7 @@ impl<T> Deferred<T> {
         Ok((self.decode)(reply).map_err(unreadable)?)
     }
 
-    /// Returns whether the commit has returned the result.
+    /// Returns `true` if the transaction has committed and the result is available.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         self.slot.get().is_some()

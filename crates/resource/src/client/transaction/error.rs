@@ -11,22 +11,27 @@ use serde::de::DeserializeOwned;
 use crate::encoding::{Any, Encoding, decode_key, decode_postcard, decode_value};
 use crate::error::{ResourceError, shortage};
 
-/// Why a transaction, or one of its reads, has no result.
+/// The error returned when a transaction or one of its reads fails.
 ///
-/// After each variant but [`TransactionError::Resource`], the transaction has changed nothing.
+/// Every variant except [`TransactionError::Resource`] guarantees that the transaction changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TransactionError {
-    /// A condition does not hold.
+    /// One of the transaction's conditions was not met.
     Unmet(Part),
-    /// A resource has refused an effect. For example, a queue is full, or the task in progress is lost.
+    /// A resource rejected one of the transaction's writes, for example because a queue is full or the worker
+    /// lost the task that it tried to complete.
     Refused(Part, Refusal),
-    /// Another task or client has changed what the transaction has read.
-    /// [`Transaction::run`](super::Transaction::run) returns this only after 30 s of such conflicts.
+    /// Another task or client changed something that the transaction read.
+    ///
+    /// [`Transaction::run`](super::Transaction::run) retries after a conflict, and returns this error only
+    /// after 30 seconds of conflicts.
     Conflict(Part),
-    /// A part can't be carried out. For example, the client lacks a right, or the resource was deleted.
+    /// A read, condition or write could not be performed, for example because the client is missing a
+    /// permission or the resource was deleted.
     Failed(Part, ResourceError),
-    /// The transaction as a whole was not done, or its outcome is unknown.
+    /// The transaction failed as a whole, rather than because of one part. The inner error tells you whether
+    /// the transaction may have taken effect.
     Resource(ResourceError),
 }
 
@@ -46,7 +51,8 @@ impl fmt::Display for TransactionError {
     }
 }
 
-/// A full quota, disk or queue is the source, so that a worker finds it through any wrapper.
+/// If the transaction failed because a quota, disk or queue is full, `source` returns that cause. This lets a
+/// task queue worker detect the cause even when your own error type wraps this error.
 impl std::error::Error for TransactionError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
@@ -69,7 +75,8 @@ fn without_effect(error: &ResourceError) -> String {
 }
 
 impl TransactionError {
-    /// Returns the part that has failed, if the error is about one.
+    /// Returns the read, condition or write that caused the error, or `None` if the transaction failed as a
+    /// whole.
     #[must_use]
     pub fn part(&self) -> Option<&Part> {
         match self {
@@ -81,13 +88,13 @@ impl TransactionError {
         }
     }
 
-    /// Returns whether the transaction certainly was not done, and never will be.
+    /// Returns `true` if the transaction did not take effect and cannot take effect later.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the transaction was done, or may yet be.
+    /// Returns `true` if the outcome is unknown: the transaction may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
@@ -108,7 +115,8 @@ impl HasEffect for TransactionError {
     }
 }
 
-/// How errors name a part: by the method that has added it, and by its key.
+/// Identifies a part of a transaction in error messages, by the name of the method that added it and an
+/// optional key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label {
     method: &'static str,
@@ -116,8 +124,9 @@ pub struct Label {
 }
 
 impl Label {
-    /// Names a part that is about one key. The key has the form of
-    /// [`encode_key`](crate::encoding::encode_key).
+    /// Creates a label for a part that concerns one key.
+    ///
+    /// The key must be encoded with [`encode_key`](crate::encoding::encode_key).
     #[must_use]
     pub fn with_key(method: &'static str, key: Bytes) -> Self {
         Label { method, key: Some(key) }
@@ -130,7 +139,7 @@ impl From<&'static str> for Label {
     }
 }
 
-/// A read, a condition or an effect of a transaction.
+/// Identifies the read, condition or write (also called an *effect*) that caused a transaction to fail.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Part(Arc<Name>);
 
@@ -146,19 +155,21 @@ impl Part {
         Part(Arc::new(Name { number, label, path }))
     }
 
-    /// Returns the number of the part. The parts of a transaction count from 1, in the order of the calls.
+    /// Returns the position of this part in the transaction. Parts are numbered from 1, in the order in which
+    /// you added them.
     #[must_use]
     pub fn number(&self) -> usize {
         self.0.number
     }
 
-    /// Returns the name of the method that has added the part, such as `require_absent`.
+    /// Returns the name of the method that added this part, such as `require_absent`.
     #[must_use]
     pub fn method(&self) -> &'static str {
         self.0.label.method
     }
 
-    /// Returns the path of the part's resource. The condition of a guard has none.
+    /// Returns the path of the resource that this part concerns, or `None` if the part is a `require_held`
+    /// condition.
     #[must_use]
     pub fn path(&self) -> Option<&str> {
         self.0.path.as_deref()
@@ -169,7 +180,7 @@ impl Part {
         self.0.label.key.as_deref().unwrap_or_default()
     }
 
-    /// Returns the part's key as JSON, if it has one.
+    /// Returns the key that this part concerns, formatted as JSON, or `None` if the part has no key.
     #[must_use]
     pub fn key(&self) -> Option<String> {
         decode_key::<Any>(self.0.label.key.as_ref()?).ok().map(|key| key.to_string())
@@ -195,7 +206,7 @@ impl fmt::Debug for Part {
     }
 }
 
-/// The reason for which a resource has refused an effect.
+/// The reason why a resource rejected a write in a transaction.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Refusal(Box<(String, Encoding, Bytes)>);
 
@@ -205,7 +216,7 @@ impl Refusal {
         Refusal(Box::new((text, encoding, reply)))
     }
 
-    /// Returns the error that the command has returned. `None` if it does not decode as an `E`.
+    /// Returns the error that the rejected command returned, or `None` if it can't be decoded as an `E`.
     #[must_use]
     pub fn error<E: DeserializeOwned>(&self) -> Option<E> {
         let (_, encoding, reply) = &*self.0;

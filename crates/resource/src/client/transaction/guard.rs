@@ -4,19 +4,22 @@ use crate::client::fencing::Fencing;
 use crate::client::grant::hold::Hold;
 use crate::wire::transaction::Condition;
 
-/// A guard that a transaction can [require](super::Transaction::require_held): a permit, a read guard, or
-/// anything with a fencing token.
+/// A guard that a transaction can [require](super::Transaction::require_held) to still be held when it
+/// commits.
+///
+/// This trait is implemented for permits, read guards and everything that has a fencing token.
 pub trait Held {
-    /// Returns what the servers check.
+    /// Returns the data that the servers use to check that the guard is still held.
     fn proof(&self) -> Proof;
 }
 
-/// Identifies a grant for the servers.
+/// Identifies a lock, permit or other grant so that the servers can check that it is still held.
 #[derive(Clone, Debug)]
 pub struct Proof(pub(super) Condition);
 
 impl Proof {
-    /// Identifies one of several grants that can have the same token, such as the permits of a semaphore.
+    /// Creates a `Proof` for a grant whose fencing token may not be unique, such as one of a semaphore's
+    /// permits.
     #[must_use]
     pub fn of_shared(hold: &Hold) -> Self {
         Proof(Condition::Granted(hold.fencing_token(), hold.session().id(), hold.request()))

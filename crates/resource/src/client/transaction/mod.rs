@@ -23,9 +23,11 @@ use self::error::TransactionError;
 use self::guard::{Held, Proof};
 use crate::error::ResourceError;
 
-/// Reads, conditions and effects that take effect together. The [module](crate::transaction) has an example.
+/// A set of reads, conditions and writes that is applied atomically to one or more resources.
 ///
-/// Nothing is written before the commit. So dropping a transaction abandons it, and leaves nothing behind.
+/// See the [`transaction`](crate::transaction) module for an example.
+///
+/// Nothing is written until the transaction commits, so you can abandon a transaction by dropping it.
 #[derive(Default)]
 #[must_use = "a transaction does nothing until it is committed"]
 pub struct Transaction {
@@ -33,44 +35,55 @@ pub struct Transaction {
 }
 
 impl Transaction {
-    /// Begins an empty transaction.
+    /// Creates an empty transaction.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Gives the commit an idempotency key, as [`Keyable`](crate::receipts::Keyable) does for a command.
+    /// Attaches an idempotency key to the commit, as [`Keyable`](crate::receipts::Keyable) does for a single
+    /// command.
     #[doc(hidden)]
     pub fn set_key(&self, request: &crate::client::receipts::KeyedRequest) {
         self.draft.lock().keyed = Some(request.clone());
     }
 
-    /// Runs a closure that reads, decides and writes, and commits its transaction. Returns the closure's
-    /// value.
+    /// Runs `closure` in a transaction, commits the transaction, and returns the closure's value.
     ///
-    /// If another task or client changes what the closure has read, the closure runs again with a new
-    /// transaction. Its future may be dropped at any read for that. So it should change nothing outside its
-    /// transaction: such a write takes effect by itself, and each run repeats it.
+    /// If another task or client changes something that the closure read, the closure runs again with a new
+    /// transaction. When that happens, the future of the previous run may be dropped at any of its reads.
     ///
-    /// The closure never runs again for a conflict that its own write has caused. A transaction within the
-    /// closure is refused if it would change what the closure has read.
+    /// # Writes outside the transaction
+    /// The closure should not change anything outside its transaction. Such a write takes effect even if the
+    /// transaction doesn't commit, and every run of the closure repeats it.
     ///
-    /// A task that the closure spawns counts as another writer, unless the closure has cloned the task's handle
-    /// itself. Cloning an `Arc` around the handle is not enough. If such a task changes what the closure has read,
-    /// each run repeats that write for 30 s, and the final conflict undoes none. So write with `within`, or spawn
-    /// the task after `run` has returned.
+    /// If the closure's own write causes a conflict, the closure is not run again. If the closure starts a
+    /// nested transaction that would change something the closure read, the nested transaction is rejected.
     ///
-    /// Writers can't starve a closure that only reads Atomix's own kinds, because that closure continues on a
-    /// snapshot. After three conflicts, a closure gets a turn: other closures that would change what it has
-    /// read wait for it, for at most 4 s. Plain writes never wait.
+    /// Be careful if the closure spawns a task. Atomix attributes the task's writes to the closure only if
+    /// the closure itself cloned the handle that the task uses. Cloning an `Arc` that contains the handle is
+    /// not enough.
     ///
-    /// If this future is dropped during the commit, the commit still takes effect.
+    /// Otherwise, the task counts as another writer. If it changes something that the closure read, the
+    /// closure keeps retrying for 30 seconds and every run repeats the task's write. None of those writes is
+    /// undone when `run` finally fails. To avoid this, write through `within`, or spawn the task after `run`
+    /// has returned.
+    ///
+    /// # Contention
+    /// Writers can't starve a closure that only reads from built-in resource types, because such a closure
+    /// continues on a snapshot.
+    ///
+    /// After three conflicts, a closure gets a reservation. Other closures that would change what it read
+    /// then wait for it, for at most 4 seconds. Plain writes never wait for a reservation.
     ///
     /// # Errors
-    /// - The closure's error, which abandons the transaction.
-    /// - [`TransactionError::Conflict`] after 30 s of conflicts.
-    /// - [`ResourceError::PartlyDone`] in place of that conflict, if the closure has written outside its
+    /// - If the closure returns an error, the transaction is abandoned and that error is returned.
+    /// - Returns [`TransactionError::Conflict`] after 30 seconds of conflicts.
+    /// - Returns [`ResourceError::PartlyDone`] instead of that conflict if the closure wrote outside its
     ///   transaction.
-    /// - The other errors of [`Transaction::commit`].
+    /// - Also fails for the same reasons as [`Transaction::commit`].
+    ///
+    /// # Cancel safety
+    /// If you drop this future while the commit is in progress, the commit still takes effect.
     pub async fn run<T, F>(closure: impl FnMut(Transaction) -> F) -> Result<T, TransactionError>
     where
         F: Future<Output = Result<T, TransactionError>>,
@@ -78,15 +91,17 @@ impl Transaction {
         running::run(closure).await
     }
 
-    /// Prefer this to [`Transaction::run`] when the closure returns an error type of your own, for example to
-    /// abandon an order that is sold out.
+    /// Runs `closure` in a transaction and commits it, allowing the closure to fail with your own error type.
     ///
-    /// The type needs `From<TransactionError>`, so `From<atomix::Error>` alone is not enough. Write
-    /// `impl<E: Into<atomix::Error>> From<E> for YourError` instead, which also fits `?` on the calls of all
-    /// handles. The page of `atomix::Error` has an example.
+    /// Use this method instead of [`Transaction::run`] to abandon a transaction for your own reasons, for
+    /// example because an item is sold out.
+    ///
+    /// Your error type must implement `From<TransactionError>`, so implementing only `From<atomix::Error>` is
+    /// not enough. You should write `impl<E: Into<atomix::Error>> From<E> for YourError` instead, which also
+    /// lets you use `?` on the calls of every handle. The documentation of `atomix::Error` has an example.
     ///
     /// # Errors
-    /// The same as for [`Transaction::run`].
+    /// Fails for the same reasons as [`Transaction::run`].
     pub async fn try_run<T, E, F>(closure: impl FnMut(Transaction) -> F) -> Result<T, E>
     where
         E: From<TransactionError>,
@@ -95,8 +110,9 @@ impl Transaction {
         running::run(closure).await
     }
 
-    /// Requires that a guard is still held at the commit. The guard may be of a lock, a permit, a leadership,
-    /// a shard or a task.
+    /// Adds the condition that `guard` is still held when the transaction commits.
+    ///
+    /// The guard can represent a lock, a permit, a leadership, a shard or a task.
     pub fn require_held(&self, guard: &impl Held) -> &Self {
         let Proof(condition) = guard.proof();
         let mut draft = self.draft.lock();
@@ -105,20 +121,27 @@ impl Transaction {
         self
     }
 
-    /// Submits the transaction immediately. Returns the index of its log entry, which is the version of all
-    /// its writes. A transaction without effects makes no entry, and returns the index of the state that it
-    /// has read. If the transaction has only reads, the commit sends no request, because the reads already
-    /// show one consistent state.
+    /// Submits the transaction immediately, and returns a future that resolves to its log index.
     ///
-    /// If the future is dropped, the transaction still takes effect.
+    /// That index is also the version of everything that the transaction wrote.
+    ///
+    /// A transaction without writes creates no log entry, and returns the index of the state that it read. If
+    /// the transaction consists only of reads, committing sends no request at all, because the reads already
+    /// reflect one consistent state.
     ///
     /// # Errors
-    /// The error names the first part that fails, for example as [`TransactionError::Unmet`] for a condition.
-    /// Nothing has changed then. Within the closure of [`Transaction::run`] or of an update, an effect fails
-    /// if it would change what that closure has read.
+    /// If a part of the transaction fails, nothing is changed, and the error identifies the first part that
+    /// failed. For example, a condition that isn't met results in [`TransactionError::Unmet`].
     ///
-    /// After [`TransactionError::Resource`], check `is_unknown()`. If that is true, for example because the
-    /// session ended before the reply, either all effects were applied or none.
+    /// If you commit a transaction inside the closure of [`Transaction::run`] or of an update, any write that
+    /// would change what that closure read fails.
+    ///
+    /// If the error is [`TransactionError::Resource`], you should check `is_unknown()`. It returns `true` if,
+    /// for example, the session ended before the reply arrived. In that case, either all of the writes were
+    /// applied or none of them were.
+    ///
+    /// # Cancel safety
+    /// Dropping the future doesn't cancel the commit.
     pub fn commit(self) -> impl Future<Output = Result<Index, TransactionError>> + Send + use<> {
         let mut shared = self.draft.lock();
         let submitted = if shared.runner.is_some() {

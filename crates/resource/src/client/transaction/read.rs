@@ -9,7 +9,9 @@ use super::error::{Part, TransactionError};
 use super::reads::Key;
 use crate::encoding::EncodingError;
 
-/// A read of a transaction. All reads that were begun before one of them is polled share one request.
+/// A future for the result of one read in a transaction.
+///
+/// If you start several reads before you poll any of them, the client sends them in a single request.
 #[must_use = "a read counts only when it is awaited"]
 pub struct Read<T> {
     pub(super) draft: SharedDraft,
@@ -19,10 +21,11 @@ pub struct Read<T> {
 }
 
 impl<T> Read<T> {
-    /// Waits for the reply, and converts it. An error of `convert` names this part.
+    /// Waits for the result of the read, and converts it with `convert`.
     ///
     /// # Errors
-    /// The call fails if the read fails, or if `convert` returns an error.
+    /// Returns an error if the read fails or if `convert` fails. An error from `convert` is reported as a
+    /// failure of this read.
     pub async fn and_then<U, E: fmt::Display>(
         self,
         convert: impl FnOnce(T) -> Result<U, E>,

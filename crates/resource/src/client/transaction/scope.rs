@@ -38,25 +38,31 @@ type Encoded = (u16, Result<Bytes, EncodingError>);
 
 type Decode<T> = fn(&[u8]) -> Result<T, EncodingError>;
 
-/// Names an effect of one attempt, for [`Scope::withdraw`].
+/// Identifies a write within one attempt of a transaction, so that [`Scope::withdraw`] can remove it.
 #[doc(hidden)]
 #[derive(Clone, Copy, Debug)]
 pub struct EffectId(usize);
 
-/// A handle that can take part in transactions. [`#[resource]`](crate::resource) implements this trait.
+/// A handle that can take part in transactions.
+///
+/// The [`#[resource]`](crate::resource) attribute implements this trait for the handle that it generates.
 pub trait Within {
-    /// The methods of the handle for transactions.
+    /// The type that provides the handle's transactional methods.
     type Scope<'a>
     where
         Self: 'a;
 
-    /// Returns this resource as a part of a transaction.
+    /// Returns a scope whose methods add this resource's reads, conditions and writes to `transaction`.
     fn within<'a>(&'a self, transaction: &'a Transaction) -> Self::Scope<'a>;
 }
 
-/// An open resource as a part of a transaction. Typed handles wrap it, as they wrap a [`Handle`].
+/// Adds reads, conditions and writes for one resource to a transaction.
 ///
-/// A method that adds a condition or an effect returns no error. If it fails, the commit returns the error.
+/// A typed handle wraps a `Scope` to provide its transactional methods, just as it wraps a [`Handle`] for its
+/// ordinary ones.
+///
+/// The methods that add a condition or a write don't return errors. If one of them fails, the commit returns
+/// the error.
 pub struct Scope<'a, R> {
     transaction: &'a Transaction,
     target: Target,
@@ -64,20 +70,26 @@ pub struct Scope<'a, R> {
 }
 
 impl<R: Resource> Handle<R> {
-    /// Returns this resource as a part of a transaction. If the handle is [fenced](Handle::fenced), its
-    /// effects require that the guard is held.
+    /// Returns a scope whose methods add this resource's reads, conditions and writes to `transaction`.
+    ///
+    /// If this handle is [fenced](Handle::fenced), each write that you add also requires that the guard is
+    /// still held.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> Scope<'a, R> {
         Scope { transaction, target: self.target(), handle: self }
     }
 }
 
-/// Reads and conditions.
+/// Methods that add reads and conditions.
 impl<R: Resource> Scope<'_, R> {
-    /// Reads with a query. The effects happen only if the query has the same reply at the commit. So a query
-    /// whose reply depends on the time or on the index would always cause a conflict.
+    /// Adds a query to the transaction as a read, and returns a future for its response.
     ///
-    /// The read fails if the transaction has an effect on this resource already, which the reply would lack.
+    /// The transaction's writes are applied only if the query still has the same response at commit time. You
+    /// should therefore not use a query whose response depends on the time or the log index, because it would
+    /// always conflict.
+    ///
+    /// The read fails if the transaction already contains a write to this resource, because the response
+    /// wouldn't reflect that write.
     pub fn read<O: Operation>(&self, label: impl Into<Label>, query: &O) -> Read<O::Reply>
     where
         R: Answer<O>,
@@ -86,8 +98,11 @@ impl<R: Resource> Scope<'_, R> {
         Read { draft: self.transaction.draft.clone(), part, key, decode: CodecOf::<R>::decode }
     }
 
-    /// As [`Scope::read`], but also after an effect. The reply shows the state before the transaction, so the
-    /// handle must add what it has noted with [`Scope::local`].
+    /// Adds a query that reads the state from before the transaction, and returns a future for its response.
+    ///
+    /// Unlike [`Scope::read`], this method works even if the transaction already contains a write to this
+    /// resource. The response doesn't reflect such writes, so your handle must record them with
+    /// [`Scope::local`] and apply them to the response itself.
     pub fn read_before<O: Operation>(&self, label: impl Into<Label>, query: &O) -> Read<O::Reply>
     where
         R: Answer<O>,
@@ -96,8 +111,10 @@ impl<R: Resource> Scope<'_, R> {
         Read { draft: self.transaction.draft.clone(), part, key, decode: CodecOf::<R>::decode }
     }
 
-    /// Calls `access` with a value that all handles of this resource share in this attempt. `access` must not
-    /// use the transaction.
+    /// Calls `access` with a client-side value that all handles to this resource share during the current
+    /// attempt of the transaction.
+    ///
+    /// The value starts as `L::default()`. `access` must not use the transaction.
     pub fn local<L: Any + Default + Send, T>(&self, access: impl FnOnce(&mut L) -> T) -> T {
         let mut draft = self.transaction.draft.lock();
         let local = &mut draft.changes.entry(self.target.path.clone()).or_default().local;
@@ -108,7 +125,10 @@ impl<R: Resource> Scope<'_, R> {
         }
     }
 
-    /// Requires that a query has this reply before the first effect. The servers compare the encoded bytes.
+    /// Adds the condition that `query` returns `reply`.
+    ///
+    /// The servers check the condition before they apply any of the transaction's writes, by comparing the
+    /// encoded bytes.
     pub fn require<O: Operation>(&self, label: impl Into<Label>, query: &O, reply: &O::Reply)
     where
         R: Answer<O>,
@@ -121,7 +141,8 @@ impl<R: Resource> Scope<'_, R> {
         }
     }
 
-    /// Requires that a query returns an entry of this version. An entry is a value's bytes and its index.
+    /// Adds the condition that `query` returns an entry with this version. An entry consists of an encoded
+    /// value and its log index.
     #[doc(hidden)]
     pub fn require_version<O: Operation>(&self, label: impl Into<Label>, query: &O, version: Index)
     where
@@ -130,8 +151,9 @@ impl<R: Resource> Scope<'_, R> {
         self.add_condition(label.into(), self.encode(query), Expectation::Version(version), None);
     }
 
-    /// Requires that a query returns an entry with this value. `reencode` decodes a value as the program's
-    /// type, and encodes it again.
+    /// Adds the condition that `query` returns an entry with this value.
+    ///
+    /// `reencode` must decode a stored value as the application's type and then encode it again.
     #[doc(hidden)]
     pub fn require_value<O: Operation>(
         &self,
@@ -145,15 +167,19 @@ impl<R: Resource> Scope<'_, R> {
         self.add_condition(label.into(), self.encode(query), Expectation::Value(value), Some(reencode));
     }
 
-    /// Adds a part that has failed at the client, for example because its value can't be encoded. Returns the
-    /// error that the commit will return too.
+    /// Records that a part of the transaction failed on the client, for example because its value can't be
+    /// encoded.
+    ///
+    /// Returns the resulting error, which the commit will also return.
     pub fn fail(&self, label: impl Into<Label>, error: ResourceError) -> TransactionError {
         let mut draft = self.transaction.draft.lock();
         let part = self.part(&mut draft, label.into());
         draft.fail(TransactionError::Failed(part, error))
     }
 
-    /// As [`Scope::fail`], for an effect that has a result.
+    /// Records that a write failed on the client, and returns a placeholder for the write's result.
+    ///
+    /// Use this method instead of [`Scope::fail`] if your method has to return a [`Deferred`].
     pub fn fail_effect<T: 'static>(&self, label: impl Into<Label>, error: ResourceError) -> Deferred<T> {
         self.fail(label, error);
         Deferred::new(|_| Err(EncodingError::new("the effect has failed")))
@@ -215,9 +241,11 @@ impl<R: Resource> Scope<'_, R> {
     }
 }
 
-/// Effects.
+/// Methods that add writes, which are also called *effects*.
 impl<R: Resource> Scope<'_, R> {
-    /// Adds a command that the resource never refuses.
+    /// Adds a command to the transaction. Use this method for commands that the resource never rejects.
+    ///
+    /// The reply is available after the commit.
     pub fn effect<O: Operation<Reply: 'static>>(
         &self,
         label: impl Into<Label>,
@@ -229,7 +257,10 @@ impl<R: Resource> Scope<'_, R> {
         self.any_effect(label, command, None)
     }
 
-    /// As [`Scope::effect`]. With `explain`, the reply is a `Result` whose `Err` refuses the transaction.
+    /// Adds a command to the transaction, whether or not its reply is a `Result`.
+    ///
+    /// If `explain` is `None`, this method behaves like [`Scope::effect`]. Otherwise the reply must be a
+    /// `Result`, and an `Err` rejects the whole transaction.
     #[doc(hidden)]
     pub fn any_effect<O: Operation<Reply: 'static>>(
         &self,
@@ -253,8 +284,11 @@ impl<R: Resource> Scope<'_, R> {
         result
     }
 
-    /// Adds a command that returns a `Result`. An `Err` refuses the transaction, and `explain` makes its
-    /// text. [`describe`] does so for an error without `Display`.
+    /// Adds a command that returns a `Result` to the transaction. If the command returns an `Err`, the whole
+    /// transaction is rejected.
+    ///
+    /// `explain` turns the command's error into a message. You can pass [`describe`] if the error type
+    /// doesn't implement `Display`.
     pub fn try_effect<O, T, E>(
         &self,
         label: impl Into<Label>,
@@ -276,7 +310,9 @@ impl<R: Resource> Scope<'_, R> {
         result
     }
 
-    /// Adds a command that replies whether it was done. If it was not, `reason` refuses the transaction.
+    /// Adds a command that reports success as a `bool` to the transaction.
+    ///
+    /// If the command returns `false`, the whole transaction is rejected, with `reason` as the message.
     pub fn sure_effect<O>(&self, label: impl Into<Label>, command: &O, reason: &'static str) -> Deferred<bool>
     where
         R: Apply<O>,
@@ -294,7 +330,9 @@ impl<R: Resource> Scope<'_, R> {
         result
     }
 
-    /// As [`Scope::effect`], for a kind in postcard whose commands have a [`Fenced`] form.
+    /// Adds a command to the transaction, using its [`Fenced`] form if `fence` is set.
+    ///
+    /// This is a variant of [`Scope::effect`] for resource types that use the postcard encoding.
     #[doc(hidden)]
     pub fn write<O: Fenceable>(
         &self,
@@ -308,7 +346,10 @@ impl<R: Resource> Scope<'_, R> {
         self.add_write(label.into(), fence, command, None)
     }
 
-    /// As [`Scope::write`], for a command that returns a `Result`.
+    /// Adds a command that returns a `Result` to the transaction, using its [`Fenced`] form if `fence` is
+    /// set.
+    ///
+    /// This method behaves like [`Scope::write`], except that an `Err` rejects the whole transaction.
     #[doc(hidden)]
     pub fn try_write<O, T, E>(
         &self,
@@ -324,13 +365,16 @@ impl<R: Resource> Scope<'_, R> {
         self.add_write(label.into(), fence, command, Some(error_in::<E>))
     }
 
-    /// Removes a write that a later one replaces. Otherwise watchers would get two values with one version.
+    /// Removes a write that a later write in the same transaction replaces.
+    ///
+    /// If both writes were applied, watchers would see two values with the same version.
     #[doc(hidden)]
     pub fn withdraw(&self, EffectId(number): EffectId) {
         self.transaction.draft.lock().withdraw(number);
     }
 
-    /// Lets the next effect, which must complete a task, act for the delegated session that has this token.
+    /// Makes the next write act on behalf of the delegated session that holds the task with this token. That
+    /// write must complete the task.
     #[doc(hidden)]
     pub fn act_for_delegated(&self, token: Index) {
         let mut draft = self.transaction.draft.lock();
@@ -345,8 +389,9 @@ impl<R: Resource> Scope<'_, R> {
         }
     }
 
-    /// Lets the commit wait until all live clients have the events of the transaction. See
-    /// [`Handle::command_delivered`].
+    /// Makes the commit wait until all live clients have received the transaction's events.
+    ///
+    /// See [`Handle::command_delivered`] for details.
     pub fn await_delivery(&self) {
         self.transaction.draft.lock().awaits_delivery = true;
     }
@@ -443,7 +488,8 @@ fn unreadable() -> String {
     "its reason can't be read".into()
 }
 
-/// Returns an error as JSON, for [`Scope::try_effect`].
+/// Formats an error as JSON. Pass this function to [`Scope::try_effect`] if the error type doesn't implement
+/// `Display`.
 pub fn describe<E: Serialize>(error: E) -> String {
     let any =
         encoding::encode_value(&error).and_then(|bytes| encoding::decode_value::<encoding::Any>(&bytes));

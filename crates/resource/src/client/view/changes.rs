@@ -17,12 +17,14 @@ use crate::client::stream::{EventStream, Interruption, Resubscribing, StreamEnd,
 
 type Change<R> = ViewChange<<R as Content>::Key, <R as Content>::Value>;
 
-/// The changes of a view, one after the other. The view has already applied each change that the stream
-/// returns.
+/// A stream of the changes to a [`View`]. By the time the stream returns a change, the view has already
+/// applied it.
 ///
-/// The stream outlasts a recovery, and then returns the differences. A clearing, or the differences after a
-/// recovery, count as one event in its queue. This is also a [`Stream`], whose last item is the error that
-/// ended it.
+/// The stream survives session recovery. After a recovery, it returns the differences between the view's old
+/// and new contents. All of those differences count as a single event toward the stream's queue limit, as do
+/// all of the removals when the resource is cleared.
+///
+/// This type implements [`Stream`], and yields the error that ended the stream as its last item.
 #[must_use = "dropping it ends the stream"]
 pub struct ViewChanges<R: Content> {
     view: View<R>,
@@ -51,16 +53,18 @@ impl<R: Content> ViewChanges<R> {
         }
     }
 
-    /// Waits for the next change. If the future is dropped, no change is lost.
+    /// Waits for the next change.
+    ///
+    /// This method is cancel safe: if you drop the future, no change is lost.
     ///
     /// # Errors
-    /// [`StreamEnd::Lagged`] if the program was too slow; [`StreamEnd::Ended`] if the view has
-    /// [ended](View::end).
+    /// - Returns [`StreamEnd::Lagged`] if changes were dropped because the application read them too slowly.
+    /// - Returns [`StreamEnd::Ended`] if the view has [ended](View::end).
     pub async fn next(&mut self) -> Result<ViewChange<R::Key, R::Value>, StreamEnd> {
         poll_fn(|cx| self.poll_next(cx)).await
     }
 
-    /// Polls for the next change, like [`ViewChanges::next`].
+    /// Polls for the next change. This is the poll-based version of [`ViewChanges::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Change<R>, StreamEnd>> {
         if self.view.updater.has_no_task() {
             let slot = self.stand_in.get_mut().unwrap_or_else(PoisonError::into_inner);
@@ -79,8 +83,10 @@ impl<R: Content> ViewChanges<R> {
         }
     }
 
-    /// Makes the stream go on after it has lagged. At a gap, the program reads the view again. A recovery
-    /// causes no gap.
+    /// Converts this stream into one that reports a gap and continues when it lags, instead of ending.
+    ///
+    /// After a gap, you should read the view again to pick up the changes that you missed. Session recovery
+    /// doesn't cause a gap.
     pub fn resubscribing(self) -> Resubscribing<ViewChange<R::Key, R::Value>, StreamEnd> {
         let view = self.view.clone();
         let handle = self.view.updater.handle.clone();

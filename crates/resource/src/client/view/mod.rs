@@ -22,72 +22,78 @@ use crate::error::ResourceError;
 use crate::state::operation::{Answer, Apply, Operation};
 use crate::state::resource::Resource;
 
-/// A resource whose content clients can copy: values by their keys.
+/// A resource whose contents are key-value pairs that clients can mirror in a [`View`].
 pub trait Content: Resource + Apply<Self::Watch> + Apply<Self::Unwatch> + Answer<Self::Page> {
-    /// Names a value.
+    /// The type of the keys.
     type Key: Ord + Clone + DeserializeOwned + Send + Sync + 'static;
-    /// A value.
+    /// The type of the values.
     type Value: Clone + PartialEq + DeserializeOwned + Send + Sync + 'static;
-    /// The command that registers a watch.
+    /// The command that registers a watch for changes to the contents.
     type Watch: Operation<Reply: Send>;
-    /// The command that ends a watch.
+    /// The command that cancels the watch.
     type Unwatch: Operation + From<Sequence> + 'static;
-    /// The query that returns the values behind a key, in their order. An empty page is the last one.
+    /// The query that returns a page of the entries after a given key, in key order. A key of `None` requests
+    /// the first page, and an empty page marks the end.
     type Page: Operation<Reply: Into<Vec<(Self::Key, Self::Value)>> + Send> + From<Option<Self::Key>>;
 
-    /// Registers a watch.
+    /// Returns the command that registers a watch.
     fn watch() -> Self::Watch;
 
-    /// Returns the change of the content that an event reports.
+    /// Converts one of the resource's events into the change that a view should apply.
     fn told(event: Self::Event) -> Fact<Self::Key, Self::Value>;
 
-    /// Returns whether no values followed this page when it was read. By default only an empty page is the
-    /// last one, which a view never reaches while ascending keys keep coming.
+    /// Returns `true` if no more entries followed this page at the time it was read.
+    ///
+    /// The default implementation returns `false`, so a view keeps reading until it gets an empty page. You
+    /// should override it if ascending keys may be added continuously, because a view might then never reach
+    /// an empty page.
     fn is_last(_page: &<Self::Page as Operation>::Reply) -> bool {
         false
     }
 
-    /// Returns about how many bytes a key and its value keep in memory. It bounds the changes that wait for a
-    /// slow reader.
+    /// Returns the approximate memory size of a key and its value, in bytes.
     ///
-    /// By default, a change counts only with the length of its event.
+    /// A view uses this size to limit the changes that it queues for a slow reader. By default, only the
+    /// length of the change's encoded event counts toward that limit.
     fn bytes(_key: &Self::Key, _value: &Self::Value) -> usize {
         0
     }
 }
 
-/// A change of the content, as an event reports it.
+/// The change to a resource's contents that one event reports to a [`View`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact<K, V> {
-    /// The key has this value now, or none.
+    /// The key now has this value, or was removed if the value is `None`.
     Is(K, Option<V>),
-    /// No key has a value any more.
+    /// All entries were removed.
     Cleared,
-    /// Nothing.
+    /// The event doesn't affect the contents.
     Nothing,
     /// The resource was deleted.
     End,
 }
 
-/// A change of a value in a view.
+/// A change to one entry of a [`View`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ViewChange<K, V> {
-    /// The key.
+    /// The key of the entry that changed.
     pub key: K,
-    /// The value before. `None` if the key had none.
+    /// The previous value, or `None` if the entry was added.
     pub before: Option<V>,
-    /// The value now. `None` if the key has none any more.
+    /// The new value, or `None` if the entry was removed.
     pub now: Option<V>,
 }
 
-/// A local copy of what a resource holds. Events update it while they arrive, so slow tasks of the program do
-/// not delay it.
+/// A local copy of a resource's contents that the client keeps up to date.
 ///
-/// If the client was too slow, or has recovered, a background task reads the copy again, and streams get the
-/// differences. Until then the copy is old, and [`View::is_confirmed`] returns false. If the copy can't catch
-/// up any more, [`View::end`] returns why.
+/// The client applies events to the copy as they arrive, so slow tasks in your application don't delay it.
 ///
-/// Clones share the copy. Each clone remembers for itself which changes [`View::changed`] has reported.
+/// If the client falls behind or recovers from a lost session, a background task reads the contents again,
+/// and change streams receive the differences. Until that read completes, the copy is stale and
+/// [`View::is_confirmed`] returns `false`. If the copy can never catch up, [`View::end`] returns the reason.
+///
+/// Clones of a view share the same copy, but each clone separately tracks which changes [`View::changed`] has
+/// reported.
 #[must_use = "dropping it ends the view"]
 pub struct View<R: Content> {
     updater: Arc<Updater<R>>,
@@ -98,7 +104,7 @@ pub struct View<R: Content> {
 }
 
 impl<R: Content> View<R> {
-    /// Copies what a resource holds.
+    /// Creates a view by reading the resource's current contents and watching for changes.
     ///
     /// # Errors
     #[doc = crate::errors_doc!(watch)]
@@ -108,17 +114,21 @@ impl<R: Content> View<R> {
         Ok(View { updater, task: Arc::new(task), seen })
     }
 
-    /// Returns the values as they are now. After the [end](View::end), these are the last known values.
+    /// Returns a snapshot of the view's current contents, without contacting the cluster.
+    ///
+    /// If the view has [ended](View::end), this method returns the last known contents.
     #[must_use]
     pub fn values(&self) -> OrdMap<R::Key, R::Value> {
         self.updater.copy().values.clone()
     }
 
-    /// Returns the values, or fails if the copy can't catch up any more. If the program has closed the client
-    /// itself, the call still returns the last known values.
+    /// Returns a snapshot of the view's current contents, or an error if the view is no longer being updated.
+    ///
+    /// As an exception, this method still returns the last known contents if your application closed the
+    /// client itself.
     ///
     /// # Errors
-    /// The reason that [`View::end`] returns, for example that the resource was deleted.
+    /// Returns the same error as [`View::end`], for example if the resource was deleted.
     pub fn try_values(&self) -> Result<OrdMap<R::Key, R::Value>, ResourceError> {
         match self.end() {
             Some(end) if self.updater.handle.session().end() != Some(SessionEnd::Closed) => Err(end),
@@ -126,22 +136,26 @@ impl<R: Content> View<R> {
         }
     }
 
-    /// Returns why the copy can't catch up any more: the resource was deleted, the client has ended, or it
-    /// may not read the resource.
+    /// Returns the reason why the view is no longer being updated, or `None` if it still is.
+    ///
+    /// A view ends when the resource is deleted, when the client ends, or when the client loses permission to
+    /// read the resource.
     #[must_use]
     pub fn end(&self) -> Option<ResourceError> {
         self.updater.end()
     }
 
-    /// Returns whether the copy has all changes that completed before the client was last in contact with the
-    /// cluster, and the client is in contact.
+    /// Returns `true` if the client is in contact with the cluster and the view is in sync.
+    ///
+    /// A confirmed view includes every change that completed before the client's most recent contact with the
+    /// cluster. It may still be missing newer changes.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         let session = self.updater.handle.session();
         self.updater.freshness() == Freshness::Exact && session.valid_until() > session.now()
     }
 
-    /// Waits until the copy has all changes that completed before this call.
+    /// Waits until the view includes all changes that completed before this call.
     ///
     /// # Errors
     #[doc = crate::errors_doc!(read)]
@@ -160,29 +174,31 @@ impl<R: Content> View<R> {
         updater.handle.in_open_session(attempt).await
     }
 
-    /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's
-    /// `watch`, a change between two calls is remembered. If the future is dropped, nothing is marked.
+    /// Waits for a change that this clone of the view hasn't seen yet, and then marks all changes as seen.
+    ///
+    /// As with tokio's `watch` channel, this method returns immediately if the view changed since the
+    /// previous call. It is cancel safe: if you drop the future, no change is marked as seen.
     ///
     /// # Errors
-    /// [`StreamEnd::Ended`] if all changes were seen, and the view has [ended](View::end).
+    /// Returns [`StreamEnd::Ended`] if the view has [ended](View::end) and this clone has seen all changes.
     pub async fn changed(&self) -> Result<(), StreamEnd> {
         let version = self.updater.version_after(self.seen.load(Ordering::Relaxed)).await?;
         self.seen.fetch_max(version, Ordering::Relaxed);
         Ok(())
     }
 
-    /// Returns whether there is a change that this clone has not seen.
+    /// Returns `true` if there is a change that this clone of the view hasn't seen yet.
     #[must_use]
     pub fn has_changed(&self) -> bool {
         self.updater.version() > self.seen.load(Ordering::Relaxed)
     }
 
-    /// Marks all changes so far as seen by this clone.
+    /// Marks all changes so far as seen by this clone of the view.
     pub fn mark_unchanged(&self) {
         self.seen.fetch_max(self.updater.version(), Ordering::Relaxed);
     }
 
-    /// Returns all later changes.
+    /// Returns a stream of all changes to the view from now on.
     pub fn changes(&self) -> ViewChanges<R> {
         ViewChanges::new(self.clone())
     }

@@ -8,7 +8,7 @@ use super::Registry;
 use crate::state::resource::Resource;
 
 impl Registry {
-    /// Returns path and state of each resource of one kind.
+    /// Returns the path and state of every resource of type `R`.
     #[doc(hidden)]
     pub fn states_of<R: Resource>(&self) -> impl Iterator<Item = (&str, &R)> {
         self.state.resources.values().filter_map(|slot| {
@@ -17,7 +17,7 @@ impl Registry {
         })
     }
 
-    /// Describes the indexes and counters that a server derives when it reads a snapshot.
+    /// Returns a description of the indexes and counters that a server rebuilds when it loads a snapshot.
     #[doc(hidden)]
     #[must_use]
     pub fn describe_indexes(&self) -> String {
@@ -39,8 +39,10 @@ impl Registry {
         )
     }
 
-    /// Returns path, entries and bytes of each resource from an id on. A kind that does not count its bytes
-    /// has none: its numbers grow longer with each use.
+    /// Returns the ID, path, entry count and byte count of every resource whose ID is `first` or higher.
+    ///
+    /// The byte count is zero for resource types that don't track their own size, because the encoded numbers
+    /// in their state grow longer with use.
     #[doc(hidden)]
     pub fn sizes_from(&self, first: ResourceId) -> impl Iterator<Item = (ResourceId, &str, [u64; 2])> {
         self.state.resources.range(first..).map(|(id, slot)| {
@@ -49,7 +51,8 @@ impl Registry {
         })
     }
 
-    /// Names what a registry still keeps that only open sessions or timers need.
+    /// Lists the remaining records in the registry that are needed only while sessions are open or timers are
+    /// pending.
     #[doc(hidden)]
     #[must_use]
     pub fn describe_leftovers(&self) -> Vec<String> {

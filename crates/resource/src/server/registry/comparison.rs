@@ -30,7 +30,7 @@ impl Kind {
 }
 
 impl Registry {
-    /// Describes all operations of a program's own kinds.
+    /// Returns a description of every operation of the registered custom resource types.
     #[doc(hidden)]
     #[must_use]
     pub fn describe_own_operations(&self) -> Vec<String> {
@@ -38,7 +38,8 @@ impl Registry {
         own.flat_map(|kind| kind.names.iter().map(|(number, _)| kind.describe(*number))).collect()
     }
 
-    /// Describes the operation in a command or query of a session, or the opening of a resource.
+    /// Returns a description of a session's encoded request, such as the operation that it calls or the
+    /// resource type that it opens.
     #[doc(hidden)]
     #[must_use]
     pub fn describe_request(&self, session: SessionId, request: &Bytes) -> Option<String> {
@@ -60,7 +61,10 @@ impl Registry {
         }
     }
 
-    /// Names the first resource whose state differs in the other registry, and the field if possible.
+    /// Finds the first resource whose state differs between this registry and `other`, and returns a
+    /// description of it.
+    ///
+    /// The description includes the field that differs, if it can be determined.
     #[doc(hidden)]
     #[must_use]
     pub fn describe_difference(&self, other: &Registry) -> Option<String> {

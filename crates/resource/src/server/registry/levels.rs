@@ -15,8 +15,10 @@ use crate::wire::request::{Query, Request};
 use crate::wire::transaction::{Call, Commit};
 
 impl Registry {
-    /// Makes the registry behave like that of an older binary, which knows a kind's operations only up to
-    /// `level`. Level zero removes the kind, or the feature of that name.
+    /// Makes the registry behave like an older binary that supports the operations of `kind` only up to the
+    /// number `level`.
+    ///
+    /// A `level` of zero removes the resource type, or the feature with that name, entirely.
     #[doc(hidden)]
     #[must_use]
     pub fn as_of(mut self, kind: &str, level: u16) -> Self {

@@ -11,10 +11,10 @@ use super::Registry;
 use super::machine::AnyMachine;
 use crate::state::resource::Resource;
 
-/// The state of a resource at one moment. It never changes, and any thread can read it.
+/// An immutable snapshot of one resource's state, which any thread can read.
 ///
-/// It shares its memory with the server. While it exists, the next command to the resource clones the state,
-/// as during a snapshot.
+/// The snapshot shares its memory with the server. If you still hold it when the next command for the
+/// resource arrives, the server clones the state first, just as it does while it writes a snapshot to disk.
 pub struct SharedState<R> {
     id: ResourceId,
     /// Invariant: an `R`.
@@ -23,7 +23,8 @@ pub struct SharedState<R> {
 }
 
 impl<R: Resource> SharedState<R> {
-    /// Returns the state at `path`. `None` if the path has no resource of this kind.
+    /// Returns the current state of the resource at `path`, or `None` if there is no resource of type `R` at
+    /// that path.
     ///
     /// ```
     /// use atomix_resource::permissions::Permissions;
@@ -39,7 +40,7 @@ impl<R: Resource> SharedState<R> {
         any.is::<R>().then(|| SharedState { id, machine: machine.clone(), kind: PhantomData })
     }
 
-    /// Returns the id of the resource. A later resource at the same path has another one.
+    /// Returns the ID of the resource. A resource that is later created at the same path has a different ID.
     #[must_use]
     pub fn id(this: &Self) -> ResourceId {
         this.id

@@ -55,17 +55,23 @@ use crate::wire::path::is_valid_path;
 /// Beginning of the error of a query that has panicked.
 pub(crate) const QUERY_PANICKED: &str = "the resource can't answer this, but goes on: its code panicked: ";
 
-/// The kinds of resources that a program knows, and all resources that exist.
+/// The state machine that hosts a server's resources. It contains the supported resource types and all
+/// existing resources.
 ///
-/// Servers may run different binaries. So the cluster commits a level for each kind: the highest operation
-/// that all servers know. The registry refuses operations above the level, and kinds without a level.
+/// Register each resource type once with [`Registry::with`]. A crate that provides resources has a function
+/// that registers all of its types. Registering a type doesn't create any resources; clients create them by
+/// opening them.
 ///
-/// If this binary lacks an operation at or below the level, the registry refuses it as a query. A server stops
-/// before it would apply it as a command, because its state would differ from the others (M2).
+/// Cloning a registry is cheap, and the clone contains the same resources.
 ///
-/// Add each kind once, with [`Registry::with`]. A crate of resources has a function that adds all its kinds.
-/// Adding a kind creates no resource: clients create resources when they open them. A clone is cheap, and has
-/// the same resources.
+/// # Servers with different versions
+/// The servers of a cluster may run different binaries. The cluster therefore agrees on a *feature version*
+/// for each resource type, which is the highest operation number that all servers support. The registry
+/// rejects operations with a higher number, and resource types that have no feature version yet.
+///
+/// A server's binary can still be missing an operation that the cluster has enabled. If that operation is a
+/// query, the registry rejects it. If it is a command, the server stops before applying it, because the
+/// server's state would otherwise diverge from the others.
 #[derive(Clone, Default)]
 pub struct Registry {
     pub(crate) kinds: BTreeMap<&'static str, Kind>,
@@ -77,16 +83,16 @@ pub struct Registry {
 }
 
 impl Registry {
-    /// Creates a registry without any kinds.
+    /// Creates a registry with no resource types.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Adds a kind. All servers of a cluster should have the same kinds.
+    /// Registers the resource type `R`. You should register the same types on all servers of a cluster.
     ///
     /// # Panics
-    /// If the name of the kind is empty, or was already added.
+    /// Panics if `R::KIND` is empty, or if a resource type with the same name is already registered.
     #[must_use]
     pub fn with<R: Resource>(mut self) -> Self {
         assert!(!R::KIND.is_empty(), "a kind of resource needs a name");

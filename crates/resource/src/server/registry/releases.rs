@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::machine::{AnyMachine, Kind};
 use super::state::{Slot, State};
 
-/// Pseudo kind by which servers announce that they can read the releases in a snapshot.
+/// The name of the pseudo resource type with which servers announce that they can read the release
+/// information in a snapshot.
 pub const RELEASES: &str = Feature::Releases.name();
 
 /// What the code of a kind can do.

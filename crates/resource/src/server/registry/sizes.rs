@@ -156,7 +156,7 @@ impl State {
 }
 
 impl Registry {
-    /// Returns all resources with their sizes, in the order of their paths.
+    /// Returns all resources with their sizes, sorted by path.
     #[doc(hidden)]
     #[must_use]
     pub fn all_sizes(&self) -> Vec<ResourceSize> {

@@ -254,8 +254,10 @@ impl Found<'_> {
 }
 
 impl Registry {
-    /// Returns the kinds of the resources in a registry's snapshot that this registry lacks. It decodes no state,
-    /// and stops at bytes that it can't read.
+    /// Returns the resource types that appear in a registry snapshot but aren't registered in this registry.
+    ///
+    /// This method doesn't decode any resource's state. If it reaches bytes that it can't read, it returns
+    /// the types that it has found so far.
     #[doc(hidden)]
     #[must_use]
     pub fn unknown_kinds(&self, snapshot: Bytes) -> BTreeSet<String> {
@@ -276,31 +278,34 @@ impl Registry {
     }
 }
 
-/// A resource in a stored snapshot.
+/// A resource in a stored snapshot, with its state still encoded.
 #[derive(Debug)]
 pub struct StoredResource {
-    /// Its path.
+    /// The path of the resource.
     pub path: String,
-    /// Its kind.
+    /// The name of the resource type.
     pub kind: String,
-    /// Version of its state.
+    /// The version of the format in which the state is stored.
     pub version: u16,
-    /// Its state.
+    /// The encoded state.
     pub state: Stored,
 }
 
-/// Returns the resources of a registry's snapshot at a path and below it, in the order of their paths.
+/// Returns the resources at and below the path `under` in a registry snapshot, sorted by path.
 ///
 /// # Errors
-/// If the bytes are no snapshot, or can't be read.
+/// Returns an error if the bytes are not a valid snapshot or can't be read.
 pub fn stored_resources(snapshot: Stored, under: &str) -> Result<Vec<StoredResource>, RestoreError> {
     Ok(stored_resources_with_ids(snapshot, under)?.into_iter().map(|(_, resource)| resource).collect())
 }
 
-/// As [`stored_resources`], with the id of each.
+/// Returns the resources at and below the path `under` in a registry snapshot, sorted by path and paired with
+/// their IDs.
+///
+/// Use [`stored_resources`] if you don't need the IDs.
 ///
 /// # Errors
-/// If the bytes are no snapshot, or can't be read.
+/// Returns an error if the bytes are not a valid snapshot or can't be read.
 pub fn stored_resources_with_ids(
     mut snapshot: Stored,
     under: &str,

@@ -19,12 +19,12 @@ use crate::wire::fencing::FencingToken;
 
 /// The pseudo kind of transactions.
 pub(crate) const LEVEL: &str = atomix_session::TRANSACTIONS;
-/// Maximum number of reads, conditions and effects of one transaction.
+/// The maximum total number of reads, conditions and effects in one transaction.
 #[doc(alias = "MAX_PARTS")]
 pub const MOST_PARTS: usize = 4_096;
-/// Maximum bytes that the servers read for the reads and conditions of one transaction.
+/// The maximum number of bytes that the servers read to evaluate one transaction's reads and conditions.
 pub const READ_BYTES: usize = 16 << 20;
-/// Maximum bytes of results in one reply.
+/// The maximum total size of the results in one reply to a transaction, in bytes.
 pub const RESULT_BYTES: usize = 3 << 20;
 
 /// Maximum bytes of changed replies in one answer, beside its results.
