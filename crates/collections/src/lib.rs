@@ -1,19 +1,21 @@
-//! Replicated collections.
+//! Replicated maps, sets, multimaps and queues.
 //!
-//! A collection consists of a replicated state on the servers, and a handle that users call. Servers store
-//! keys and values as bytes, and do not know their types. A handle works over any
-//! [`Session`](atomix_resource::Session): that of a client, or in tests a loop-back session without a
-//! cluster. Replication itself is not part of this crate.
+//! Each collection has two parts: its state, which the servers replicate, and a handle, whose methods your
+//! application calls. The servers store keys and values as bytes and don't know their types.
 //!
-//! | resource | what it holds | guarantees |
+//! | Resource | What it stores | Guarantees |
 //! |---|---|---|
-//! | [`DistributedMap`] | keys and values, with versions for compare-and-set, streams of changes, fenced writes | [`map`] |
-//! | [`DistributedSet`] | values, each once | [`set`] |
-//! | [`DistributedMultiMap`] | keys with sets of values | [`multimap`] |
-//! | [`DistributedQueue`] | items that programs take out | [`queue`] |
-//! | [`DistributedTaskQueue`] | tasks that workers do | [`queue`] |
+//! | [`DistributedMap`] | Key-value pairs, with compare-and-swap, watches and fenced writes | [`map`] |
+//! | [`DistributedSet`] | Unique values | [`set`] |
+//! | [`DistributedMultiMap`] | A set of values for each key | [`multimap`] |
+//! | [`DistributedQueue`] | Items that your application takes in its own loop | [`queue`] |
+//! | [`DistributedTaskQueue`] | Background tasks that workers run | [`queue`] |
 //!
-//! [`register()`] adds these resources to a server.
+//! A handle works with any [`Session`](atomix_resource::Session). This is normally a client's session, but
+//! tests can use a loopback session that doesn't need a cluster. Replication itself is implemented outside
+//! this crate.
+//!
+//! Use [`register()`] to add these resource types to a server.
 
 // Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
 // servers, and `handle` on clients. Maps, sets and multimaps share the operations and the state in
@@ -42,7 +44,7 @@ pub use crate::queue::{DistributedQueue, DistributedTaskQueue, QueueError, Taken
 pub use crate::register::register;
 pub use crate::set::{DistributedSet, SetChange, SetStream};
 
-/// What `atomix export` and `atomix import` need of maps, sets and multimaps.
+/// The internals of maps, sets and multimaps that `atomix export` and `atomix import` use.
 #[doc(hidden)]
 pub mod tables {
     pub use crate::map::table::{Maps, MultiMaps, Sets, Table, op, stored_entries};

@@ -6,7 +6,8 @@ use crate::legacy::map::MapState;
 use crate::map::table::{MultiMaps, Sets, Table};
 use crate::queue::Queue;
 
-/// Adds the kinds of all collections to a registry.
+/// Adds the resource types for maps, sets, multimaps and queues to `registry`, so that a server can host
+/// them.
 ///
 /// ```
 /// use atomix_resource::{Registry, StateMachine};

@@ -1,14 +1,16 @@
-//! Messages between the clients of a cluster.
+//! Publish/subscribe topics and a request/response bus for sending messages between clients.
 //!
-//! The servers keep the state of each resource and replicate it. A client uses it through a handle, over any
-//! [`Session`](atomix_resource::Session). A test can use a loop-back session, without a cluster.
+//! The servers store and replicate the state of each resource, and your application uses it through a handle.
 //!
-//! | resource | what it is | guarantees |
+//! | Resource | What it provides | Guarantees |
 //! |---|---|---|
-//! | [`DistributedMessageBus`] | requests and replies, directly between clients | [`bus`] |
-//! | [`DistributedTopic`] | each message goes to all subscribers, in one order | [`topic`] |
+//! | [`DistributedMessageBus`] | Requests and responses that travel directly between clients | [`bus`] |
+//! | [`DistributedTopic`] | Messages that all subscribers receive in the same order | [`topic`] |
 //!
-//! [`register()`] adds these resources to a server.
+//! A handle works with any [`Session`](atomix_resource::Session). This is normally a client's session, but
+//! tests can use a loopback session that doesn't need a cluster.
+//!
+//! Use [`register()`] to add these resource types to a server.
 
 // Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
 // servers, and `handle` on clients.

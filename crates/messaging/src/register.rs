@@ -5,7 +5,7 @@ use atomix_resource::Registry;
 use crate::bus::Bus;
 use crate::topic::Topic;
 
-/// Adds the kinds of this crate to those that a server hosts.
+/// Adds the resource types for topics and message buses to `registry`, so that a server can host them.
 ///
 /// ```
 /// use atomix_resource::{Registry, StateMachine};

@@ -1,15 +1,17 @@
-//! Replicated variables: single values, numbers, and ids that are given out once.
+//! Replicated values, counters and ID generators.
 //!
-//! The servers keep the state of each resource and replicate it. A client uses it through a handle, over any
-//! [`Session`](atomix_resource::Session). A test can use a loop-back session, without a cluster.
+//! The servers store and replicate each resource, and your application uses it through a handle.
 //!
-//! | resource | what it is | guarantees |
+//! | Resource | What it provides | Guarantees |
 //! |---|---|---|
-//! | [`DistributedValue`] | one value of any type | [`value`] |
-//! | [`DistributedLong`] | a number that clients add to | [`long`] |
-//! | [`DistributedIdGenerator`] | numbers that no other client gets | [`ids`] |
+//! | [`DistributedValue`] | A single shared value of any serde type | [`value`] |
+//! | [`DistributedLong`] | A 64-bit counter that clients change atomically | [`long`] |
+//! | [`DistributedIdGenerator`] | IDs that are unique across the cluster | [`ids`] |
 //!
-//! [`register()`] adds these resources to a server.
+//! A handle works with any [`Session`](atomix_resource::Session). This is normally a client's session, but
+//! tests can use a loopback session that doesn't need a cluster.
+//!
+//! Use [`register()`] to add these resource types to a server.
 
 // Each resource is a folder. `mod` states its guarantees, and `op` is its wire format. `state` runs on
 // servers, and `handle` on clients.

@@ -6,7 +6,8 @@ use crate::ids::Ids;
 use crate::long::Long;
 use crate::value::Value;
 
-/// Adds the kinds of this crate to those that a server hosts.
+/// Adds the resource types for values, counters and ID generators to `registry`, so that a server can host
+/// them.
 ///
 /// ```
 /// use atomix_resource::{Registry, StateMachine};

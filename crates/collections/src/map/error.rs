@@ -13,39 +13,50 @@ use super::handle::encoding::Encoding;
 use crate::map::Version;
 use crate::map::table::op::{Entry, MapRefusal};
 
-/// Why an operation of a map failed.
+/// An error returned by an operation on a map, set or multimap.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum MapError {
-    /// The map refused the operation. Nothing changed.
+    /// The map rejected the operation, so nothing changed.
     #[error("refused: {0}")]
     Refused(MapRefusal),
-    /// The map refused the token of a fenced write. Nothing changed.
+    /// The map rejected the fencing token of a fenced write, so nothing changed.
     #[error("refused: {0}")]
     Fenced(FenceRefusal),
-    /// An entry does not decode as the types of this map. [`HasEffect::effect`] tells whether the call has
-    /// written: `remove` and `replace` have, `get` and `update` have not.
+    /// An entry couldn't be decoded as the map's key or value type.
+    ///
+    /// The call may still have modified the map. For example, `remove` and `replace` return this error after
+    /// they write, whereas `get` and `update` return it without writing. Use [`HasEffect::effect`] to tell
+    /// the two cases apart.
     #[error(transparent)]
     Unreadable(#[from] Unreadable),
-    /// The key has an entry, which does not decode as the types of this map.
-    /// [`DistributedMap::put_if_absent`](super::DistributedMap::put_if_absent) has written nothing.
+    /// [`DistributedMap::put_if_absent`](super::DistributedMap::put_if_absent) wrote nothing because the key
+    /// already has an entry, and that entry couldn't be decoded.
     #[error("not done: {0}")]
     Occupied(Unreadable),
-    /// The first release has created the map at this path. Its servers know no ranges and no time to live.
+    /// The operation needs ranges or TTLs, but the map was created by Atomix 0.1.0 and supports neither. The
+    /// string is the map's path.
+    ///
+    /// Use [`DistributedMap::copy_from`](super::DistributedMap::copy_from) to migrate the entries to a new
+    /// map.
     #[error(
         "not done: {0} has the form of an earlier version, which has no ranges and no time to live; copy its entries to a new map \
          with `copy_from`"
     )]
     EarlierMap(String),
-    /// The operation was not done, or its outcome is unknown. See [`MapError::is_not_done`] and
-    /// [`MapError::is_unknown`].
+    /// The operation failed for a reason that isn't specific to maps, such as a lost session. Use
+    /// [`MapError::is_not_done`] and [`MapError::is_unknown`] to find out whether it may have taken effect.
     #[error(transparent)]
     Resource(#[from] ResourceError),
 }
 
-/// An entry that does not decode as the types of this map. No other entry is affected.
+/// An error for a map entry that couldn't be decoded as the map's key or value type.
 ///
-/// Another release of the program may have written it. The text of the error shortens a long key or value.
+/// This can happen when a different release of your application wrote the entry. Other entries are not
+/// affected.
+///
+/// The error message truncates long keys and values. Use [`key`](Self::key) and [`value`](Self::value) to get
+/// them in full.
 #[derive(Clone, PartialEq, Eq, Error)]
 #[error("the entry {} of version {version} can't be read: {reason}; it holds {}", brief(key), brief(value))]
 pub struct Unreadable {
@@ -67,26 +78,27 @@ impl fmt::Debug for Unreadable {
 }
 
 impl Unreadable {
-    /// The key, as JSON.
+    /// Returns the entry's key, formatted as JSON.
     #[must_use]
     pub fn key(&self) -> &str {
         &self.key
     }
 
-    /// The value, as JSON.
+    /// Returns the entry's value, formatted as JSON.
     #[must_use]
     pub fn value(&self) -> &str {
         &self.value
     }
 
-    /// The version of the entry, for [`DistributedMap::remove_if`](super::DistributedMap::remove_if) and
-    /// [`DistributedMap::replace_if`](super::DistributedMap::replace_if).
+    /// Returns the entry's version, which you can pass to
+    /// [`DistributedMap::remove_if`](super::DistributedMap::remove_if) or
+    /// [`DistributedMap::replace_if`](super::DistributedMap::replace_if) to remove or repair the entry.
     #[must_use]
     pub fn version(&self) -> Version {
         self.version
     }
 
-    /// The reason, such as "missing field `age`".
+    /// Returns the reason why decoding failed, such as "missing field `age`".
     #[must_use]
     pub fn reason(&self) -> &EncodingError {
         &self.reason
@@ -111,13 +123,13 @@ pub(super) fn unreadable(encoding: Encoding, key: &[u8], entry: &Entry, reason: 
 }
 
 impl MapError {
-    /// Returns whether the operation certainly was not done, and never will be.
+    /// Returns `true` if the operation definitely had no effect, which means that it is safe to retry.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the operation was done, or may yet be.
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
@@ -175,41 +187,46 @@ impl HasEffect for MapRefusal {
     }
 }
 
-/// Why a stream of changes has ended.
+/// An error returned by a stream of changes to a map, set or multimap.
+///
+/// Every variant except [`Unreadable`](WatchEnd::Unreadable) means that the stream has closed.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum WatchEnd {
-    /// The program took changes too slowly, so changes are missing from here on. To continue, watch again,
-    /// with [`current_first`](super::MapStream::current_first).
+    /// The stream closed because your application fell too far behind in reading changes.
+    ///
+    /// To catch up, start a new watch and call [`current_first`](super::MapStream::current_first) on it.
     #[error("lagged behind: changes are missing")]
     Lagged,
-    /// The session has ended.
+    /// The stream closed because the client's session ended.
     #[error("the session has ended")]
     SessionEnded,
-    /// The map was deleted.
+    /// The stream closed because the map was deleted.
     #[error("the map was deleted")]
     Deleted,
-    /// Not an end: one entry does not decode as the types of this map. The stream continues with the next
-    /// change.
+    /// One entry couldn't be decoded as the map's key or value type. The stream remains open and continues
+    /// with the next change.
     #[error(transparent)]
     Unreadable(Unreadable),
-    /// A change does not decode as the types of this stream. Only streams of maps of the first release end
-    /// with this.
+    /// The stream closed because a change couldn't be decoded. This only happens with maps that were created
+    /// by Atomix 0.1.0.
     #[error("a change does not decode as the expected types")]
     Undecodable,
-    /// The current entries could not be read. [`current_first`](super::MapStream::current_first) needs them.
+    /// The stream closed because it couldn't read the existing entries that you requested with
+    /// [`current_first`](super::MapStream::current_first).
     #[error("the current entries could not be read: {0}")]
     Unread(ResourceError),
 }
 
 impl WatchEnd {
-    /// Returns whether the reason for the end has certainly changed nothing.
+    /// Returns `true` if the failure behind this error definitely changed nothing, as when the stream lagged.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether calls that were in progress may have taken effect, as after the end of a session.
+    /// Returns `true` if calls that were in progress when the stream closed may have taken effect. This is
+    /// the case when the session ended, for example.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

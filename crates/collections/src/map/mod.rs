@@ -1,66 +1,28 @@
-//! A replicated map.
+//! A replicated key-value map.
 //!
-//! Keys and values can have any serde type. Every entry has a [`Version`]: the index of its last write in the
-//! log. With it, a client can replace or remove an entry only if no other write has come in between
-//! ([`DistributedMap::replace_if`], [`DistributedMap::remove_if`]).
+//! A [`DistributedMap`] stores data that several clients share, such as configuration or metadata. Keys and
+//! values can be any serde type. Besides reading and writing entries, you can update them atomically, watch
+//! them for changes and have them expire.
 //!
-//! **Changing types.** The bytes of keys and values hold the names of fields and variants. So the next
-//! release of a program can read what the last one wrote ([`encoding`](atomix_resource::encoding)). If a
-//! program can't read an entry, it gets an error for that entry only ([`Unreadable`]). A write is refused if
-//! its value could not be read back.
+//! # Guarantees
 //!
-//! **Maps of the first release** keep the encoding of that release, which holds no names. They refuse values
-//! that this encoding can't hold, and have no ranges and no time to live. [`DistributedMap::copy_from`] moves
-//! their entries into a map at a new path.
+//! - When a write returns successfully, it is on the disks of a majority of the voters, so it survives the
+//!   loss of any minority.
+//! - A successful write was applied exactly once, even if the client had to send it several times.
+//! - One client's writes take effect in the order in which you called them.
+//! - Reads are linearizable, unless you choose a weaker level with [`DistributedMap::with_consistency`].
+//! - If the client can't tell whether a write took effect, it returns an error for which
+//!   [`MapError::is_unknown`] is `true`.
 //!
-//! **Guarantees.** A write that has returned is on the disks of a majority, and survives the loss of any
-//! minority. It was applied once, even if the client sent it several times. Writes of one client take effect
-//! in the order of the calls. Reads are linearizable, unless a handle asks for a weaker consistency
-//! ([`DistributedMap::with_consistency`]). If it is unknown whether a write was done, the error says so
-//! ([`MapError::is_unknown`]).
+//! # Reading and writing
 //!
-//! **Watching.** [`DistributedMap::watch`] and [`DistributedMap::watch_key`] return a [`MapStream`] of
-//! changes. Each change has the old and the new entry of its key. The stream returns every later change
-//! exactly once, in the order of the log, even if leaders fail or connections break. When a write of the same
-//! client returns, its change and all earlier ones have already arrived. Operations that change nothing cause
-//! no change, for example a refused write, or clearing an empty map.
+//! Use [`DistributedMap::put`] to store a value. If the new value depends on the current one, use
+//! [`DistributedMap::update`], which is atomic. For example, if two clients increment a counter with `update`
+//! at the same time, both increments are counted.
 //!
-//! A stream can begin with the current entries ([`MapStream::current_first`]). Entries and changes then fit
-//! together without a gap or an overlap. If a stream can't continue, it returns the reason ([`WatchEnd`]). It
-//! never skips changes: if a program takes them too slowly, the stream ends as lagged. To stop watching, drop
-//! the stream.
-//!
-//! **Writes.** [`DistributedMap::put`] sets a key. [`DistributedMap::update`] computes the new value from the
-//! previous one, so two clients that increment a counter lose no increment.
-//!
-//! **Ranges.** Keys are in order, so [`DistributedMap::range`] and [`DistributedMap::starting_with`] read
-//! some of them, in pages. [`DistributedMap::watch_range`] and [`DistributedMap::remove_range`] take the same
-//! ranges.
-//!
-//! **A local copy.** [`DistributedMap::view`] keeps a copy of the map in the client. Reads of the copy need
-//! no server.
-//!
-//! **Fencing.** [`DistributedMap::fenced`] returns a map whose writes carry the fencing token of a lock's
-//! guard. Once the lock has a later holder, the servers refuse them, so a paused earlier holder can't write
-//! any more. While a server has an earlier version, they are refused only after the later holder has written
-//! to this map. Reads, and writes without a token, are not affected.
-//!
-//! **When a session ends**, its entries stay: they belong to the map, not to the client that wrote them. If a
-//! command of the session was not answered, its caller gets an error whose `is_unknown()` is true. The
-//! watches of the session are removed, and their streams end with [`WatchEnd::SessionEnded`].
-//!
-//! **A map that never had an entry** is deleted when its last handle is dropped, so looking things up leaves
-//! nothing on the servers. A client that recovers creates it again, and its handles go on. A map stays until
-//! it is deleted once it has had an entry or a fenced write. It also stays if a client of an earlier version
-//! has opened it, or if the rules have a client that may read it but not create it.
-//!
-//! **Limits.** An encoded key has at most [`KEY_BYTES`]. A key and its value
-//! together must fit into a command of [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES). A map has
-//! at most [`MOST_WATCHES`] watches. A stream ends as lagged if more than 65,536 changes or
-//! 64 MiB of them wait for the program. [`DistributedMap::with_queue`] sets another number. A client loses
-//! its streams, but not its session, if 16,384 writes or 32 MiB of changes are on their way to it. While a
-//! server has an earlier version, that is 5,000 writes or 8 MiB, or one change of 1.5 MiB. With a map of the
-//! first release, it loses its session. Every server keeps the whole map in memory.
+//! Every entry also has a [`Version`], which is the log index of its last write. You can pass the version to
+//! [`DistributedMap::replace_if`] or [`DistributedMap::remove_if`] to change the entry only if nobody has
+//! written it since you read it:
 //!
 //! ```
 //! # use atomix_collections::register;
@@ -71,10 +33,10 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(Registry::new())).session();
 //! # let stock: DistributedMap<String, u32> = DistributedMap::open(&session, "/stock").await?;
-//! // `stock` comes from `atomix.map("/stock")`.
+//! // In a real application, you would get `stock` from `atomix.map("/stock")`.
 //! stock.put("apples", &5).await?;
 //!
-//! // Take one apple, even if other clients take some at the same time.
+//! // Take one apple. If another client changes the count first, read it again and retry.
 //! while let Some(apples) = stock.get_versioned("apples").await? {
 //!     let left = apples.value.checked_sub(1).ok_or("sold out")?;
 //!     if stock.replace_if("apples", apples.version, &left).await?.is_some() {
@@ -86,7 +48,25 @@
 //! # }
 //! ```
 //!
-//! A program can keep a local copy of a map up to date:
+//! Keys are sorted, so you can read part of a map with [`DistributedMap::range`] or
+//! [`DistributedMap::starting_with`]. Both fetch the entries in pages. You can also pass a range to
+//! [`DistributedMap::watch_range`] and [`DistributedMap::remove_range`].
+//!
+//! # Watching for changes
+//!
+//! [`DistributedMap::watch`] and [`DistributedMap::watch_key`] return a [`MapStream`] of changes, each of
+//! which includes the key's old and new entry. The stream yields every subsequent change exactly once and in
+//! log order, even if the leader fails or a connection breaks. To stop watching, drop the stream.
+//!
+//! By the time one of your client's own writes returns, its change and all earlier changes have arrived in
+//! the stream. Operations that have no effect, such as a rejected write or clearing an empty map, don't
+//! produce a change.
+//!
+//! A stream never skips changes silently. If it can't continue, for example because your application reads it
+//! too slowly, it closes with a [`WatchEnd`] that gives the reason.
+//!
+//! Call [`MapStream::current_first`] to receive the existing entries first, with no gap or overlap between
+//! those entries and the changes. This example uses it to maintain a local copy of a map:
 //!
 //! ```
 //! # use atomix_collections::register;
@@ -120,23 +100,88 @@
 //! # }
 //! ```
 //!
+//! If a local copy is all you need, [`DistributedMap::view`] maintains one for you. Reading a view doesn't
+//! contact the servers.
+//!
 //! # Time to live
 //!
-//! An entry can have a deadline, at which the servers remove it. Maps, sets, multimaps and values have the
-//! same methods for that. All of them work through a fenced handle too.
+//! An entry can have a time to live (TTL), after which the servers remove it. Maps, sets, multimaps and
+//! values use the same methods for TTLs, and all of these methods also work on a fenced handle.
 //!
-//! | call | deadline of a new entry | deadline of an existing entry | in Redis |
+//! | Call | If the key is new | If the key exists | Redis equivalent |
 //! |---|---|---|---|
-//! | `put`, `update` | none | ends | `SET` |
-//! | `with_ttl(t).put`, `put_for(.., t)` | in `t` | in `t` | `SET PX` |
-//! | `keeping_ttl().put` | none | stays | `SET KEEPTTL` |
-//! | `with_ttl(t).keeping_ttl().update` | in `t` | stays | `INCR`, and `PEXPIRE` if the key is new |
-//! | [`renew(key, t)`](DistributedMap::renew) | creates no entry | in `t` | `PEXPIRE` |
-//! | [`persist(key)`](DistributedMap::persist) | creates no entry | ends | `PERSIST` |
-//! | [`ttl(key)`](DistributedMap::ttl) | creates no entry | is returned | `PTTL` |
+//! | `put`, `update` | Never expires | Removes the TTL | `SET` |
+//! | `with_ttl(t).put`, `put_for(.., t)` | Expires after `t` | Expires after `t` | `SET PX` |
+//! | `keeping_ttl().put` | Never expires | Keeps the expiry time | `SET KEEPTTL` |
+//! | `with_ttl(t).keeping_ttl().update` | Expires after `t` | Keeps the expiry time | `INCR`, plus `PEXPIRE` for a new key |
+//! | [`renew(key, t)`](DistributedMap::renew) | Creates no entry | Expires after `t` | `PEXPIRE` |
+//! | [`persist(key)`](DistributedMap::persist) | Creates no entry | Removes the TTL | `PERSIST` |
+//! | [`ttl(key)`](DistributedMap::ttl) | Creates no entry | Returns the remaining time | `PTTL` |
 //!
-//! A set's `add` and a multimap's `put` never change an existing entry, so they need no `keeping_ttl`. For a
-//! heartbeat, use `add_for` and `put_for`.
+//! Sets and multimaps don't need `keeping_ttl`, because a set's `add` and a multimap's `put` never modify an
+//! existing entry. To use such an entry as a heartbeat, call `add_for` or `put_for` repeatedly.
+//!
+//! # Fencing
+//!
+//! A client that holds a lock can be paused for so long that it loses the lock without noticing. To stop such
+//! a client from writing, use [`DistributedMap::fenced`], which returns a handle that sends the guard's
+//! fencing token with each write. Once the lock has a newer holder, the servers reject those writes. Fencing
+//! doesn't affect reads, or writes that carry no token.
+//!
+//! The protection is weaker while a server still runs an older version of Atomix. In that case, the servers
+//! only start rejecting the previous holder's writes after the newer holder has written to this map.
+//!
+//! # When a session ends
+//!
+//! Entries belong to the map, so they remain when the session that wrote them ends. The session's watches are
+//! removed, and their streams close with [`WatchEnd::SessionEnded`]. Any write that was still waiting for its
+//! response fails with an error whose `is_unknown()` is `true`.
+//!
+//! # Changing key and value types
+//!
+//! The [`encoding`](atomix_resource::encoding) of keys and values includes the names of fields and variants,
+//! so that a new release of your application can read what the previous release wrote. An entry that can't be
+//! decoded causes an [`Unreadable`] error for that entry only. A write is rejected if its value couldn't be
+//! decoded again.
+//!
+//! # Maps that were never written
+//!
+//! If a map has never had an entry, it is deleted when its last handle is dropped. Looking something up
+//! therefore doesn't leave an empty map on the servers. A client that recovers its session creates the map
+//! again, so its handles keep working.
+//!
+//! In the following cases, the map remains until you delete it:
+//!
+//! - The map has had an entry or received a fenced write.
+//! - A client with an older version of Atomix opened the map.
+//! - The ACL allows some client to read the map but not to create it.
+//!
+//! # Limits
+//!
+//! - Every server keeps the whole map in memory.
+//! - An encoded key can be at most [`KEY_BYTES`] long.
+//! - A key and its value together must fit in one command, which is limited to
+//!   [`COMMAND_BYTES`](atomix_resource::limits::COMMAND_BYTES).
+//! - A map can have at most [`MOST_WATCHES`] watches.
+//! - A stream closes with [`WatchEnd::Lagged`] if more than 65,536 changes, or 64 MiB of changes, are waiting
+//!   for your application to read them. You can change the count with [`DistributedMap::with_queue`].
+//! - A client loses its streams, but keeps its session, if the changes from 16,384 writes, or 32 MiB of
+//!   changes, are in flight to it.
+//!
+//! The limit on changes in flight is lower while a server still runs an older version of Atomix: 5,000
+//! writes, 8 MiB in total, or 1.5 MiB for a single change.
+//!
+//! # Maps created by Atomix 0.1.0
+//!
+//! A map that was created by Atomix 0.1.0 keeps that release's format, and differs from newer maps in these
+//! ways:
+//!
+//! - Its encoding doesn't include field or variant names, and it rejects values that this encoding can't
+//!   represent.
+//! - It doesn't support ranges or TTLs.
+//! - A client that has too many changes in flight loses its session, not just its streams.
+//!
+//! Use [`DistributedMap::copy_from`] to migrate the entries to a map at a new path.
 
 mod error;
 pub(crate) mod handle;

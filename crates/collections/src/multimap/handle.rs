@@ -18,12 +18,13 @@ use crate::map::table::{MultiMaps, Span, Table, When};
 use crate::map::{DistributedMap, Entries, MapError, read_key, table_map};
 use crate::set::SetStream;
 
-/// A replicated multimap from `K` to sets of `V`.
+/// A handle to a replicated multimap, which associates each key of type `K` with a set of values of type `V`.
 ///
-/// `atomix.multimap(path)` returns this handle. The [module](crate::multimap) has the guarantees and an
-/// example.
+/// Call `atomix.multimap(path)` to get a handle. See the [module documentation](crate::multimap) for
+/// guarantees and an example.
 ///
-/// Clones are cheap and share the open multimap. Each method submits its operation when it is called.
+/// Cloning a handle is cheap, and all clones share the same open multimap. Each method submits its operation
+/// as soon as you call it, without waiting for the future to be polled.
 #[derive(Debug)]
 pub struct DistributedMultiMap<K, V>(pub(super) DistributedMap<(K, V), ()>);
 
@@ -33,11 +34,13 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Adds a value to a key. Returns whether it is new. A pair that is there stays as it is, with its time
-    /// to live. [`DistributedMultiMap::put_for`] renews the time to live.
+    /// Adds `value` to the values of `key`. Returns `true` if the key didn't already have that value.
+    ///
+    /// If the pair already exists, nothing changes, not even its TTL. Use [`DistributedMultiMap::put_for`] to
+    /// add a pair or renew its TTL in one call.
     ///
     /// # Errors
-    /// [`MapError::Refused`] if key and value together are too long.
+    /// Fails with [`MapError::Refused`] if the encoded key and value together are too long.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn put<Q, W>(
@@ -55,10 +58,13 @@ where
         async move { Ok(put?.reply.await?.1.done) }
     }
 
-    /// Returns all values of a key. They are read in pages: see [`DistributedMap::entries`].
+    /// Returns all values of `key` in sorted order, or an empty `Vec` if the key doesn't exist.
+    ///
+    /// The values are fetched in pages, so the result is not a point-in-time snapshot. See
+    /// [`DistributedMap::entries`] for details.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] names the first value that does not decode.
+    /// Fails with [`MapError::Unreadable`] for the first value that can't be decoded.
     ///
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn get<Q>(&self, key: &Q) -> impl Future<Output = Result<Vec<V>, MapError>> + Send + use<K, V, Q>
@@ -69,7 +75,7 @@ where
         self.0.of_span(pairs_of(key), read_value::<V>).all()
     }
 
-    /// Removes a value of a key. Returns whether it was there.
+    /// Removes `value` from the values of `key`. Returns `true` if the key had that value.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -88,12 +94,15 @@ where
         async move { Ok(remove?.reply.await?.1.done) }
     }
 
-    /// Removes a key, and returns its values. Up to 1,000 values and 256 KiB are removed at once, more of
-    /// them in steps.
+    /// Removes all values of `key` and returns them.
+    ///
+    /// The values are removed in batches of up to 1,000 values or 256 KiB. Each batch is atomic, but a
+    /// removal that needs several batches is not.
     ///
     /// # Errors
-    /// - [`MapError::Unreadable`] if a value does not decode. All values were removed then.
-    /// - [`ResourceError::PartlyDone`] if a step after the first fails.
+    /// - Fails with [`MapError::Unreadable`] if a value can't be decoded. All of the key's values are still
+    ///   removed in that case.
+    /// - Fails with [`ResourceError::PartlyDone`] if a batch other than the first fails.
     ///
     #[doc = atomix_resource::errors_doc!(effect)]
     pub fn remove_all<Q>(
@@ -107,7 +116,7 @@ where
         self.0.remove_span(pairs_of(key), read_value::<V>)
     }
 
-    /// Returns whether `value` is among the values of `key`.
+    /// Returns `true` if `value` is one of the values of `key`.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -125,7 +134,7 @@ where
         self.0.contains(selecting_key(&(key, value)))
     }
 
-    /// Returns whether a key has any values.
+    /// Returns `true` if `key` has at least one value.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -141,7 +150,7 @@ where
         async move { Ok(!first.await?.is_empty()) }
     }
 
-    /// Returns the number of pairs.
+    /// Returns the number of key-value pairs in the multimap.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -149,7 +158,7 @@ where
         self.0.len()
     }
 
-    /// Returns whether the multimap is empty.
+    /// Returns `true` if the multimap has no key-value pairs.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -157,12 +166,12 @@ where
         self.0.is_empty()
     }
 
-    /// Returns all pairs in their order, read in pages.
+    /// Returns a stream of all key-value pairs, in sorted order. The pairs are fetched in pages.
     pub fn pairs(&self) -> Entries<(K, V)> {
         self.0.of_span(Ok(Span::default()), read_key)
     }
 
-    /// Removes all pairs at once.
+    /// Removes all key-value pairs atomically.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -177,10 +186,11 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Adds a pair if it is absent, and lets it live for `ttl` from now in either case. Returns whether it is
-    /// new.
+    /// Adds a key-value pair that expires after `ttl`, or resets the pair's TTL if it already exists. Returns
+    /// `true` if the pair is new.
     ///
-    /// This is a heartbeat: the pair stays while the calls follow each other within `ttl`.
+    /// You can use this method as a heartbeat: the pair remains in the multimap as long as each call comes
+    /// within `ttl` of the previous one.
     ///
     /// ```
     /// # use atomix_collections::{DistributedMultiMap, Ttl, register};
@@ -191,8 +201,8 @@ where
     /// # let services: DistributedMultiMap<String, u16> = DistributedMultiMap::open(&session, "/services").await?;
     /// let ttl = Duration::from_secs(10);
     /// assert!(services.put_for("web", &80, ttl).await?);
-    /// assert!(!services.put_for("web", &80, ttl).await?); // renewed
-    /// assert!(!services.renew("web", &443, ttl).await?); // not added
+    /// assert!(!services.put_for("web", &80, ttl).await?); // Only renews the TTL.
+    /// assert!(!services.renew("web", &443, ttl).await?); // `renew` never adds a pair.
     /// assert!(services.persist("web", &80).await?);
     /// assert_eq!(services.ttl("web", &80).await?, Ttl::Unlimited);
     /// # Ok(())
@@ -200,7 +210,7 @@ where
     /// ```
     ///
     /// # Errors
-    /// The same as for [`DistributedMultiMap::put`].
+    /// Fails for the same reasons as [`DistributedMultiMap::put`].
     pub fn put_for<Q, W>(
         &self,
         key: &Q,
@@ -217,17 +227,17 @@ where
         async move { Ok(put?.reply.await?.1.before.is_none()) }
     }
 
-    /// Returns the same multimap, but pairs that it adds are removed after this time: see
-    /// [`DistributedMap::with_ttl`].
+    /// Returns a handle to the same multimap that makes each pair that it adds expire after `ttl`. See
+    /// [`DistributedMap::with_ttl`] for details.
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         DistributedMultiMap(self.0.with_ttl(ttl))
     }
 
-    /// Returns how long a pair will still live.
+    /// Returns how much time remains before a key-value pair expires.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::ttl`].
+    /// Fails for the same reasons as [`DistributedMap::ttl`].
     pub fn ttl<Q, W>(
         &self,
         key: &Q,
@@ -242,10 +252,11 @@ where
         self.0.time_left(selecting_key(&(key, value)))
     }
 
-    /// Lets a pair live for `ttl` from now. Returns whether it is there. An absent one is not added.
+    /// Sets a key-value pair to expire `ttl` from now, and returns `true` if the pair exists. If the pair
+    /// doesn't exist, this method doesn't add it.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::renew`].
+    /// Fails for the same reasons as [`DistributedMap::renew`].
     pub fn renew<Q, W>(
         &self,
         key: &Q,
@@ -261,10 +272,10 @@ where
         self.0.set_deadline(selecting_key(&(key, value)), Some(ttl))
     }
 
-    /// Ends the deadline of a pair, so that it stays. Returns whether it is there.
+    /// Removes the TTL from a key-value pair, so that it never expires. Returns `true` if the pair exists.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::renew`].
+    /// Fails for the same reasons as [`DistributedMap::renew`].
     pub fn persist<Q, W>(
         &self,
         key: &Q,
@@ -286,19 +297,21 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Watches all pairs. Once this has returned the stream, every later change arrives.
+    /// Starts watching the whole multimap, and returns a stream that receives every change that happens after
+    /// this call completes.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::watch`].
+    /// Fails for the same reasons as [`DistributedMap::watch`].
     pub fn watch(&self) -> impl Future<Output = Result<SetStream<(K, V)>, MapError>> + Send + use<K, V> {
         let changes = self.0.watch();
         async move { Ok(SetStream(changes.await?)) }
     }
 
-    /// Watches the values of one key. Once this has returned the stream, every later change arrives.
+    /// Starts watching the values of `key`, and returns a stream that receives every change to them that
+    /// happens after this call completes.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::watch`].
+    /// Fails for the same reasons as [`DistributedMap::watch`].
     pub fn watch_key<Q>(
         &self,
         key: &Q,
@@ -312,27 +325,27 @@ where
     }
 }
 
-/// # Fencing and other options of a handle
+/// # Fencing and other handle options
 impl<K, V> DistributedMultiMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Returns the same multimap, but with writes that carry a lock's fencing token: see
-    /// [`DistributedMap::fenced`].
+    /// Returns a handle to the same multimap that sends `guard`'s fencing token with every write, so that the
+    /// servers can reject writes from a previous holder. See [`DistributedMap::fenced`] for details.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         DistributedMultiMap(self.0.fenced(guard))
     }
 
-    /// Returns the same multimap with another consistency for reads.
+    /// Returns a handle to the same multimap that uses the given consistency level for reads.
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         DistributedMultiMap(self.0.with_consistency(consistency))
     }
 }
 
-/// # Path and opening
+/// # Opening a multimap and getting its path
 impl<K, V> DistributedMultiMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -344,9 +357,10 @@ where
         self.0.path()
     }
 
-    /// Prefer `atomix.multimap(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the multimap at `path`, creating it if it doesn't exist.
     ///
-    /// Opens the multimap at a path, and creates it if there is none.
+    /// Most applications should call `atomix.multimap(path)` instead. This function is for code that has only
+    /// a [`Session`], such as a test that runs without a cluster.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]

@@ -1,11 +1,11 @@
-//! A replicated multimap: each key has a set of values.
+//! A replicated multimap, which associates each key with a set of values.
 //!
-//! Keys and values can have any serde type whose encoding can be a [key](atomix_resource::encoding). The
-//! values of a key are in order, each once. A key without values does not exist. Each pair can have a
-//! [time to live](crate::map#time-to-live).
+//! Both keys and values can be any serde type that can be [encoded as a key](atomix_resource::encoding). The
+//! values of a key are unique and sorted, and a key only exists while it has at least one value. Each
+//! key-value pair can have its own [time to live](crate::map#time-to-live) (TTL).
 //!
-//! A multimap is a [set](crate::set) of pairs. So it makes the same promises. Key and value together have the
-//! limit of a key.
+//! A multimap is implemented as a [set](crate::set) of key-value pairs, so it has the same guarantees as a
+//! set. The size limit for a map's key applies to a multimap's key and value combined.
 //!
 //! ```
 //! # use atomix_collections::{DistributedMultiMap, register};
@@ -14,7 +14,7 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(atomix_resource::Registry::new())).session();
 //! # let services: DistributedMultiMap<String, String> = DistributedMultiMap::open(&session, "/services").await?;
-//! // `services` comes from `atomix.multimap("/services")`.
+//! // In a real application, you would get `services` from `atomix.multimap("/services")`.
 //! services.put("web", "10.0.0.7:80").await?;
 //! services.put("web", "10.0.0.8:80").await?;
 //! assert_eq!(services.get("web").await?, ["10.0.0.7:80", "10.0.0.8:80"]);

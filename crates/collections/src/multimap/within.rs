@@ -14,15 +14,17 @@ use crate::map::table::When;
 
 /// # Transactions
 impl<K, V> DistributedMultiMap<K, V> {
-    /// Returns this multimap as a part of a [transaction](atomix_resource::transaction), as
-    /// [`DistributedMap::within`](crate::DistributedMap::within) does for a map.
+    /// Returns an object for reading and writing this multimap as part of a
+    /// [transaction](atomix_resource::transaction). See
+    /// [`DistributedMap::within`](crate::DistributedMap::within) for details.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> MultiMapWithin<'a, K, V> {
         MultiMapWithin(self.0.within(transaction))
     }
 }
 
-/// A multimap as a part of a [transaction](atomix_resource::transaction). It behaves as a [`MapWithin`].
+/// Reads and writes a multimap as part of a [transaction](atomix_resource::transaction). Reads, conditions
+/// and writes follow the same rules as those of a [`MapWithin`].
 #[derive(Debug)]
 pub struct MultiMapWithin<'a, K, V>(MapWithin<'a, (K, V), ()>);
 
@@ -31,7 +33,7 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Returns the values of a key, in their order.
+    /// Returns all values of `key`, in sorted order.
     pub fn get<Q>(
         &self,
         key: &Q,
@@ -43,7 +45,7 @@ where
         self.0.of_span("get", pairs_of(key), read_value::<V>)
     }
 
-    /// Returns whether `value` is among the values of `key`.
+    /// Returns `true` if `value` is one of the values of `key`.
     pub fn contains<Q, W>(
         &self,
         key: &Q,
@@ -58,7 +60,7 @@ where
         self.0.contains("contains", selecting_key(&(key, value)))
     }
 
-    /// Requires that `value` is not among the values of `key`.
+    /// Makes the transaction commit only if `value` isn't one of the values of `key`.
     pub fn require_absent<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -70,7 +72,7 @@ where
         self
     }
 
-    /// Requires that `value` is among the values of `key`.
+    /// Makes the transaction commit only if `value` is one of the values of `key`.
     pub fn require_present<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -82,7 +84,8 @@ where
         self
     }
 
-    /// Adds a value to a key, unless the key has it.
+    /// Adds `value` to the values of `key` when the transaction commits, unless the key already has that
+    /// value.
     pub fn put<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -94,7 +97,7 @@ where
         self
     }
 
-    /// Removes a value from a key, if the key has it.
+    /// Removes `value` from the values of `key`, if it is present, when the transaction commits.
     pub fn remove<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -106,7 +109,7 @@ where
         self
     }
 
-    /// Removes all keys.
+    /// Removes all key-value pairs when the transaction commits.
     pub fn clear(&self) -> &Self {
         self.0.clear();
         self

@@ -21,21 +21,25 @@ use crate::map::{
     DistributedMap, Entries, KeyRange, MapChange, MapError, MapStream, MapView, WatchEnd, read_key, table_map,
 };
 
-/// A replicated set of `T`.
+/// A handle to a replicated set of values of type `T`.
 ///
-/// `atomix.set(path)` returns this handle. The [module](crate::set) has the guarantees and an example.
+/// Call `atomix.set(path)` to get a handle. See the [module documentation](crate::set) for guarantees and an
+/// example.
 ///
-/// Clones are cheap and share the open set. Each method submits its operation when it is called.
+/// Cloning a handle is cheap, and all clones share the same open set. Each method submits its operation as
+/// soon as you call it, without waiting for the future to be polled.
 #[derive(Debug)]
 pub struct DistributedSet<T>(pub(super) DistributedMap<T, ()>);
 
 /// # Writing and reading
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
-    /// Adds a value. Returns whether it is new. A value that is there stays as it is, with its time to live.
-    /// [`DistributedSet::add_for`] renews the time to live.
+    /// Adds `value` to the set. Returns `true` if it wasn't already in the set.
+    ///
+    /// If the value is already in the set, nothing changes, not even its TTL. Use [`DistributedSet::add_for`]
+    /// to add a value or renew its TTL in one call.
     ///
     /// # Errors
-    /// [`MapError::Refused`] if the encoded value is too long.
+    /// Fails with [`MapError::Refused`] if the encoded value is too long.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn add<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
@@ -47,7 +51,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         async move { Ok(add.await?.is_none()) }
     }
 
-    /// Removes a value. Returns whether it was there.
+    /// Removes `value` from the set. Returns `true` if it was in the set.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -60,7 +64,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         async move { Ok(remove.await?.is_some()) }
     }
 
-    /// Returns whether a value is there.
+    /// Returns `true` if the set contains `value`.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -72,7 +76,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         self.0.contains_key(value)
     }
 
-    /// Returns the number of values.
+    /// Returns the number of values in the set.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -80,7 +84,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         self.0.len()
     }
 
-    /// Returns whether the set is empty.
+    /// Returns `true` if the set has no values.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -88,12 +92,13 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         self.0.is_empty()
     }
 
-    /// Returns the values of a range in their order, read in pages. `..` stands for all.
+    /// Returns a stream of the values in the given range, in sorted order. The values are fetched in pages.
+    /// Pass `..` to read the whole set.
     pub fn range<R: KeyRange>(&self, values: R) -> Entries<T> {
         self.0.of_span(values.span(), read_key)
     }
 
-    /// Removes all values at once.
+    /// Removes all values from the set atomically.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -104,10 +109,11 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
 
 /// # Time to live
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
-    /// Adds a value if it is absent, and lets it live for `ttl` from now in either case. Returns whether it
-    /// is new.
+    /// Adds `value` to the set so that it expires after `ttl`, or resets its TTL if it is already in the set.
+    /// Returns `true` if the value is new.
     ///
-    /// This is a heartbeat: the value stays while the calls follow each other within `ttl`.
+    /// You can use this method as a heartbeat: the value remains in the set as long as each call comes within
+    /// `ttl` of the previous one.
     ///
     /// ```
     /// # use atomix_collections::{DistributedSet, Ttl, register};
@@ -118,8 +124,8 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// # let online: DistributedSet<String> = DistributedSet::open(&session, "/online").await?;
     /// let ttl = Duration::from_secs(10);
     /// assert!(online.add_for("web-1", ttl).await?);
-    /// assert!(!online.add_for("web-1", ttl).await?); // renewed
-    /// assert!(!online.renew("web-2", ttl).await?); // not added
+    /// assert!(!online.add_for("web-1", ttl).await?); // Only renews the TTL.
+    /// assert!(!online.renew("web-2", ttl).await?); // `renew` never adds a value.
     /// assert!(online.persist("web-1").await?);
     /// assert_eq!(online.ttl("web-1").await?, Ttl::Unlimited);
     /// # Ok(())
@@ -127,7 +133,7 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// ```
     ///
     /// # Errors
-    /// The same as for [`DistributedSet::add`].
+    /// Fails for the same reasons as [`DistributedSet::add`].
     pub fn add_for<Q>(
         &self,
         value: &Q,
@@ -141,17 +147,17 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         async move { Ok(add?.reply.await?.1.before.is_none()) }
     }
 
-    /// Returns the same set, but values that this handle adds expire after this time: see
-    /// [`DistributedMap::with_ttl`].
+    /// Returns a handle to the same set that makes each value that it adds expire after `ttl`. See
+    /// [`DistributedMap::with_ttl`] for details.
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         DistributedSet(self.0.with_ttl(ttl))
     }
 
-    /// Returns how long a value will still live.
+    /// Returns how much time remains before `value` expires.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::ttl`].
+    /// Fails for the same reasons as [`DistributedMap::ttl`].
     pub fn ttl<Q>(&self, value: &Q) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -160,10 +166,11 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         self.0.time_left(selecting_key(value))
     }
 
-    /// Lets a value live for `ttl` from now. Returns whether it is there. An absent one is not added.
+    /// Sets `value` to expire `ttl` from now, and returns `true` if it is in the set. If the value isn't in
+    /// the set, this method doesn't add it.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::renew`].
+    /// Fails for the same reasons as [`DistributedMap::renew`].
     pub fn renew<Q>(
         &self,
         value: &Q,
@@ -176,10 +183,10 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         self.0.set_deadline(selecting_key(value), Some(ttl))
     }
 
-    /// Ends the deadline of a value, so that it stays. Returns whether it is there.
+    /// Removes the TTL from `value`, so that it never expires. Returns `true` if the value is in the set.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::renew`].
+    /// Fails for the same reasons as [`DistributedMap::renew`].
     pub fn persist<Q>(&self, value: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<T, Q>
     where
         T: Borrow<Q>,
@@ -191,41 +198,43 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
 
 /// # Watching for changes
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
-    /// Watches all values. Once this has returned the stream, every later change arrives.
+    /// Starts watching the set, and returns a stream that receives every change that happens after this call
+    /// completes.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::watch`].
+    /// Fails for the same reasons as [`DistributedMap::watch`].
     pub fn watch(&self) -> impl Future<Output = Result<SetStream<T>, MapError>> + Send + use<T> {
         let changes = self.0.watch();
         async move { Ok(SetStream(changes.await?)) }
     }
 
-    /// Copies the set, and keeps the copy up to date: see [`DistributedMap::view`]. The values are its keys.
+    /// Returns a local copy of the set that the client keeps up to date. The set's values are the keys of the
+    /// returned view. See [`DistributedMap::view`] for details.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::view`].
+    /// Fails for the same reasons as [`DistributedMap::view`].
     pub fn view(&self) -> impl Future<Output = Result<MapView<T, ()>, MapError>> + Send + use<T> {
         self.0.view()
     }
 }
 
-/// # Fencing and other options of a handle
+/// # Fencing and other handle options
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
-    /// Returns the same set, but with writes that carry a lock's fencing token: see
-    /// [`DistributedMap::fenced`].
+    /// Returns a handle to the same set that sends `guard`'s fencing token with every write, so that the
+    /// servers can reject writes from a previous holder. See [`DistributedMap::fenced`] for details.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         DistributedSet(self.0.fenced(guard))
     }
 
-    /// Returns the same set with another consistency for reads.
+    /// Returns a handle to the same set that uses the given consistency level for reads.
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         DistributedSet(self.0.with_consistency(consistency))
     }
 }
 
-/// # Path and opening
+/// # Opening a set and getting its path
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
     /// Returns the path of the set.
     #[must_use]
@@ -233,9 +242,10 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         self.0.path()
     }
 
-    /// Prefer `atomix.set(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the set at `path`, creating it if it doesn't exist.
     ///
-    /// Opens the set at a path, and creates it if there is none.
+    /// Most applications should call `atomix.set(path)` instead. This function is for code that has only a
+    /// [`Session`], such as a test that runs without a cluster.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]
@@ -261,32 +271,36 @@ impl<T> Clone for DistributedSet<T> {
     }
 }
 
-/// A change of a set.
+/// An item of a [`SetStream`]: either a change to the set, or an existing value that you requested with
+/// [`SetStream::current_first`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SetChange<T> {
-    /// Not a change, but a value that is there: see [`SetStream::current_first`].
+    /// A value that is already in the set. You only receive this variant if you called
+    /// [`SetStream::current_first`].
     Current(T),
-    /// A value was added.
+    /// A value was added to the set.
     Added(T),
-    /// A value was removed, or its time was up.
+    /// A value was removed from the set, or it expired.
     Removed(T),
-    /// All values were removed at once.
+    /// The set was cleared.
     Cleared,
 }
 
-/// The changes of a set, in the order of the log. This is also a [`Stream`], whose last item is the error
-/// that ended it.
+/// A stream of the changes to a set or multimap, in log order. To stop watching, drop the stream.
+///
+/// This type also implements [`Stream`], in which case the last item is the error that closed the stream.
 #[must_use = "dropping the stream ends the watch"]
 pub struct SetStream<T>(pub(crate) MapStream<T, ()>);
 
 impl<T: DeserializeOwned> SetStream<T> {
-    /// Makes the stream begin with the values that are there: see [`MapStream::current_first`].
+    /// Makes the stream start with the existing values, each as a [`SetChange::Current`]. See
+    /// [`MapStream::current_first`] for details.
     pub fn current_first(self) -> Self {
         SetStream(self.0.current_first())
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged: see
-    /// [`MapStream::resubscribing`].
+    /// Converts this stream into one that automatically starts a new watch after it lags or the client
+    /// recovers its session. See [`MapStream::resubscribing`] for details.
     ///
     /// ```
     /// # use atomix_collections::{DistributedSet, SetChange, register};
@@ -308,10 +322,12 @@ impl<T: DeserializeOwned> SetStream<T> {
         self.0.resubscribing().convert(|change| Ok(changed(change)), |end| end)
     }
 
-    /// Waits for the next change. If the future is dropped, no change is lost.
+    /// Waits for the next change and returns it.
+    ///
+    /// This method is cancel safe: if you drop the future before it completes, no change is lost.
     ///
     /// # Errors
-    /// The same as for [`MapStream::next`].
+    /// Fails for the same reasons as [`MapStream::next`].
     pub async fn next(&mut self) -> Result<SetChange<T>, WatchEnd> {
         loop {
             if let Some(change) = changed(self.0.next().await?) {

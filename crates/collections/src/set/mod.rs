@@ -1,10 +1,11 @@
-//! A replicated set.
+//! A replicated set of unique values.
 //!
-//! Values can have any serde type whose encoding can be a [key](atomix_resource::encoding). They are in
-//! order, and equal if their encodings are. A value can have a [time to live](crate::map#time-to-live).
+//! The values can be any serde type that can be [encoded as a key](atomix_resource::encoding). They are kept
+//! in sorted order, and two values are equal if their encodings are equal. Each value can have its own [time
+//! to live](crate::map#time-to-live) (TTL).
 //!
-//! A set is a [map](crate::map) with the values of the set as keys, and without values of its own. So it has
-//! the same guarantees and limits.
+//! A set is implemented as a [map](crate::map) whose keys are the set's values, so it has the same guarantees
+//! and limits as a map.
 //!
 //! ```
 //! # use atomix_collections::{DistributedSet, SetChange, register};
@@ -13,10 +14,10 @@
 //! # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 //! # let session = Loopback::new(register(atomix_resource::Registry::new())).session();
 //! # let online: DistributedSet<String> = DistributedSet::open(&session, "/online").await?;
-//! // `online` comes from `atomix.set("/online")`.
+//! // In a real application, you would get `online` from `atomix.set("/online")`.
 //! let mut changes = online.watch().await?;
 //! assert!(online.add("ada").await?);
-//! assert!(!online.add("ada").await?); // it is there already
+//! assert!(!online.add("ada").await?); // The value is already in the set.
 //! assert_eq!(changes.next().await?, SetChange::Added("ada".to_owned()));
 //! # Ok(())
 //! # }

@@ -14,20 +14,22 @@ use crate::map::{MapWithin, read_key};
 
 /// # Transactions
 impl<T> DistributedSet<T> {
-    /// Returns this set as a part of a [transaction](atomix_resource::transaction), as
-    /// [`DistributedMap::within`](crate::DistributedMap::within) does for a map.
+    /// Returns an object for reading and writing this set as part of a
+    /// [transaction](atomix_resource::transaction). See
+    /// [`DistributedMap::within`](crate::DistributedMap::within) for details.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> SetWithin<'a, T> {
         SetWithin(self.0.within(transaction))
     }
 }
 
-/// A set as a part of a [transaction](atomix_resource::transaction). It behaves as a [`MapWithin`].
+/// Reads and writes a set as part of a [transaction](atomix_resource::transaction). Reads, conditions and
+/// writes follow the same rules as those of a [`MapWithin`].
 #[derive(Debug)]
 pub struct SetWithin<'a, T>(MapWithin<'a, T, ()>);
 
 impl<'a, T: Serialize + DeserializeOwned> SetWithin<'a, T> {
-    /// Returns whether the set has a value.
+    /// Returns `true` if the set contains `value`.
     pub fn contains<Q>(
         &self,
         value: &Q,
@@ -39,22 +41,22 @@ impl<'a, T: Serialize + DeserializeOwned> SetWithin<'a, T> {
         self.0.contains("contains", selecting_key(value))
     }
 
-    /// Returns the number of values.
+    /// Returns the number of values in the set.
     pub fn len(&self) -> impl Future<Output = Result<u64, TransactionError>> + Send + use<T> {
         self.0.len()
     }
 
-    /// Returns whether the set has no values.
+    /// Returns `true` if the set has no values.
     pub fn is_empty(&self) -> impl Future<Output = Result<bool, TransactionError>> + Send + use<T> {
         self.0.is_empty()
     }
 
-    /// Returns all values, in their order.
+    /// Returns all values in the set, in sorted order.
     pub fn values(&self) -> impl Future<Output = Result<Vec<T>, TransactionError>> + Send + use<'a, T> {
         self.0.of_span("values", Ok(Span::default()), read_key)
     }
 
-    /// Requires that the set lacks a value.
+    /// Makes the transaction commit only if `value` isn't in the set.
     pub fn require_absent<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -64,7 +66,7 @@ impl<'a, T: Serialize + DeserializeOwned> SetWithin<'a, T> {
         self
     }
 
-    /// Requires that the set has a value.
+    /// Makes the transaction commit only if `value` is in the set.
     pub fn require_present<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -74,7 +76,7 @@ impl<'a, T: Serialize + DeserializeOwned> SetWithin<'a, T> {
         self
     }
 
-    /// Adds a value, unless the set has it.
+    /// Adds `value` when the transaction commits, unless it is already in the set.
     pub fn add<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -84,7 +86,8 @@ impl<'a, T: Serialize + DeserializeOwned> SetWithin<'a, T> {
         self
     }
 
-    /// Adds a value, or renews it. The servers remove it once `ttl` has passed.
+    /// Adds `value` when the transaction commits, and makes it expire after `ttl`. If the value is already in
+    /// the set, its TTL is reset.
     pub fn add_for<Q>(&self, value: &Q, ttl: Duration) -> &Self
     where
         T: Borrow<Q>,
@@ -94,7 +97,7 @@ impl<'a, T: Serialize + DeserializeOwned> SetWithin<'a, T> {
         self
     }
 
-    /// Removes a value, if the set has it.
+    /// Removes `value`, if it is in the set, when the transaction commits.
     pub fn remove<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -104,7 +107,7 @@ impl<'a, T: Serialize + DeserializeOwned> SetWithin<'a, T> {
         self
     }
 
-    /// Removes all values.
+    /// Removes all values from the set when the transaction commits.
     pub fn clear(&self) -> &Self {
         self.0.clear();
         self

@@ -4,60 +4,66 @@ use atomix_resource::encoding::EncodingError;
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
-/// Why a request has no answer, or a bus can't be used.
+/// An error returned when a message bus can't be used, or when a request doesn't get a response.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum BusError {
-    /// The program has not [opened](super::DistributedMessageBus::open) the bus, or its client has ended.
+    /// You haven't [opened](super::DistributedMessageBus::open) the bus yet, or the client has stopped.
     #[error("not done: the bus is not open")]
     NotOpen,
-    /// The program has opened the bus already, with this handle or a clone of it.
+    /// The bus was already opened through this handle or one of its clones. The string is the bus's address.
     #[error("not done: the bus is open already, at {0}")]
     IsOpen(String),
-    /// The bus can't listen at the address. Another process may use it.
+    /// The bus can't listen on the given address, for example because another process is using it.
     #[error("not done: {0}")]
     CannotListen(String),
-    /// No client serves this name.
+    /// No client has a consumer with this name. The request wasn't handled.
     #[error("not done: no consumer has the name {0:?}")]
     NoConsumer(String),
-    /// No client that serves this name could be reached in time.
+    /// None of the clients that have a consumer with this name could be reached in time. The request wasn't
+    /// handled.
     #[error("not done: no consumer with the name {0:?} could be reached")]
     Unreachable(String),
-    /// All consumers' queues stayed full until the request's timeout, or this client has too many bytes of
-    /// requests that have not ended. See [the limits](crate::bus#limits).
+    /// The request wasn't handled because too many requests were waiting.
+    ///
+    /// Either every consumer's queue remained full until the request timed out, or this client has too many
+    /// bytes of unfinished requests. See [the limits](crate::bus#limits).
     #[error("not done: the consumer is busy, and too many bytes of requests wait for it")]
     Busy,
-    /// The message is above 2 MiB. Its encoding has stopped at this length.
+    /// The message wasn't sent because it is larger than 2 MiB. The number is how many bytes it had reached
+    /// when encoding stopped, so the full message may be larger.
     #[error("not done: the message has at least {0} bytes; the limit is 2 MiB")]
     TooLarge(usize),
-    /// The message can't be encoded, or the consumer takes messages of another type.
+    /// The message couldn't be encoded, or the consumer couldn't decode it because it expects a different
+    /// type. The request wasn't handled.
     #[error("not done: the message can't be read: {0}")]
     Unreadable(String),
-    /// The consumer got the request, and dropped it without an answer.
+    /// The consumer received the request but dropped it without responding. The request may have been
+    /// handled.
     #[error("the consumer has not answered")]
     Unanswered,
-    /// The answer does not decode as the expected type. The request was handled.
+    /// The request was handled, but the response couldn't be decoded as the expected type.
     #[error("done, but the answer can't be read: {0}")]
     UnreadableAnswer(EncodingError),
-    /// The request was sent, and there was no answer in time.
+    /// The request was sent, but no response arrived before the timeout. The request may have been handled.
     #[error("unknown whether it was done: no answer in time")]
     TimedOut,
-    /// The connection to the consumer was lost after the request was sent.
+    /// The connection to the consumer was lost after the request was sent. The request may have been handled.
     #[error("unknown whether it was done: the connection was lost")]
     Disconnected,
-    /// The cluster has not registered the bus or a consumer.
+    /// Registering this client's address or a consumer with the cluster failed.
     #[error(transparent)]
     Resource(#[from] ResourceError),
 }
 
 impl BusError {
-    /// Returns whether the request was certainly not handled, and never will be.
+    /// Returns `true` if the request definitely wasn't handled, which means that it is safe to retry.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether the request may have been handled, or may yet be.
+    /// Returns `true` if the outcome is unknown: the request may have been handled, or may still be.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

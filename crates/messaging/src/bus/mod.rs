@@ -1,58 +1,78 @@
-//! A message bus: requests and replies between clients, directly from one to the other.
+//! A message bus, which lets clients send requests and responses directly to each other.
 //!
-//! Each client [opens](DistributedMessageBus::open) the bus at an address of its own. The cluster keeps the
-//! addresses, and the names that each client serves. Messages go over connections between the clients, and
-//! never through the cluster. A client in a container can
-//! [advertise](DistributedMessageBus::open_advertising) another address than it binds.
+//! A [`Consumer`] serves the requests that are sent to a name, and a [`Producer`] sends them. The cluster
+//! only stores each client's address and the names that it serves. The messages themselves travel over direct
+//! connections between the clients, and never pass through the cluster.
 //!
-//! **All know.** When [`open`](DistributedMessageBus::open) or [`consumer`](DistributedMessageBus::consumer)
-//! completes, each other live client that has the bus open knows the address and the name.
+//! Every client, even one that only sends, must [open](DistributedMessageBus::open) the bus with its own
+//! address. A client that runs in a container can [advertise](DistributedMessageBus::open_advertising) a
+//! different address from the one that it binds to.
 //!
-//! **A request is handled once at most.** It goes to a second client only if no consumer of the first has
-//! seen it. Each request ends with an answer or an error within its timeout. The error distinguishes
-//! whether the request was [certainly not handled](BusError::is_not_done), or [may have
-//! been](BusError::is_unknown).
+//! # Guarantees
 //!
-//! **Order.** A consumer gets the requests of one client in the order of the calls, as long as their
-//! connection lasts. Only a request that another consumer could not take comes later. The requests of
-//! different clients take turns.
+//! - When [`open`](DistributedMessageBus::open) or [`consumer`](DistributedMessageBus::consumer) completes,
+//!   every other live client that has the bus open knows about the new address or name.
+//! - A request is handled at most once. It is only redirected to a second client if no consumer in the first
+//!   client has seen it.
+//! - Every request that you await completes with a response or an error within its timeout. The error tells
+//!   you whether the request was [definitely not handled](BusError::is_not_done) or [may have been
+//!   handled](BusError::is_unknown).
+//! - A consumer receives one client's requests in the order in which they were sent, as long as the
+//!   connection between them stays open. The exception is a request that was redirected from another
+//!   consumer, which can arrive later.
+//! - When several clients have requests waiting, a consumer alternates between those clients.
 //!
-//! **Consumers that work get the requests.** Consumers of a name take turns, and a fast one gets more than a
-//! slow one. If a consumer gives no answer for 100 ms, or for a quarter of the timeout, later requests go
-//! to the others. So do those that it has not taken yet. A consumer that has let a request time out, or has
-//! dropped one, is passed over until it answers again. After 1 to 16 seconds, one request tests it.
+//! # Load balancing
 //!
-//! **If the client recovers**, it registers its address and its names again in the next session, and its
-//! consumers go on. Requests are not affected. A client that does not recover closes the bus when its session
-//! has ended.
+//! Consumers that have the same name take turns receiving its requests, and a fast consumer receives more of
+//! them than a slow one.
 //!
-//! # Cancelling
+//! If a consumer doesn't respond for 100 ms, or for a quarter of the timeout if that is shorter, new requests
+//! go to the other consumers. The requests that are still queued for the slow consumer are redirected too.
 //!
-//! | the future of [`Producer::send`] | the request |
-//! |---|---|
-//! | is dropped without being polled | is *one-way*. It keeps its place, and is handled like any other, also if its client goes. |
-//! | is dropped later, times out, or loses its client | is *abandoned*. It may still be handled, but only if no other request waits. |
+//! If a consumer lets a request time out or drops it without responding, that consumer is skipped until it
+//! responds again. After 1 to 16 seconds, it is sent a single request to test whether it has recovered.
 //!
-//! A handler that has begun can stop when its request is [abandoned](Request::abandoned).
+//! # When a session ends
+//!
+//! If the client recovers, it registers its address and names again in the new session. Its consumers keep
+//! working, and requests aren't affected. If the client doesn't recover, it closes the bus when its session
+//! ends.
+//!
+//! # Cancellation
+//!
+//! What happens to a request when you stop waiting for it depends on whether you polled the future that
+//! [`Producer::send`] returned:
+//!
+//! - If you drop the future without ever polling it, the request becomes *one-way*. It keeps its position in
+//!   the queue and is handled like any other request, even if the sending client then goes away.
+//! - If you drop the future after polling it, the request is *abandoned*. The same happens if the request
+//!   times out or the sending client goes away. An abandoned request may still be handled, but only when no
+//!   other request is waiting.
+//!
+//! A handler that has already started can use [`Request::abandoned`] to stop early.
 //!
 //! # Limits
 //!
-//! Under load, requests wait for their consumer, within their timeout. A request counts for its message
-//! and 256 bytes.
+//! Under load, a request waits for a consumer until its timeout expires. In the limits on waiting requests,
+//! each request counts as the size of its message plus 256 bytes.
 //!
-//! | what | limit | beyond it |
+//! | Item | Limit | When the limit is exceeded |
 //! |---|---|---|
-//! | a message or an answer | 2 MiB | [`BusError::TooLarge`] |
-//! | a client's requests that have not ended | 256 MiB, or [`Producer::with_buffer`] | [`BusError::Busy`] |
-//! | requests queued for one name in one client | 64 MiB, and 8 MiB for each connected client | they wait at their producer |
-//! | abandoned requests beside those | 64 KiB, or one request | the oldest are dropped |
-//! | answers that a client has not read | 16 MiB | consumers get no further requests of this client |
+//! | One message or response | 2 MiB | The call fails with [`BusError::TooLarge`]. |
+//! | A client's unfinished requests | 256 MiB, or as set by [`Producer::with_buffer`] | The call fails with [`BusError::Busy`]. |
+//! | Requests queued for one name in one client | 64 MiB, plus 8 MiB for each connected client | Additional requests wait at their producer. |
+//! | Abandoned requests, in addition to that queue | 64 KiB, or a single larger request | The oldest ones are dropped. |
+//! | Responses that a client hasn't read | 16 MiB | Consumers receive no more requests from that client. |
 //!
-//! A producer stops sending at 4 MiB of requests that the consumer has not taken, so the queue is much
-//! shorter as a rule.
+//! In practice, a consumer's queue is usually much shorter than its limit, because a producer stops sending
+//! once it has 4 MiB of requests waiting there.
 //!
-//! Clients of the first release with a bus neither report abandoned requests nor give queued ones back. Their
-//! queue holds 1,024 requests. As producers, they don't wait while it is full, and get [`BusError::Busy`].
+//! # Older clients
+//!
+//! Clients that run Atomix 0.1.1 or older don't report abandoned requests, and don't hand queued requests
+//! back to be redirected. Their consumers queue up to 1,024 requests. When a consumer's queue is full, their
+//! producers fail with [`BusError::Busy`] instead of waiting.
 
 mod error;
 mod handle;
@@ -67,7 +87,7 @@ pub use self::handle::consumer::{Consumer, Request};
 pub use self::handle::producer::Producer;
 pub use self::state::Bus;
 
-/// What decides where requests go. Only the simulator uses it on its own.
+/// The bus's routing logic, without any I/O. It is public only so that the simulator can drive it directly.
 #[doc(hidden)]
 pub mod decisions {
     pub use super::handle::core::{Asker, Core, Notice, Output};

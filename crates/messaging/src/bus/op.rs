@@ -1,5 +1,7 @@
-//! The operations and events of a bus. Wire format: a released operation never changes, and a new one gets
-//! the next number.
+//! The operations and events of a message bus.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation takes
+//! the next unused number.
 
 use std::collections::BTreeSet;
 
@@ -7,44 +9,46 @@ use atomix_resource::{InstanceId, Sequence, SessionId, operations};
 use serde::{Deserialize, Serialize};
 
 operations! {
-    /// The operations of a bus.
+    /// The set of commands and queries that a message bus supports.
     pub struct BusOperations;
     commands {
-        /// Registers the address at which the caller listens, and the names that it serves. Replaces its
-        /// earlier registration. Replies `false` if the registration is too long.
+        /// Registers the caller's address and the names that it serves, replacing its previous registration.
+        /// Returns `false` if the registration is too large.
         1: Show(place: Place) -> bool [without_data],
-        /// The caller listens no more.
+        /// Removes the caller's registration, and returns whether it had one.
         2: Leave() -> bool [for_readers, frees],
-        /// Registers the caller for changes of the places.
+        /// Subscribes the caller to changes of the registrations.
         3: Watch() -> () [for_readers],
-        /// Ends a [`Watch`] made by the same instance.
+        /// Cancels a [`Watch`] that was sent through the same open instance of the resource.
         4: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {
-        /// Returns the places behind one, in the order of their ids, a page at a time.
+        /// Returns one page of registrations, sorted by ID. The page starts after the ID `after`, or at the
+        /// beginning if `after` is `None`.
         5: Places(after: Option<PlaceId>) -> Vec<(PlaceId, Place)>,
     }
     close { 6 }
 }
 
-/// The client of a place: its session and instance.
+/// Identifies a registration by the client's session and the open instance of the bus that created it.
 pub type PlaceId = (SessionId, InstanceId);
 
-/// Where a client listens.
+/// A client's registration with a bus, which tells other clients where it listens and which names it serves.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Place {
-    /// The address, as other clients reach it.
+    /// The address at which other clients can reach this client.
     pub address: String,
-    /// A random number. Another process that listens at the address later has another one.
+    /// A random number that distinguishes this client from any process that later listens on the same
+    /// address.
     pub identity: u64,
-    /// The names that it serves.
+    /// The names for which this client has consumers.
     pub names: BTreeSet<String>,
 }
 
-/// The events for the clients of a bus.
+/// An event that a bus sends to its clients.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum BusEvent {
-    /// A client has this place now, or none.
+    /// A client's registration changed. Contains the new registration, or `None` if it was removed.
     Place(PlaceId, Option<Place>),
     /// The bus is being deleted.
     Deleted,

@@ -19,7 +19,7 @@ const PAGE_BYTES: usize = 512 << 10;
 /// Maximum number of places of an ended session that one entry of the log removes.
 const PER_ENTRY: usize = 128;
 
-/// Where the clients of a bus listen.
+/// The replicated state of a message bus, which records each client's address and the names that it serves.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Bus {
     #[serde(with = "atomix_resource::ordered")]

@@ -22,21 +22,24 @@ use thiserror::Error;
 use super::op::{Publish, Subscribe, Subscriptions, TopicEvent, Unsubscribe};
 use super::state::Topic;
 
-/// When [`DistributedTopic::publish`] completes.
+/// Determines how long [`DistributedTopic::publish`] waits before it completes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Delivery {
-    /// When the message is in the log. It reaches the subscribers soon after.
+    /// Waits until the message is committed to the log. Subscribers receive it shortly afterward.
     #[default]
     Sequential,
-    /// When the message is also in the stream of each live subscriber that has not lagged.
+    /// Waits until the message is committed and has reached the stream of every live subscriber that hasn't
+    /// lagged.
     Atomic,
 }
 
-/// A topic with messages of the type `T`.
+/// A handle to a publish/subscribe topic whose messages have type `T`.
 ///
-/// `atomix.topic(path)` returns this handle. The [module](crate::topic) has the guarantees and an example.
+/// Call `atomix.topic(path)` to get a handle. See the [module documentation](crate::topic) for guarantees and
+/// an example.
 ///
-/// Clones are cheap and share the open topic. Each method submits its command when it is called.
+/// Cloning a handle is cheap, and all clones share the same open topic. Each method submits its operation as
+/// soon as you call it, without waiting for the future to be polled.
 pub struct DistributedTopic<T> {
     pub(super) handle: Handle<Topic>,
     pub(super) delivery: Delivery,
@@ -45,17 +48,18 @@ pub struct DistributedTopic<T> {
 
 /// # Publishing and subscribing
 impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
-    /// Sends a message to all subscribers. Returns the number of subscriptions.
+    /// Publishes `message` to all current subscribers, and returns the number of subscriptions.
     ///
-    /// The message can have any type whose encoding reads as a `T`, such as `&str` for `String`. This call
-    /// checks that.
+    /// You can pass any type whose encoding can be decoded as a `T`, such as `&str` for a topic of `String`s.
+    /// This method checks that before it sends the message.
     ///
     /// # Errors
-    /// - [`ResourceError::Refused`] if a `T` can't be read back from its encoding.
-    /// - [`NotDone::TooLarge`](crate::NotDone::TooLarge) if the message exceeds about 1 MiB.
-    /// - [`ResourceError::Deleted`] if the topic was deleted.
-    /// - [`ResourceError::Unconfirmed`] with [`Delivery::Atomic`], if the message was published but its
-    ///   delivery is not confirmed.
+    /// - Fails with [`ResourceError::Refused`] if the encoded message can't be decoded as a `T`.
+    /// - Fails with [`NotDone::TooLarge`](crate::NotDone::TooLarge) if the message is larger than about
+    ///   1 MiB.
+    /// - Fails with [`ResourceError::Deleted`] if the topic was deleted.
+    /// - With [`Delivery::Atomic`], fails with [`ResourceError::Unconfirmed`] if the message was published
+    ///   but its delivery couldn't be confirmed.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn publish<Q>(
@@ -80,8 +84,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
         async move { Ok(sent.map_err(EncodingError::not_sent)?.await?.1) }
     }
 
-    /// Subscribes to the messages that are published from now on. When the future completes, the client is
-    /// subscribed.
+    /// Subscribes to the topic, and returns a stream that receives every message published after this call
+    /// completes.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -95,15 +99,17 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
         async move { Ok(Messages { messages: messages.await?, is_over: false, types: PhantomData }) }
     }
 
-    /// Returns a handle whose [`publish`](DistributedTopic::publish) waits for another kind of delivery. For
-    /// example, with [`Delivery::Atomic`] it waits until the live subscribers have the message. The default
-    /// is [`Delivery::Sequential`].
+    /// Returns a handle to the same topic that uses the given delivery mode for
+    /// [`publish`](DistributedTopic::publish).
+    ///
+    /// The default is [`Delivery::Sequential`]. Pass [`Delivery::Atomic`] to make `publish` wait until the
+    /// live subscribers have received the message.
     #[must_use]
     pub fn with(&self, delivery: Delivery) -> Self {
         DistributedTopic { delivery, ..self.clone() }
     }
 
-    /// Returns the number of subscriptions. Linearizable.
+    /// Returns the number of subscriptions to the topic. This read is always linearizable.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -112,7 +118,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     }
 }
 
-/// # Path and opening
+/// # Opening a topic and getting its path
 impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
     /// Returns the path of the topic.
     #[must_use]
@@ -120,9 +126,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTopic<T> {
         self.handle.path()
     }
 
-    /// Prefer `atomix.topic(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the topic at `path`, creating it if it doesn't exist.
     ///
-    /// Opens the topic at a path, and creates it if there is none.
+    /// Most applications should call `atomix.topic(path)` instead. This function is for code that has only a
+    /// [`Session`], such as a test that runs without a cluster.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]
@@ -163,14 +170,15 @@ impl<T> fmt::Debug for DistributedTopic<T> {
     }
 }
 
-/// Why there is no message.
+/// An error returned when reading the next message from a topic subscription.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum MessageError {
-    /// One message does not decode as the type of this stream. The stream goes on with the next one.
+    /// One message couldn't be decoded as the stream's message type. The stream remains open and continues
+    /// with the next message.
     #[error("a message can't be read: {0}")]
     Unreadable(EncodingError),
-    /// The stream has ended.
+    /// The stream has closed, and won't yield any more messages.
     #[error(transparent)]
     Ended(#[from] StreamEnd),
 }
@@ -182,21 +190,22 @@ impl From<ResourceError> for MessageError {
 }
 
 impl MessageError {
-    /// Returns whether the call certainly has changed nothing. That is always so for reading a stream.
+    /// Returns `true` if the failed call definitely changed nothing. This is always the case, because reading
+    /// a stream has no effect on the cluster.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the call has changed something. That is never so for reading a
-    /// stream.
+    /// Returns `true` if the failed call may have changed something. This is never the case, because reading
+    /// a stream has no effect on the cluster.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
     }
 }
 
-/// Reading a stream changes nothing.
+/// The effect is always *not done*, because reading a stream doesn't change anything.
 impl HasEffect for MessageError {
     fn effect(&self) -> Effect {
         match self {
@@ -205,10 +214,12 @@ impl HasEffect for MessageError {
     }
 }
 
-/// The messages of a topic, in the order of the log.
-/// [`DistributedTopic::on_message`](super::DistributedTopic::on_message) returns it.
+/// A stream of the messages that are published to a topic, in log order.
 ///
-/// This is also a [`Stream`], whose last item is the error that ended it. To end the subscription, drop it.
+/// This stream is returned by [`DistributedTopic::on_message`](super::DistributedTopic::on_message). To
+/// unsubscribe, drop it.
+///
+/// This type also implements [`Stream`], in which case the last item is the error that closed the stream.
 #[must_use = "dropping the stream ends the subscription"]
 pub struct Messages<T> {
     messages: ValueWatch<Bytes>,
@@ -218,18 +229,24 @@ pub struct Messages<T> {
 }
 
 impl<T: DeserializeOwned> Messages<T> {
-    /// Waits for the next message. If the future is dropped, no message is lost.
+    /// Waits for the next message and returns it.
+    ///
+    /// This method is cancel safe: if you drop the future before it completes, no message is lost.
     ///
     /// # Errors
-    /// - [`MessageError::Ended`] if the stream has ended, for example because the program has read too slowly
-    ///   or the session has ended. Each later call returns that error too.
-    /// - [`MessageError::Unreadable`] if a message does not decode. The stream continues after this error.
+    /// - Returns [`MessageError::Ended`] if the stream has closed, for example because your application read
+    ///   it too slowly or the session ended. All later calls return the same error.
+    /// - Returns [`MessageError::Unreadable`] if a message can't be decoded. You can keep reading after this
+    ///   error.
     pub async fn next(&mut self) -> Result<T, MessageError> {
         poll_fn(|cx| self.poll(cx)).await
     }
 
-    /// Makes the stream subscribe again after its client has recovered, or after it has lagged. In place of
-    /// the messages in between, it returns [`StreamItem::Gap`](atomix_resource::StreamItem::Gap).
+    /// Converts this stream into one that automatically subscribes again after it lags or the client recovers
+    /// its session.
+    ///
+    /// Any messages that were published in between are lost. The stream yields a
+    /// [`StreamItem::Gap`](atomix_resource::StreamItem::Gap) in their place.
     ///
     /// ```
     /// # use atomix_messaging::*;

@@ -1,19 +1,21 @@
-//! The operations and events of a topic. Wire format: a released operation never changes, and a new one gets
-//! the next number.
+//! The operations and events of a topic.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation takes
+//! the next unused number.
 
 use atomix_resource::{Bytes, Sequence, operations};
 use serde::{Deserialize, Serialize};
 
 operations! {
-    /// The operations of a topic.
+    /// The set of commands and queries that a topic supports.
     pub struct TopicOperations;
     commands {
-        /// Sends a message to all subscriptions, and replies how many these are. With `is_atomic`, their
-        /// clients acknowledge it at once.
+        /// Sends a message to all subscriptions and returns how many there are. If `is_atomic` is set, the
+        /// subscribers' clients acknowledge the message immediately.
         1: Publish(message: Bytes, is_atomic: bool) -> u64 [without_data, in_transactions],
-        /// Subscribes the caller to later messages.
+        /// Subscribes the caller to future messages.
         2: Subscribe() -> () [for_readers],
-        /// Ends a [`Subscribe`] made by the same instance.
+        /// Cancels a [`Subscribe`] that was sent through the same open instance of the resource.
         3: Unsubscribe(subscription: Sequence) -> () [for_readers, frees],
     }
     queries {
@@ -23,10 +25,10 @@ operations! {
     close { 5 }
 }
 
-/// The events for subscribers.
+/// An event that a topic sends to its subscribers.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum TopicEvent {
-    /// A message.
+    /// A message was published. Contains the encoded message.
     Message(Bytes),
     /// The topic is being deleted.
     Deleted,

@@ -9,8 +9,10 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{Publish, Subscribe, Subscriptions, TopicEvent, TopicOperations, Unsubscribe};
 
-/// The subscriptions to a topic. Its messages are only in the log, and in the outboxes of the subscribers'
-/// sessions.
+/// The replicated state of a topic, which consists only of its subscriptions.
+///
+/// The topic itself doesn't store messages. They exist only in the log and in the outgoing event queues of
+/// the subscribers' sessions.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Topic {
     subscriptions: Watchers<()>,

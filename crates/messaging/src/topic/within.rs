@@ -14,23 +14,27 @@ use super::{Delivery, DistributedTopic};
 
 /// # Transactions
 impl<T> DistributedTopic<T> {
-    /// Returns this topic as a part of a [transaction](atomix_resource::transaction). Subscribers get its
-    /// messages only if the transaction commits. With [`Delivery::Atomic`], the commit waits for them.
+    /// Returns an object for publishing to this topic as part of a
+    /// [transaction](atomix_resource::transaction).
+    ///
+    /// Subscribers only receive the messages if the transaction commits. If this handle uses
+    /// [`Delivery::Atomic`], the commit waits until they have received them.
     #[must_use]
     pub fn within<'a>(&'a self, transaction: &'a Transaction) -> TopicWithin<'a, T> {
         TopicWithin { topic: self, scope: self.handle.within(transaction) }
     }
 }
 
-/// A topic as a part of a [transaction](atomix_resource::transaction). [`DistributedTopic::within`] returns
-/// it.
+/// Publishes to a topic as part of a [transaction](atomix_resource::transaction). It is returned by
+/// [`DistributedTopic::within`].
 pub struct TopicWithin<'a, T> {
     topic: &'a DistributedTopic<T>,
     scope: Scope<'a, Topic>,
 }
 
 impl<T: Serialize + DeserializeOwned> TopicWithin<'_, T> {
-    /// Sends a message to all subscriptions. After the commit, the result is the number of subscriptions.
+    /// Publishes `message` when the transaction commits. After the commit, the returned [`Deferred`] holds
+    /// the number of subscriptions.
     pub fn publish<Q>(&self, message: &Q) -> Deferred<u64>
     where
         T: Borrow<Q>,

@@ -12,11 +12,13 @@ use super::state::Ids;
 /// How many bits of an id count within a block.
 const BLOCK_BITS: u32 = 12;
 
-/// A generator of ids that are unique in the whole cluster, for example for orders.
+/// A handle to a generator of IDs that are unique across the cluster, such as order numbers.
 ///
-/// `atomix.ids(path)` returns this handle. The [module](crate::ids) has the guarantees and an example.
+/// Call `atomix.ids(path)` to get a handle. See the [module documentation](crate::ids) for guarantees and an
+/// example.
 ///
-/// Clones are cheap. All handles of a generator in one client share the reserved ids.
+/// Cloning a handle is cheap. All of a client's handles to the same generator share one block of reserved
+/// IDs.
 #[derive(Clone, Debug)]
 pub struct DistributedIdGenerator {
     handle: Handle<Ids>,
@@ -31,13 +33,15 @@ struct Reservation {
     ids: Mutex<Range<u64>>,
 }
 
-/// # Generating ids
+/// # Generating IDs
 impl DistributedIdGenerator {
-    /// Returns an id that no other call gets. Only one call in 4,096 sends a command to the cluster.
+    /// Returns a new ID that is unique across the cluster.
+    ///
+    /// IDs are reserved in blocks, so only one call in 4,096 has to contact the cluster.
     ///
     /// # Errors
-    /// The call fails if the client can't reserve more ids, for example because its session has ended. It is
-    /// safe to retry the call, or to drop its future: at worst, some ids stay unused.
+    /// Fails if the client needs a new block of IDs and can't reserve one, for example because its session
+    /// has ended. It is safe to retry the call or to drop its future. At worst, some IDs are never used.
     // Implements L14 of protocol.md.
     pub async fn next_id(&self) -> Result<u64, ResourceError> {
         // While one call reserves more ids, the others wait for it.
@@ -52,7 +56,7 @@ impl DistributedIdGenerator {
     }
 }
 
-/// # Path and opening
+/// # Opening a generator and getting its path
 impl DistributedIdGenerator {
     /// Returns the path of the generator.
     #[must_use]
@@ -60,9 +64,10 @@ impl DistributedIdGenerator {
         self.handle.path()
     }
 
-    /// Prefer `atomix.ids(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the ID generator at `path`, creating it if it doesn't exist.
     ///
-    /// Opens the generator at a path, and creates it if there is none.
+    /// Most applications should call `atomix.ids(path)` instead. This function is for code that has only a
+    /// [`Session`], such as a test that runs without a cluster.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]

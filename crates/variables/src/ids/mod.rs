@@ -1,12 +1,16 @@
-//! Ids: numbers that are given out once.
+//! A generator of IDs that are unique across the cluster.
 //!
-//! No two calls get the same id, in any client and from any generator of the cluster, also after a restart or
-//! a restored backup. The ids that one client gets from one generator ascend, through all its handles. There
-//! are gaps.
+//! No two calls ever return the same ID, even if they come from different clients or different generators in
+//! the cluster. This remains true after the cluster restarts or is restored from a backup.
 //!
-//! A client reserves 4,096 ids with one entry of the log, and gives them out without asking the cluster.
+//! The IDs that one client gets from one generator always increase, even if the client uses several handles.
+//! They aren't consecutive, so you should expect gaps.
 //!
-//! After a restore, ids exceed 2^53, above which JavaScript rounds numbers. So put them into JSON as text.
+//! Generating IDs is cheap, because a client reserves a block of 4,096 IDs with a single write and then hands
+//! them out without contacting the cluster.
+//!
+//! After a restore, IDs are larger than 2^53, so JavaScript can't represent them exactly as numbers. You
+//! should therefore encode IDs as strings in JSON.
 #![doc = example!(r#"
 let orders = DistributedIdGenerator::open(&session, "/orders").await?;
 assert!(orders.next_id().await? < orders.next_id().await?);

@@ -1,13 +1,15 @@
-//! The operations of an id generator. Wire format: a released operation never changes, and a new one gets the
-//! next number.
+//! The operations of an ID generator.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation takes
+//! the next unused number.
 
 use atomix_resource::operations;
 
 operations! {
-    /// The operations of an id generator.
+    /// The set of commands that an ID generator supports.
     pub struct IdOperations;
     commands {
-        /// Reserves ids: those that the index of this command names.
+        /// Reserves a block of IDs. The client derives the block from this command's log index.
         1: Take() -> () [without_data],
     }
     queries {}

@@ -5,7 +5,9 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{IdOperations, Take};
 
-/// Nothing: the log gives each command an index that no other one has.
+/// The replicated state of an ID generator.
+///
+/// The state is empty, because IDs are derived from log indexes, which are already unique.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Ids;
 

@@ -12,11 +12,13 @@ use atomix_resource::{
 use super::op::{Add, Get, LongEvent, Overflow, Set, Unwatch, Watch};
 use super::state::Long;
 
-/// A shared counter: an `i64` that clients change atomically.
+/// A handle to a replicated counter, which holds an `i64` that clients can change atomically.
 ///
-/// `atomix.long(path)` returns this handle. The [module](crate::long) has the guarantees and an example.
+/// Call `atomix.long(path)` to get a handle. See the [module documentation](crate::long) for guarantees and
+/// an example.
 ///
-/// Clones are cheap and share the open number. Each method submits its operation when it is called.
+/// Cloning a handle is cheap, and all clones share the same open counter. Each method submits its operation
+/// as soon as you call it, without waiting for the future to be polled.
 #[derive(Clone, Debug)]
 pub struct DistributedLong {
     handle: Handle<Long>,
@@ -27,10 +29,10 @@ pub struct DistributedLong {
 
 /// # Counting and reading
 impl DistributedLong {
-    /// Adds to the number, and returns the sum.
+    /// Atomically adds `delta` to the counter and returns the new value.
     ///
     /// # Errors
-    /// [`CallError::Refused`] with [`Overflow`] if the sum does not fit into an `i64`.
+    /// Fails with [`CallError::Refused`], containing [`Overflow`], if the result doesn't fit in an `i64`.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn add_and_get(
@@ -41,23 +43,23 @@ impl DistributedLong {
         async move { add.await?.1.map_err(CallError::Refused) }
     }
 
-    /// Adds one, and returns the sum.
+    /// Atomically adds one to the counter and returns the new value.
     ///
     /// # Errors
-    /// The same as for [`DistributedLong::add_and_get`].
+    /// Fails for the same reasons as [`DistributedLong::add_and_get`].
     pub fn increment_and_get(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         self.add_and_get(1)
     }
 
-    /// Subtracts one, and returns the difference.
+    /// Atomically subtracts one from the counter and returns the new value.
     ///
     /// # Errors
-    /// The same as for [`DistributedLong::add_and_get`].
+    /// Fails for the same reasons as [`DistributedLong::add_and_get`].
     pub fn decrement_and_get(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         self.add_and_get(-1)
     }
 
-    /// Returns the number.
+    /// Returns the counter's current value.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -65,7 +67,7 @@ impl DistributedLong {
         self.handle.query(&Get {}, self.consistency).reply()
     }
 
-    /// Sets the number.
+    /// Sets the counter to `value`.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -74,7 +76,8 @@ impl DistributedLong {
         async move { set.await.map(drop) }
     }
 
-    /// Sets the number if it is `old`. Returns whether the number was set.
+    /// Atomically sets the counter to `new` if its current value is `old`. Returns `true` if the counter was
+    /// set.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -87,7 +90,8 @@ impl DistributedLong {
         async move { Ok(set.await?.1 == old) }
     }
 
-    /// Follows the number. The stream begins with the current one.
+    /// Starts watching the counter, and returns a stream that yields its current value and then each new
+    /// value.
     #[doc = example!(r#"
 let stock = DistributedLong::open(&session, "/stock").await?;
 let mut numbers = stock.watch().await?;
@@ -104,12 +108,12 @@ assert_eq!((numbers.next().await?, numbers.next().await?), (0, 5));
     }
 }
 
-/// # Writes that return the previous number
+/// # Writes that return the previous value
 impl DistributedLong {
-    /// Adds to the number, and returns the previous number.
+    /// Atomically adds `delta` to the counter and returns the previous value.
     ///
     /// # Errors
-    /// The same as for [`DistributedLong::add_and_get`].
+    /// Fails for the same reasons as [`DistributedLong::add_and_get`].
     pub fn get_and_add(
         &self,
         delta: i64,
@@ -118,23 +122,23 @@ impl DistributedLong {
         async move { Ok(add.await? - delta) }
     }
 
-    /// Adds one, and returns the number before.
+    /// Atomically adds one to the counter and returns the previous value.
     ///
     /// # Errors
-    /// The same as for [`DistributedLong::add_and_get`].
+    /// Fails for the same reasons as [`DistributedLong::add_and_get`].
     pub fn get_and_increment(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         self.get_and_add(1)
     }
 
-    /// Subtracts one, and returns the number before.
+    /// Atomically subtracts one from the counter and returns the previous value.
     ///
     /// # Errors
-    /// The same as for [`DistributedLong::add_and_get`].
+    /// Fails for the same reasons as [`DistributedLong::add_and_get`].
     pub fn get_and_decrement(&self) -> impl Future<Output = Result<i64, CallError<Overflow>>> + Send + use<> {
         self.get_and_add(-1)
     }
 
-    /// Sets the number, and returns the previous number.
+    /// Atomically sets the counter to `value` and returns the previous value.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -143,33 +147,36 @@ impl DistributedLong {
     }
 }
 
-/// # Fencing and other options of a handle
+/// # Fencing and other handle options
 impl DistributedLong {
-    /// Returns the same number, but with writes that carry the fencing token of a lock's guard. Once the lock
-    /// has a later holder, they fail with [`ResourceError::Fenced`]. See [`Handle::fenced`].
+    /// Returns a handle to the same counter that sends `guard`'s fencing token with every write.
+    ///
+    /// Once the lock has a newer holder, writes through the returned handle fail with
+    /// [`ResourceError::Fenced`]. See [`Handle::fenced`] for details.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         DistributedLong { writer: self.writer.fenced(guard), ..self.clone() }
     }
 
-    /// Returns the same number with another consistency for reads.
+    /// Returns a handle to the same counter that uses the given consistency level for reads.
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         DistributedLong { consistency, ..self.clone() }
     }
 }
 
-/// # Path and opening
+/// # Opening a counter and getting its path
 impl DistributedLong {
-    /// Returns the path of the number.
+    /// Returns the path of the counter.
     #[must_use]
     pub fn path(&self) -> &str {
         self.handle.path()
     }
 
-    /// Prefer `atomix.long(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the counter at `path`, creating it if it doesn't exist.
     ///
-    /// Opens the number at a path, and creates it if there is none.
+    /// Most applications should call `atomix.long(path)` instead. This function is for code that has only a
+    /// [`Session`], such as a test that runs without a cluster.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]

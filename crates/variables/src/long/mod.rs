@@ -1,8 +1,11 @@
-//! A number that all clients share, from -2^63 to 2^63 - 1. It begins at zero.
+//! A replicated counter, which holds an `i64` that clients can change atomically.
 //!
-//! Each change is one command, so it costs no read, and no client has to retry. It belongs to no session. A
-//! number that was never written is deleted when its last handle is dropped. A client that recovers creates
-//! it again.
+//! A counter starts at zero, and can range from -2^63 to 2^63 - 1. Each change is a single command that
+//! doesn't need a read first, so clients never have to retry because of contention.
+//!
+//! The counter doesn't belong to a session, so it keeps its value when clients disconnect. A counter that was
+//! never written is normally deleted when its last handle is dropped. A client that recovers its session
+//! creates such a counter again.
 #![doc = example!(r#"
 let visits = DistributedLong::open(&session, "/visits").await?;
 let (first, second) = (visits.increment_and_get(), visits.increment_and_get());

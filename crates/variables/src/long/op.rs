@@ -1,31 +1,34 @@
-//! The operations and events of a number. Wire format: a released operation never changes, and a new one gets
-//! the next number.
+//! The operations and events of a counter.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation takes
+//! the next unused number.
 
 use atomix_resource::{Effect, HasEffect, Sequence, operations};
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
 operations! {
-    /// The operations of a number.
+    /// The set of commands and queries that a counter supports.
     pub struct LongOperations;
     commands {
-        /// Adds to the number. Replies with the sum.
+        /// Adds `delta` to the counter and returns the new value.
         1: Add(delta: i64) -> Result<i64, Overflow> [in_transactions],
-        /// Sets the number, if it is `when` or there is no such condition. Replies with the number before.
+        /// Sets the counter to `value` and returns the previous value. If `when` is given, the counter is
+        /// only set if its current value equals `when`.
         2: Set(value: i64, when: Option<i64>) -> i64 [in_transactions],
-        /// Registers the caller for later numbers. Replies with the current one.
+        /// Subscribes the caller to changes of the counter, and returns the current value.
         3: Watch() -> i64 [for_readers],
-        /// Ends a [`Watch`] made by the same instance.
+        /// Cancels a [`Watch`] that was sent through the same open instance of the resource.
         4: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {
-        /// Returns the number.
+        /// Returns the counter's current value.
         5: Get() -> i64 [in_transactions],
     }
     close { 6 }
 }
 
-/// The sum is too great or too small for 64 bits. The number is unchanged.
+/// The error for an addition whose result doesn't fit in an `i64`. The counter is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[error("the sum does not fit into 64 bits")]
 pub struct Overflow;
@@ -36,11 +39,11 @@ impl HasEffect for Overflow {
     }
 }
 
-/// The events for clients that watch.
+/// An event that a counter sends to the clients that watch it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum LongEvent {
-    /// The number is this one now.
+    /// The counter changed to this value.
     Value(i64),
-    /// The resource was deleted.
+    /// The counter was deleted.
     Deleted,
 }

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::op::{Add, Get, LongEvent, LongOperations, Overflow, Set, Unwatch, Watch};
 
-/// A number, and the clients that watch it.
+/// The replicated state of a counter, which consists of its value and its watches.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Long {
     value: i64,
@@ -80,7 +80,7 @@ impl Long {
 }
 
 impl Long {
-    /// Returns the number, for an export.
+    /// Returns the counter's value for an export.
     #[doc(hidden)]
     #[must_use]
     pub fn exported(&self) -> i64 {

@@ -9,8 +9,10 @@ use super::state::Long;
 
 /// # Transactions
 impl DistributedLong {
-    /// Returns this number as a part of a [transaction](atomix_resource::transaction). If the handle is
-    /// fenced, its writes require that the guard is held.
+    /// Returns an object for reading and changing this counter as part of a
+    /// [transaction](atomix_resource::transaction).
+    ///
+    /// If this handle is fenced, its writes only commit while the guard is still held.
     ///
     #[doc = example!(r#"
 let orders = DistributedLong::open(&session, "/orders").await?;
@@ -25,11 +27,11 @@ assert_eq!(sum.get()?, 5);
     }
 }
 
-/// A number as a part of a [transaction](atomix_resource::transaction). [`DistributedLong::within`] returns
-/// it.
+/// Reads and changes a counter as part of a [transaction](atomix_resource::transaction). It is returned by
+/// [`DistributedLong::within`].
 ///
-/// Reads see the earlier writes of their transaction. Conditions check the number as it was before the
-/// transaction.
+/// Reads see the transaction's earlier writes. Conditions, on the other hand, are checked against the value
+/// that the counter had before the transaction.
 #[derive(Debug)]
 pub struct LongWithin<'a>(Scope<'a, Long>);
 
@@ -43,7 +45,7 @@ struct Overlay {
 }
 
 impl LongWithin<'_> {
-    /// Returns the number.
+    /// Returns the counter's value, including the transaction's changes so far.
     pub fn get(&self) -> impl Future<Output = Result<i64, TransactionError>> + Send + use<> {
         let Overlay { base, delta } = self.0.local(|overlay: &mut Overlay| *overlay);
         let sum = move |base: i64| i64::try_from(i128::from(base) + delta).map_err(|_| Overflow);
@@ -56,22 +58,24 @@ impl LongWithin<'_> {
         }
     }
 
-    /// Requires that the number equals `value`.
+    /// Makes the transaction commit only if the counter equals `value`.
     pub fn require_value(&self, value: i64) -> &Self {
         self.0.require("require_value", &Get {}, &value);
         self
     }
 
-    /// Sets the number.
+    /// Sets the counter to `value` when the transaction commits.
     pub fn set(&self, value: i64) -> &Self {
         self.0.local(|overlay| *overlay = Overlay { base: Some(value), delta: 0 });
         self.0.effect("set", &Set { value, when: None });
         self
     }
 
-    /// Adds to the number. The result is the sum. An overflow refuses the transaction.
+    /// Adds `delta` to the counter when the transaction commits. After the commit, the returned [`Deferred`]
+    /// holds the new value.
     ///
-    /// An addition reads nothing, so it never causes a conflict for its own transaction.
+    /// If the addition overflows, the whole transaction is rejected. An addition doesn't read the counter, so
+    /// it never makes its own transaction conflict with other writes.
     pub fn add(&self, delta: i64) -> Deferred<i64> {
         self.0.local(|overlay: &mut Overlay| overlay.delta += i128::from(delta));
         self.0.try_effect("add", &Add { delta }, |overflow| overflow.to_string())

@@ -6,33 +6,38 @@ use atomix_resource::stream::StreamEnd;
 use atomix_resource::{Effect, HasEffect, ResourceError};
 use thiserror::Error;
 
-/// Why an operation of a value failed.
+/// An error returned by a [`DistributedValue`](crate::DistributedValue) or by its stream of values.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ValueError {
-    /// The servers refused the token of a fenced write. Nothing changed.
+    /// The servers rejected the fencing token of a fenced write, so nothing changed.
     #[error("refused: {0}")]
     Fenced(FenceRefusal),
-    /// The value does not decode as the type of this handle. [`HasEffect::effect`] tells whether the call has
-    /// written: only [`DistributedValue::get_and_set`](crate::DistributedValue::get_and_set) has.
+    /// The stored value couldn't be decoded as the handle's type.
+    ///
+    /// [`DistributedValue::get_and_set`](crate::DistributedValue::get_and_set) returns this error after it
+    /// stores the new value. All other methods return it without writing. Use [`HasEffect::effect`] to tell
+    /// the two cases apart.
     #[error("the value can't be read: {0}")]
     Unreadable(EncodingError),
-    /// The stream of values has ended.
+    /// The stream of values has closed.
     #[error(transparent)]
     Ended(#[from] StreamEnd),
-    /// The operation was not done, or its outcome is unknown.
+    /// The operation failed for a reason that isn't specific to values, such as a lost session. Use
+    /// [`ValueError::is_not_done`] and [`ValueError::is_unknown`] to find out whether it may have taken
+    /// effect.
     #[error(transparent)]
     Resource(#[from] ResourceError),
 }
 
 impl ValueError {
-    /// Returns whether the operation certainly was not done, and never will be.
+    /// Returns `true` if the operation definitely had no effect, which means that it is safe to retry.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the operation was done, or may yet be.
+    /// Returns `true` if the outcome is unknown: the operation may have taken effect, or may still do so.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -1,8 +1,10 @@
-//! A value: one variable of any serde type, which all clients share.
+//! A replicated variable, which holds a single value of any serde type.
 //!
-//! A variable has a value or none. It belongs to no session, and stays until it is cleared, its time is up,
-//! or the resource is deleted. A resource that never had a value is deleted when its last handle is dropped.
-//! A client that recovers creates it again.
+//! The variable is either set or empty. Its value doesn't belong to a session, and remains until you clear
+//! it, its TTL expires or the resource is deleted.
+//!
+//! A variable that has never had a value is normally deleted when its last handle is dropped. A client that
+//! recovers its session creates such a variable again.
 #![doc = example!(r#"
 let leader: DistributedValue<String> = DistributedValue::open(&session, "/leader").await?;
 let mut values = leader.watch().await?;
@@ -13,17 +15,29 @@ assert!(leader.compare_and_set(Some(&"ada".to_owned()), None).await?);
 assert_eq!(leader.get().await?, None);
 "#)]
 //!
-//! **Writes** are linearizable, and take effect in the order of the calls. [`DistributedValue::update`] and
-//! [`DistributedValue::compare_and_set`] read first, and write if no other client has written meanwhile. If
-//! several clients do so at a time, they take turns in their order of arrival. So each needs about two
-//! attempts at most.
+//! # Writing
 //!
-//! **Time to live.** [`DistributedValue::with_ttl`] and [`DistributedValue::set_for`] give the value a
-//! deadline. [`DistributedValue::keeping_ttl`] keeps it, [`DistributedValue::ttl`] reads it,
-//! [`DistributedValue::renew`] moves it, and [`DistributedValue::persist`] ends it.
+//! Writes are linearizable, and one client's writes take effect in the order in which you called them.
 //!
-//! **Watching.** [`Values`] begins with the current value, and then returns each later one, once and in
-//! order. A program that is too slow gets an error, and never a gap.
+//! [`DistributedValue::update`] and [`DistributedValue::compare_and_set`] first read the value, and then
+//! write only if no other client has written in the meantime. When several clients do this at once, they wait
+//! in line in order of arrival, so each needs at most about two attempts.
+//!
+//! # Time to live
+//!
+//! To make the value expire, give it a time to live (TTL) with [`DistributedValue::set_for`] or
+//! [`DistributedValue::with_ttl`]. These methods work with an existing TTL:
+//!
+//! - [`DistributedValue::keeping_ttl`] lets you write the value without changing when it expires.
+//! - [`DistributedValue::ttl`] returns the remaining time.
+//! - [`DistributedValue::renew`] sets a new TTL.
+//! - [`DistributedValue::persist`] removes the TTL.
+//!
+//! # Watching for changes
+//!
+//! [`DistributedValue::watch`] returns a [`Values`] stream, which yields the current value and then each new
+//! value, exactly once and in order. The stream never skips values silently. If your application reads it too
+//! slowly, it closes with an error.
 
 mod error;
 mod handle;

@@ -1,75 +1,80 @@
-//! The operations and events of a value. Wire format: a released operation never changes, and a new one gets
-//! the next number.
+//! The operations and events of a value.
+//!
+//! These types are part of the wire format. A released operation must never change, and a new operation takes
+//! the next unused number.
 
 use atomix_resource::turns::{Turn, TurnRequest};
 use atomix_resource::{Bytes, Index, Sequence, Ttl, operations};
 use serde::{Deserialize, Serialize};
 
 operations! {
-    /// The operations of a value.
+    /// The set of commands and queries that a value supports.
     pub struct ValueOperations;
     commands {
-        /// Sets the value, or removes it. It is removed once `keep_ms` milliseconds have passed.
+        /// Stores `value`, or removes the current value if `value` is `None`, provided that `when` holds. If
+        /// `keep_ms` is set, the value expires after that many milliseconds.
         1: Set(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written [in_transactions],
-        /// Registers the caller for later values. Replies with the current one.
+        /// Subscribes the caller to changes of the value, and returns the current value.
         2: Watch() -> Option<Bytes> [for_readers],
-        /// Ends a [`Watch`] made by the same instance.
+        /// Cancels a [`Watch`] that was sent through the same open instance of the resource.
         3: Unwatch(watch: Sequence) -> () [for_readers, frees],
-        /// As [`Set`], but a value that exists keeps its deadline. `keep_ms` is only for a new value.
+        /// Writes the value like [`Set`], but preserves the expiry time of an existing value. `keep_ms` only
+        /// applies if no value was set.
         7: SetKeeping(value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Written [in_transactions],
-        /// Replaces the deadline of the value, or ends it. Replies whether there is a value.
+        /// Sets a new TTL for the value, or removes its TTL if `keep_ms` is `None`. Returns whether a value
+        /// is set.
         8: Renew(keep_ms: Option<u64>) -> bool [frees],
-        /// Replies how long the value will live. It is a command, because a query knows only the time of the
-        /// last log entry.
+        /// Returns the value's remaining TTL. This is a command because a query only knows the time of the
+        /// most recent log entry.
         9: TimeLeft() -> Ttl [for_readers],
-        /// Asks for a turn to update the value.
+        /// Requests a reservation, which is a place in the line of clients that want to update the value.
         10: TakeTurn(request: TurnRequest) -> Turn [without_data],
-        /// Ends a [`TakeTurn`] made by the same instance.
+        /// Releases a reservation that the same open instance of the resource requested with [`TakeTurn`].
         11: EndTurn(turn: Sequence) -> () [frees],
     }
     queries {
-        /// Returns the value.
+        /// Returns the current value and its version, if a value is set.
         4: Get() -> Option<Held> [in_transactions],
-        /// Returns the value, and whether a caller has the turn to update it.
+        /// Returns the current value, and whether any caller holds a reservation to update it.
         12: GetToUpdate() -> (Option<Held>, bool),
     }
     fenced { 5: Set, 13: SetKeeping, 14: Renew }
     close { 6 }
 }
 
-/// A condition on the value before.
+/// The condition that the current value must meet for a write to take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum When {
-    /// Any or none.
+    /// The write is unconditional.
     Always,
-    /// None.
+    /// No value may be set.
     Absent,
-    /// That of this version.
+    /// The current value must have this version.
     Version(Index),
 }
 
-/// A value, and the command that has written it.
+/// A stored value and its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Held {
-    /// The value.
+    /// The encoded value.
     pub value: Bytes,
-    /// Index of the command.
+    /// The log index of the command that wrote the value.
     pub version: Index,
 }
 
-/// How a [`Set`] went.
+/// The result of a [`Set`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// Whether the condition held, so that the value was written.
+    /// Whether the condition held and the write took effect.
     pub is_done: bool,
-    /// What there was before.
+    /// The value before the write, if one was set.
     pub before: Option<Held>,
 }
 
-/// The events for clients that watch.
+/// An event that a value sends to the clients that watch it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ValueEvent {
-    /// The value is this one now.
+    /// The value was written. Contains the new encoded value, or `None` if the value was removed.
     Value(Option<Bytes>),
     /// The resource was deleted.
     Deleted,

@@ -20,7 +20,7 @@ use super::op::{
     ValueOperations, Watch, When, Written,
 };
 
-/// A value, and the clients that watch it.
+/// The replicated state of a value, including its expiry time and its watches.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Value {
     held: Option<Held>,
@@ -79,7 +79,7 @@ impl Resource for Value {
 }
 
 impl Value {
-    /// Returns the value with the time that it has left, for an export.
+    /// Returns the encoded value and its remaining TTL for an export, or `None` if no value is set.
     #[doc(hidden)]
     #[must_use]
     pub fn exported(self, now: atomix_resource::ClusterTime) -> Option<(Bytes, Option<Duration>)> {

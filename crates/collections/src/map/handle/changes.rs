@@ -23,55 +23,64 @@ use crate::map::Version;
 use crate::map::error::WatchEnd;
 use crate::map::table::op::{Entry, MapEvent, Page, Scope};
 
-/// A change of a map, or an entry that [`MapStream::current_first`] adds.
+/// An item of a [`MapStream`]: either a change to the map, or an existing entry that you requested with
+/// [`MapStream::current_first`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MapChange<K, V> {
-    /// Not a change, but the current entry of a key that the stream has not returned before.
+    /// An entry that already exists, for a key that the stream hasn't reported yet. You only receive this
+    /// variant if you called [`MapStream::current_first`].
     Current {
-        /// The key.
+        /// The entry's key.
         key: K,
-        /// Its current entry.
+        /// The current value and its version.
         entry: Versioned<V>,
     },
-    /// A key was set that was absent, or whose value this program can't read.
+    /// A new key was added. This variant is also used when a write replaces a value that your application
+    /// can't decode.
     Added {
-        /// The key.
+        /// The key that was added.
         key: K,
-        /// Its new entry.
+        /// The new value and its version.
         entry: Versioned<V>,
     },
-    /// A key that was present was set, perhaps to an equal value.
+    /// An existing key was written. The new value may be equal to the old one.
     Updated {
-        /// The key.
+        /// The key that was written.
         key: K,
-        /// Its previous entry.
+        /// The previous value and its version.
         old: Versioned<V>,
-        /// Its new entry.
+        /// The new value and its version.
         new: Versioned<V>,
     },
-    /// A key was removed.
+    /// A key was removed, or its entry expired.
     Removed {
-        /// The key.
+        /// The key that was removed.
         key: K,
-        /// Its previous entry.
+        /// The key's last value and its version.
         old: Versioned<V>,
-        /// Version of the removal.
+        /// The version (log index) at which the key was removed.
         version: Version,
     },
-    /// All keys were removed at once. A stream of one key returns this only if the key was present. A stream
-    /// of a range can return it although the range was empty.
+    /// The map was cleared.
+    ///
+    /// A stream that watches a single key only receives this change if the key existed. A stream that watches
+    /// a range may receive it even if the range was already empty.
     Cleared {
-        /// Version of the removal.
+        /// The version (log index) at which the map was cleared.
         version: Version,
     },
 }
 
-/// The changes of a map or of one key, in the order of the log.
-/// [`DistributedMap::watch`](crate::DistributedMap::watch) and
-/// [`DistributedMap::watch_key`](crate::DistributedMap::watch_key) return it.
+/// A stream of the changes to a map, or to some of its keys, in log order.
 ///
-/// This is also a [`Stream`], whose last item is the error that ended it. To end the watch, drop the stream.
-/// [`MapStream::resubscribing`] makes it outlast a recovery.
+/// This stream is returned by [`DistributedMap::watch`](crate::DistributedMap::watch),
+/// [`watch_key`](crate::DistributedMap::watch_key) and [`watch_range`](crate::DistributedMap::watch_range).
+/// To stop watching, drop it.
+///
+/// The stream closes when the session ends. Use [`MapStream::resubscribing`] if it should continue after the
+/// client recovers.
+///
+/// This type also implements [`Stream`], in which case the last item is the error that closed the stream.
 #[must_use = "dropping the stream ends the watch"]
 pub struct MapStream<K, V> {
     encoding: Encoding,
@@ -159,11 +168,11 @@ impl<K, V> MapStream<K, V> {
 }
 
 impl<K: DeserializeOwned, V: DeserializeOwned> MapStream<K, V> {
-    /// Makes the stream begin with the current entries of the map, or of the watched key. Each is a
-    /// [`MapChange::Current`]. The changes since then follow.
+    /// Makes the stream start with the existing entries of the watched keys, each as a
+    /// [`MapChange::Current`], followed by the changes to them.
     ///
-    /// The entries of a map are read in pages, while the stream is polled. Between two pages, the stream can
-    /// return changes of keys that it has already returned.
+    /// The entries are fetched in pages as you poll the stream. Between two pages, the stream may yield
+    /// changes to keys that it has already reported.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -191,11 +200,15 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
         self
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged. It then returns
-    /// [`StreamItem::Gap`](atomix_resource::StreamItem::Gap).
+    /// Converts this stream into one that automatically starts a new watch after it lags or the client
+    /// recovers its session.
     ///
-    /// After [`current_first`](MapStream::current_first), the current entries follow each gap. So a program
-    /// forgets its entries at a gap.
+    /// Each time that happens, the stream yields a [`StreamItem::Gap`](atomix_resource::StreamItem::Gap) to
+    /// tell you that changes may be missing.
+    ///
+    /// If you called [`current_first`](MapStream::current_first), each gap is followed by the entries that
+    /// exist at that point. If you keep a copy of the entries, you must clear it at each gap, since some of
+    /// its keys may have been removed in the meantime.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -235,12 +248,16 @@ assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key
         }
     }
 
-    /// Waits for the next change. If the future is dropped, no change is lost.
+    /// Waits for the next change and returns it.
+    ///
+    /// This method is cancel safe: if you drop the future before it completes, no change is lost.
     ///
     /// # Errors
-    /// A [`WatchEnd`] if the stream has ended, for example because the program has read too slowly or the
-    /// session has ended. Each later call returns that error too. Only [`WatchEnd::Unreadable`] concerns a
-    /// single change, and the stream continues after it.
+    /// Returns a [`WatchEnd`] if the stream has closed, for example because your application read it too
+    /// slowly or the session ended. All later calls return the same error.
+    ///
+    /// The exception is [`WatchEnd::Unreadable`], which affects only one change. You can keep reading after
+    /// it.
     pub async fn next(&mut self) -> Result<MapChange<K, V>, WatchEnd> {
         poll_fn(|cx| self.poll(cx)).await
     }

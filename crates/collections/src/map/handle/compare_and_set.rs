@@ -25,24 +25,29 @@ enum Next<T> {
 
 /// # Updating a value
 ///
-/// These methods read the value, and then write if the entry has not changed. If another client has written
-/// in between, they retry. Unlike `put`, they do nothing until they are awaited. If a future is dropped, a
-/// write that it has already submitted can still take effect.
+/// These methods read the current value and then write a new one, provided that the entry hasn't changed in
+/// between. If another client wrote it first, they retry automatically. Unlike `put`, they do nothing until
+/// you await them. If you drop the future, a write that was already submitted can still take effect.
 ///
-/// Updates of one key wait for each other in their order of arrival. So even if a hundred clients increment
-/// one counter, each needs about two attempts at most. If a client takes more than half a second, the next
-/// client goes ahead, and the slow client gets more time for its retry. Other writes, such as `put`, never
-/// wait. While a server has an earlier version, a client pauses after a failed attempt instead.
+/// Conflicting updates to the same key wait in line in order of arrival. Even if a hundred clients increment
+/// one counter, each therefore needs at most about two attempts. If the client at the front takes more than
+/// half a second, the next one goes ahead, and the slow client is allowed more time when it retries. Plain
+/// writes such as `put` never wait in this line.
+///
+/// While a server still runs an older version of Atomix, clients pause after a failed attempt instead of
+/// waiting in line.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Changes the value of a key: `change` gets the current value, and returns the new one. `None` stands
-    /// for no value. Returns the new value.
+    /// Atomically updates the value for `key` by calling `change` on it, and returns the new value.
     ///
-    /// If another client writes in between, `change` is called again. The write sets the deadline as `put`
-    /// does: see [`DistributedMap::keeping_ttl`].
+    /// `change` receives the current value, or `None` if the key doesn't exist. It returns the value to
+    /// store, or `None` to remove the key. If another client writes the key in the meantime, `change` is
+    /// called again with the newer value, so it shouldn't have side effects.
+    ///
+    /// Like `put`, an update replaces the entry's TTL. Use [`DistributedMap::keeping_ttl`] to preserve it.
     ///
     #[doc = example!(r#"
 let add = |count: Option<u64>| Some(count.unwrap_or(0) + 1);
@@ -52,9 +57,11 @@ assert_eq!(map.update("visits", |_| None).await?, None);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if the current value does not decode: nothing changed.
-    /// [`PartlyDone`](atomix_resource::ResourceError::PartlyDone) if `change` itself has written the key: it
-    /// is not called again for that. Otherwise as [`DistributedMap::put`].
+    /// - Fails with [`MapError::Unreadable`] if the current value can't be decoded. Nothing is written in
+    ///   that case.
+    /// - Fails with [`PartlyDone`](atomix_resource::ResourceError::PartlyDone), instead of retrying, if
+    ///   `change` caused the conflict by writing to the key itself.
+    /// - Can also fail for the same reasons as [`DistributedMap::put`].
     pub async fn update<Q>(
         &self,
         key: &Q,
@@ -68,8 +75,12 @@ assert_eq!(map.update("visits", |_| None).await?, None);
         Ok(new)
     }
 
-    /// Prefer this to [`update`](DistributedMap::update) if `change` can refuse, for example because an item
-    /// is sold out. Then nothing is written, and the inner result is the error of `change`.
+    /// Atomically updates the value for `key` with a closure that can cancel the update by returning an
+    /// error.
+    ///
+    /// Use this method instead of [`update`](DistributedMap::update) when the change isn't always possible,
+    /// for example because an item is sold out. If `change` returns an error, nothing is written, and the
+    /// inner `Result` contains that error. Otherwise, the inner `Result` contains the new value.
     ///
     #[doc = example!(r#"
 let take = |stock: Option<u64>| stock.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
@@ -79,7 +90,7 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
 "#)]
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::update`].
+    /// Fails for the same reasons as [`DistributedMap::update`].
     pub async fn try_update<Q, E>(
         &self,
         key: &Q,
@@ -103,10 +114,12 @@ assert_eq!(map.try_update("apples", take).await?, Err("sold out"));
         .await
     }
 
-    /// Sets a key if it has the expected value. Returns whether the key was set.
+    /// Replaces the value for `key` with `new` if the current value equals `old`. Returns `true` if the value
+    /// was replaced.
     ///
-    /// Values are equal if their encodings are. If the program has changed its types, the current value is
-    /// first read as the type `V`.
+    /// Values are compared by their encodings. If the encodings differ, the current value is decoded as a
+    /// `V`, encoded again and compared once more, so the comparison still works after you change the value
+    /// type.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -115,7 +128,7 @@ assert!(!map.replace_value("a", &1, &3).await?);
 "#)]
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::update`].
+    /// Fails for the same reasons as [`DistributedMap::update`].
     pub async fn replace_value<Q>(&self, key: &Q, old: &V, new: &V) -> Result<bool, MapError>
     where
         K: Borrow<Q>,
@@ -126,8 +139,9 @@ assert!(!map.replace_value("a", &1, &3).await?);
         self.exchange_equal(key, old, Some(new)).await
     }
 
-    /// Removes a key if it has the expected value. Returns whether the key was removed. Values are compared
-    /// as in [`DistributedMap::replace_value`].
+    /// Removes `key` if its current value equals `old`. Returns `true` if the key was removed.
+    ///
+    /// See [`DistributedMap::replace_value`] for how values are compared.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -136,7 +150,7 @@ assert!(map.remove_value("a", &1).await?);
 "#)]
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::update`].
+    /// Fails for the same reasons as [`DistributedMap::update`].
     pub async fn remove_value<Q>(&self, key: &Q, old: &V) -> Result<bool, MapError>
     where
         K: Borrow<Q>,
@@ -147,14 +161,16 @@ assert!(map.remove_value("a", &1).await?);
     }
 }
 
-/// # Writing by version
+/// # Conditional writes by version
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Sets a key if its entry still has this `version` (compare-and-set). Returns the new version. If the
-    /// entry was written or removed since, nothing changes, and this returns `None`.
+    /// Stores `value` under `key` if the entry still has the given `version` (compare-and-swap).
+    ///
+    /// Returns the entry's new version. If the entry was written or removed after you read `version`, returns
+    /// `None` and leaves the map unchanged.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -185,7 +201,7 @@ assert_eq!(map.get("a").await?, Some(2));
         }
     }
 
-    /// Removes a key if its entry still has this `version`. Returns whether it was removed.
+    /// Removes `key` if its entry still has the given `version`. Returns `true` if the key was removed.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;

@@ -26,23 +26,24 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Copies the entries of another map into this one. With the returned value, this map follows the other
-    /// one until all clients write here.
+    /// Copies the entries of `old` into this map, and returns a [`Copying`] with which you can copy later
+    /// changes.
     ///
-    /// Use these steps to migrate a map that the first release has created, or that has other types:
+    /// Use this method to migrate a map that is still in use, for example because it was created by Atomix
+    /// 0.1.0 or stores older types:
     ///
-    /// 1. While clients write to `old`, call `copy_from`, and then [`Copying::catch_up`] until it returns
-    ///    little.
-    /// 2. Stop the writes to `old`, for example with a [read-write lock](https://docs.rs/atomix-coordination)
-    /// that each writer holds as a reader.
-    /// 3. Call [`Copying::finish`]. From then on, write here.
+    /// 1. While clients are still writing to `old`, call `copy_from`. Then call [`Copying::catch_up`]
+    ///    repeatedly until it reports only a few changes.
+    /// 2. Stop all writes to `old`. One way to do this is to have every writer hold a [read-write
+    ///    lock](https://docs.rs/atomix-coordination) for reading, and to acquire that lock for writing now.
+    /// 3. Call [`Copying::finish`], and have all clients write to this map from then on.
     ///
-    /// Keys that only this map has stay. Entries get the time to live of this handle, not the one that they
-    /// had.
+    /// Keys that exist only in this map are kept. The entries' TTLs aren't copied; each entry gets this
+    /// handle's TTL instead, if the handle has one.
     ///
-    /// If the program dies meanwhile, `old` is unchanged. To begin again, first
-    /// [`clear`](DistributedMap::clear) this map: it can have keys that clients have since removed from
-    /// `old`.
+    /// If your application crashes during the migration, `old` is unchanged. You must
+    /// [`clear`](DistributedMap::clear) this map before you start again, because it may contain keys that
+    /// clients have since removed from `old`.
     ///
     #[doc = example!(r#"
 # let old: DistributedMap<String, u64> = DistributedMap::open(&session, "/old").await?;
@@ -56,9 +57,9 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if an entry does not decode as the types of `old`; otherwise as
-    /// [`DistributedMap::put`]. If part of the entries may have been copied, the error's `is_unknown()` is
-    /// true.
+    /// Fails with [`MapError::Unreadable`] if an entry of `old` can't be decoded. This method can also fail
+    /// for the same reasons as [`DistributedMap::put`]. If some entries may already have been copied, the
+    /// error's `is_unknown()` is `true`.
     pub fn copy_from(
         &self,
         old: &DistributedMap<K, V>,
@@ -74,7 +75,10 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
     }
 }
 
-/// A map that is being copied. [`DistributedMap::copy_from`] returns it.
+/// A migration from one map to another that is in progress. It is returned by [`DistributedMap::copy_from`].
+///
+/// Further changes to the old map are only copied when you call [`catch_up`](Self::catch_up) or
+/// [`finish`](Self::finish).
 #[must_use = "later changes of the old map are copied only by `catch_up` and `finish`"]
 pub struct Copying<K, V> {
     old: MapBackend,
@@ -90,10 +94,12 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Copies all changes of the old map that completed before this call. Returns their number.
+    /// Copies all changes to the old map that completed before this call, and returns how many changes were
+    /// copied.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::copy_from`]. Calling it again copies what is missing.
+    /// Fails for the same reasons as [`DistributedMap::copy_from`]. After an error, you can call this method
+    /// again to copy whatever is still missing.
     pub async fn catch_up(&mut self) -> Result<usize, MapError> {
         self.view.refresh().await?;
         let held = self.view.held();
@@ -132,11 +138,14 @@ where
         }
     }
 
-    /// Copies the last changes. All writes to the old map must have ended before. The old map stays as it is,
-    /// until the program deletes it.
+    /// Copies the remaining changes and completes the migration.
+    ///
+    /// You must stop all writes to the old map before you call this method. The old map is left as it is
+    /// until you delete it.
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::copy_from`]. Then the program clears the new map, and begins again.
+    /// Fails for the same reasons as [`DistributedMap::copy_from`]. After an error, you must clear the new
+    /// map and start the migration again.
     pub async fn finish(mut self) -> Result<(), MapError> {
         self.catch_up().await.map(drop)
     }

@@ -70,26 +70,32 @@ macro_rules! example {
 }
 use example;
 
-/// A replicated map from `K` to `V`.
+/// A handle to a replicated map with keys of type `K` and values of type `V`.
 ///
-/// `atomix.map(path)` returns this handle. The [module](crate::map) has the guarantees and an example.
+/// Call `atomix.map(path)` to get a handle. See the [module documentation](crate::map) for guarantees and
+/// examples.
 ///
-/// | to | call |
+/// | Goal | Methods |
 /// |---|---|
-/// | read | [`get`](Self::get), [`entries`](Self::entries), [`range`](Self::range) |
-/// | write | [`put`](Self::put), [`put_if_absent`](Self::put_if_absent), [`remove`](Self::remove) |
-/// | change a value atomically | [`update`](Self::update), [`replace_if`](Self::replace_if) |
-/// | let an entry expire | [`put_for`](Self::put_for), [`with_ttl`](Self::with_ttl) |
-/// | follow changes, or keep a local copy | [`watch`](Self::watch), [`view`](Self::view) |
-/// | write under a lock, or in a transaction | [`fenced`](Self::fenced), [`within`](Self::within) |
+/// | Read entries | [`get`](Self::get), [`entries`](Self::entries), [`range`](Self::range) |
+/// | Write entries | [`put`](Self::put), [`put_if_absent`](Self::put_if_absent), [`remove`](Self::remove) |
+/// | Change a value atomically | [`update`](Self::update), [`replace_if`](Self::replace_if) |
+/// | Make an entry expire | [`put_for`](Self::put_for), [`with_ttl`](Self::with_ttl) |
+/// | Watch for changes or keep a local copy | [`watch`](Self::watch), [`view`](Self::view) |
+/// | Write under a lock or in a transaction | [`fenced`](Self::fenced), [`within`](Self::within) |
 ///
-/// Clones are cheap and share the open instance. A method submits its operation when it is called, not when
-/// its future is polled. So several calls can be in progress at once. Writes take effect in the order of the
-/// calls, and outcomes come in that order. A read that is not awaited may see a later write. If a future is
-/// dropped, the reply is lost, but the operation still takes effect. Only a watch ends with its future.
+/// Cloning a handle is cheap, and all clones share the same open map. You can pass keys and values in any
+/// borrowed form that has the same encoding, such as `&str` for `String`.
 ///
-/// Keys can be given in a borrowed form that has the same encoding, such as `&str` for `String`. So can
-/// values.
+/// # Order of calls
+///
+/// Most methods submit their operation as soon as you call them, without waiting for the future to be polled,
+/// so several calls can be in flight at once. Writes take effect in the order in which you called them, and
+/// their results arrive in the same order. However, if you start a write before awaiting an earlier read, the
+/// read may see that write.
+///
+/// Dropping a future discards the response, but the submitted operation still takes effect. The exception is
+/// a watch, which stops when you drop its future.
 pub struct DistributedMap<K, V> {
     backend: MapBackend,
     consistency: Consistency,
@@ -104,7 +110,7 @@ pub struct DistributedMap<K, V> {
     types: PhantomData<fn() -> (K, V)>,
 }
 
-/// # Path and opening
+/// # Opening a map and getting its path
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
@@ -116,9 +122,11 @@ where
         self.backend.path()
     }
 
-    /// Prefer `atomix.map(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the map at `path`, creating it if it doesn't exist. All of a session's handles to the same path
+    /// share one open map.
     ///
-    /// Opens the map at a path, and creates it if there is none. Handles of one session share the instance.
+    /// Most applications should call `atomix.map(path)` instead. This function is for code that has only a
+    /// [`Session`], such as a test that runs without a cluster.
     ///
     /// ```
     /// # use atomix_collections::{DistributedMap, ResourceError, register};

@@ -7,19 +7,21 @@ use serde::de::DeserializeOwned;
 
 use super::{DistributedMap, example};
 
-/// # Fencing and other options of a handle
+/// # Fencing and other handle options
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Returns the same map, but with writes that carry the fencing token of a lock's guard, a leadership, a
-    /// shard or a task's attempt.
+    /// Returns a handle to the same map that sends `guard`'s fencing token with every write, so that the
+    /// servers can reject writes from a previous holder.
     ///
-    /// For example, once a lock has a later holder, the servers refuse these writes with
-    /// [`MapError::Fenced`](crate::MapError::Fenced). This holds even if the earlier holder does not know yet
-    /// that it has lost the lock: see [`fencing`](atomix_resource::fencing). Reads are not affected. The
-    /// returned map ends with the current session, also if the client recovers.
+    /// `guard` can be a lock guard, a leadership, a shard or a task's attempt. For example, once a lock has a
+    /// newer holder, writes through the returned handle fail with
+    /// [`MapError::Fenced`](crate::MapError::Fenced), even if this client hasn't noticed yet that it lost the
+    /// lock. Reads are not affected. See [`fencing`](atomix_resource::fencing) for details.
+    ///
+    /// The returned handle stops working when the current session ends, even if the client then recovers.
     ///
     #[doc = example!(r#"
 # let session = Loopback::new(atomix_coordination::register(register(Default::default()))).session();
@@ -42,7 +44,8 @@ assert_eq!(map.get("a").await?, Some(2));
         DistributedMap { fence: Some(guard.fencing_token()), backend, ..self.clone() }
     }
 
-    /// Returns the same map with another consistency for reads. Writes are not affected.
+    /// Returns a handle to the same map that uses the given consistency level for reads. Writes are not
+    /// affected.
     ///
     #[doc = example!(r#"
 let replica = map.with_consistency(Consistency::Sequential);
@@ -54,9 +57,11 @@ assert_eq!(replica.get("a").await?, Some(1)); // sees at least what this client 
         DistributedMap { consistency, ..self.clone() }
     }
 
-    /// Returns the same map with another buffer size for its watches. A stream whose buffer overflows ends as
-    /// lagged. A buffer has room for at least one change, and by default for
-    /// [`STREAM_EVENTS`](atomix_resource::limits::STREAM_EVENTS). It never holds more than
+    /// Returns a handle to the same map whose watches buffer up to `changes` unread changes.
+    ///
+    /// If a watch's buffer overflows, its stream closes with [`WatchEnd::Lagged`](crate::WatchEnd::Lagged).
+    /// The default capacity is [`STREAM_EVENTS`](atomix_resource::limits::STREAM_EVENTS), and a capacity of
+    /// zero is treated as one. Whatever its capacity, a buffer never holds more than
     /// [`STREAM_BYTES`](atomix_resource::limits::STREAM_BYTES) of changes.
     ///
     #[doc = example!(r#"

@@ -20,20 +20,23 @@ use crate::map::error::MapError;
 use crate::map::table::Span;
 use crate::map::table::op::{Entry, Page, Range};
 
-/// A range of keys: `a..b`, `a..=b`, `a..`, `..b`, `..=b`, `..`, two [`Bound`]s, or a [`Prefix`].
+/// A range of keys, used to read, watch or remove part of a map.
 ///
-/// Keys are in the order of their [encoding](atomix_resource::encoding): numbers, text and lists of them as
-/// in Rust.
+/// You can use any Rust range (`a..b`, `a..=b`, `a..`, `..b`, `..=b` or `..`), a pair of [`Bound`]s, or a
+/// [`Prefix`].
+///
+/// Keys are sorted by their [encoding](atomix_resource::encoding). Numbers, strings and lists of them sort
+/// the same way as in Rust.
 pub trait KeyRange {
-    /// Returns the range of encoded keys.
+    /// Converts this range to a range of encoded keys.
     ///
     /// # Errors
-    /// If a bound can't be encoded.
+    /// Fails if one of the bounds can't be encoded.
     #[doc(hidden)]
     fn span(&self) -> Result<Span, ResourceError>;
 }
 
-/// The keys that begin with a text.
+/// A [`KeyRange`] that covers all keys that start with the given string.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Prefix<'a>(pub &'a str);
 
@@ -76,11 +79,14 @@ fn bound<Q: Serialize>(bound: Bound<&Q>) -> Result<Bound<Bytes>, ResourceError> 
 /// Decodes an entry.
 pub(crate) type Read<T> = fn(Encoding, &Bytes, &Entry) -> Result<T, MapError>;
 
-/// The entries of a range, read in pages of about 256 KiB.
+/// A stream of the entries in a range of keys, which are fetched in pages of about 256 KiB.
 ///
-/// This is also a [`Stream`]. Each page is read with the handle's consistency, when the entries before it
-/// have been taken. So this is not a snapshot of one moment. An entry that does not change meanwhile is
-/// returned exactly once.
+/// Call [`next`](Self::next) to get one entry at a time, or [`all`](Self::all) to collect them. This type
+/// also implements [`Stream`].
+///
+/// Each page is fetched with the handle's consistency level once you have consumed the previous page, so the
+/// entries are not a point-in-time snapshot. An entry that doesn't change while you read is returned exactly
+/// once.
 #[must_use = "nothing is read before the first entry is awaited"]
 pub struct Entries<T> {
     backend: MapBackend,
@@ -107,7 +113,7 @@ impl<T> Entries<T> {
         Entries { backend, consistency, range, reading: None, page, last: None, is_over: false, read }
     }
 
-    /// Returns the last entry first.
+    /// Reverses the order, so that the stream starts with the last key of the range.
     pub fn backwards(mut self) -> Self {
         if let Ok(range) = &mut self.range {
             range.is_backwards = true;
@@ -115,7 +121,7 @@ impl<T> Entries<T> {
         self
     }
 
-    /// Returns at most this many entries. No more are read.
+    /// Limits the stream to at most `entries` entries. Entries beyond the limit aren't fetched.
     pub fn limit(mut self, entries: u64) -> Self {
         if let Ok(range) = &mut self.range {
             range.limit = entries;
@@ -123,12 +129,15 @@ impl<T> Entries<T> {
         self
     }
 
-    /// Waits for the next entry. Returns `None` behind the last one. If the future is dropped, no entry is
-    /// lost.
+    /// Returns the next entry, or `None` if there are no more entries in the range.
+    ///
+    /// This method is cancel safe: if you drop the future before it completes, no entry is lost.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] for an entry that does not decode. The next call continues behind that entry.
-    /// Any other error, such as [`MapError::EarlierMap`] or the end of the session, ends the range.
+    /// Returns [`MapError::Unreadable`] for an entry that can't be decoded. You can call `next` again to
+    /// continue with the following entry.
+    ///
+    /// Any other error, such as [`MapError::EarlierMap`] or the loss of the session, closes the stream.
     #[expect(
         clippy::should_implement_trait,
         reason = "it returns a future, as the `next` of other streams does"
@@ -137,10 +146,11 @@ impl<T> Entries<T> {
         Joinable::new(poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)))
     }
 
-    /// Returns all entries. The first page is read now.
+    /// Collects the entries into a `Vec`. The first page is requested as soon as you call this method.
     ///
     /// # Errors
-    /// The first error of [`Entries::next`].
+    /// Fails if [`Entries::next`] would return an error for any part of the range. No entries are returned in
+    /// that case.
     pub fn all(mut self) -> impl Future<Output = Result<Vec<T>, MapError>> + Send + use<T> {
         // After an error, `poll` asks again and reports it.
         self.reading = self.ask().ok().or(self.reading);

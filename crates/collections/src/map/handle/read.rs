@@ -17,13 +17,13 @@ use crate::map::table::op::{Entry, Get};
 
 /// # Reading
 ///
-/// Reads are linearizable, unless the handle has a [weaker consistency](DistributedMap::with_consistency).
+/// Reads are linearizable unless you choose a [weaker consistency level](DistributedMap::with_consistency).
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Returns the value of a key.
+    /// Returns the value for `key`, or `None` if the key doesn't exist.
     ///
     #[doc = example!(r#"
 assert_eq!(map.get("a").await?, None);
@@ -32,7 +32,7 @@ assert_eq!(map.get("a").await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if the value does not decode as a `V`.
+    /// Fails with [`MapError::Unreadable`] if the value can't be decoded as a `V`.
     ///
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn get<Q>(&self, key: &Q) -> impl Future<Output = Result<Option<V>, MapError>> + Send + use<K, V, Q>
@@ -44,7 +44,7 @@ assert_eq!(map.get("a").await?, Some(1));
         async move { Ok(get?.await?.map(|found| found.value)) }
     }
 
-    /// Returns whether a key is present.
+    /// Returns `true` if the map contains `key`.
     ///
     #[doc = example!(r#"
 assert!(!map.contains_key("a").await?);
@@ -65,7 +65,7 @@ assert!(map.contains_key("a").await?);
         self.contains(self.backend.encoding().key(key))
     }
 
-    /// Returns the number of keys.
+    /// Returns the number of entries in the map.
     ///
     #[doc = example!(r#"
 assert_eq!(map.len().await?, 0);
@@ -80,7 +80,7 @@ assert_eq!(map.len().await?, 1);
         async move { Ok(len.await?.1) }
     }
 
-    /// Returns whether the map is empty.
+    /// Returns `true` if the map has no entries.
     ///
     #[doc = example!(r#"
 assert!(map.is_empty().await?);
@@ -93,12 +93,15 @@ assert!(map.is_empty().await?);
         async move { Ok(len.await? == 0) }
     }
 
-    /// Returns all entries, in the order of their encoded keys.
+    /// Returns all entries in the map, sorted by their encoded keys.
     ///
-    /// The entries are read in pages of about 256 KiB, each with the handle's consistency. So the result is
-    /// not a snapshot of one moment. An entry that does not change meanwhile is returned exactly once. An
-    /// entry that is written or removed meanwhile is returned in one of its states, or not at all. The whole
-    /// result is in memory at once.
+    /// The entries are fetched in pages of about 256 KiB, each with the handle's consistency level, so the
+    /// result is not a point-in-time snapshot. An entry that doesn't change during the call is returned
+    /// exactly once. An entry that is written or removed during the call may appear with any value that it
+    /// had in that time, or may be missing.
+    ///
+    /// This method collects the whole map in memory. To process one page at a time, use
+    /// [`DistributedMap::range`].
     ///
     #[doc = example!(r#"
 map.put("b", &2).await?;
@@ -107,8 +110,8 @@ assert_eq!(map.entries().await?, [("a".to_owned(), 1), ("b".to_owned(), 2)]);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] names the first entry that does not decode, and the call returns no entries.
-    /// To read the other entries, use [`DistributedMap::watch`] with
+    /// If any entry can't be decoded, the whole call fails with a [`MapError::Unreadable`] for the first such
+    /// entry. To read the remaining entries, use [`DistributedMap::watch`] with
     /// [`current_first`](crate::map::MapStream::current_first).
     ///
     #[doc = atomix_resource::errors_doc!(read)]
@@ -116,8 +119,10 @@ assert_eq!(map.entries().await?, [("a".to_owned(), 1), ("b".to_owned(), 2)]);
         self.of_span(Ok(Span::default()), read_pair).all()
     }
 
-    /// Returns the entries of a range, in the order of their keys. They are read in pages, as those of
-    /// [`DistributedMap::entries`].
+    /// Returns a stream of the entries whose keys are in the given range, sorted by key.
+    ///
+    /// The entries are fetched in pages, so the result is not a point-in-time snapshot. See
+    /// [`DistributedMap::entries`] for details.
     ///
     #[doc = example!(r#"
 for (name, age) in [("ada", 36), ("alan", 41), ("grace", 85)] {
@@ -130,7 +135,7 @@ assert_eq!(map.range(..).backwards().limit(1).all().await?, [("grace".to_owned()
         self.of_span(keys.span(), read_pair)
     }
 
-    /// Returns the entries whose keys begin with a text.
+    /// Returns a stream of the entries whose keys start with `prefix`, sorted by key.
     ///
     #[doc = example!(r#"
 map.put("eu/paris", &1).await?;
@@ -144,8 +149,10 @@ assert_eq!(map.starting_with("eu/").all().await?, [("eu/paris".to_owned(), 1)]);
         self.range(Prefix(prefix))
     }
 
-    /// Returns the value of a key with its version, for [`DistributedMap::replace_if`] and
-    /// [`DistributedMap::remove_if`].
+    /// Returns the value for `key` together with its version, or `None` if the key doesn't exist.
+    ///
+    /// Pass the version to [`DistributedMap::replace_if`] or [`DistributedMap::remove_if`] to change the
+    /// entry only if nobody else has written it in the meantime.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -157,7 +164,7 @@ assert!(first.version < second.version);
 "#)]
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::get`].
+    /// Fails for the same reasons as [`DistributedMap::get`].
     pub fn get_versioned<Q>(
         &self,
         key: &Q,
@@ -170,7 +177,7 @@ assert!(first.version < second.version);
         async move { get?.await }
     }
 
-    /// Returns the value of a key, or `default` if the key is absent.
+    /// Returns the value for `key`, or `default` if the key doesn't exist.
     ///
     #[doc = example!(r#"
 assert_eq!(map.get_or_default("a", 7).await?, 7);
@@ -179,7 +186,7 @@ assert_eq!(map.get_or_default("a", 7).await?, 1);
 "#)]
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::get`].
+    /// Fails for the same reasons as [`DistributedMap::get`].
     pub fn get_or_default<Q>(
         &self,
         key: &Q,

@@ -19,10 +19,10 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Prefer this to [`put`](DistributedMap::put) for large values or high write rates, if you don't need
-    /// the previous value.
+    /// Stores `value` under `key` without returning the previous value.
     ///
-    /// Sets a key. The servers neither send the previous value, nor keep it for a retry.
+    /// This method is cheaper than [`put`](DistributedMap::put), because the servers don't have to send the
+    /// previous value or keep it in case the client retries. Use it for large values or high write rates.
     ///
     #[doc = example!(r#"
 map.set("a", &1).await?;
@@ -30,7 +30,8 @@ assert_eq!(map.get("a").await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    /// Fails with [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too
+    /// long.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn set<Q, W>(
@@ -51,8 +52,11 @@ assert_eq!(map.get("a").await?, Some(1));
         async move { set?.await.map(drop) }
     }
 
-    /// Prefer this to [`put`](DistributedMap::put) if a previous value that does not decode must be an error,
-    /// and not `None`.
+    /// Stores `value` under `key` and returns the previous value, or an error if the previous value can't be
+    /// decoded.
+    ///
+    /// Use this method if you need to distinguish a missing key from an undecodable value.
+    /// [`put`](DistributedMap::put) returns `None` for both.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapError;
@@ -63,7 +67,8 @@ assert_eq!(map.get_and_put("a", &2).await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] holds the previous value. The key is set then. Otherwise as
+    /// Fails with [`MapError::Unreadable`] if the previous value can't be decoded. The error contains that
+    /// value, and the new value is still stored. This method can also fail for the same reasons as
     /// [`DistributedMap::put`].
     pub fn get_and_put<Q, W>(
         &self,

@@ -16,22 +16,23 @@ use crate::map::table::op::{Renew, TimeLeft};
 
 /// # Time to live
 ///
-/// The [module](crate::map#time-to-live) compares these methods.
+/// The [module documentation](crate::map#time-to-live) has a table that compares these methods.
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Sets a key that expires after `ttl`, and returns its previous value. The new deadline replaces any
-    /// earlier one.
+    /// Stores `value` under `key` so that it expires after `ttl`, and returns the previous value. The new TTL
+    /// replaces any TTL that the entry had.
     ///
-    /// At the deadline, the servers remove the entry, and watches get a
+    /// When the entry expires, the servers remove it and watches receive a
     /// [`MapChange::Removed`](crate::map::MapChange::Removed). An entry never expires early. It can expire
-    /// late, because the cluster's time stands still while there is no leader.
+    /// late, because the cluster's clock pauses while there is no leader.
     ///
     /// # Errors
-    /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
-    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
+    /// - Fails with [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too
+    ///   long.
+    /// - Fails with [`MapError::EarlierMap`] if the map was created by Atomix 0.1.0.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn put_for<Q, W>(
@@ -49,12 +50,12 @@ where
         self.with_lifetime(Lifetime::of(ttl)).put(key, value)
     }
 
-    /// Prefer this to [`put_for`](DistributedMap::put_for) if other writes need a time to live too, such as
-    /// `put_if_absent` or `update`.
+    /// Returns a handle to the same map whose writes make the entry expire after `ttl`.
     ///
-    /// Returns a handle of the same map. Each entry that this handle writes expires after `ttl`.
+    /// Use this method instead of [`put_for`](DistributedMap::put_for) to set a TTL with other kinds of
+    /// writes, such as `put_if_absent` or `update`.
     ///
-    /// A later write of the key ends the earlier deadline, unless its handle is
+    /// Writing the key again discards its previous TTL, unless you write it through a handle from
     /// [`keeping_ttl`](DistributedMap::keeping_ttl).
     ///
     #[doc = example!(r#"
@@ -67,13 +68,16 @@ map.put("ada", &2).await?; // stays
         self.with_lifetime(self.lifetime.with_ttl(ttl))
     }
 
-    /// Returns the same map, but with writes that leave the deadline of an existing entry as it is, or its
-    /// lack of one. Only a new entry gets the time to live of [`with_ttl`](DistributedMap::with_ttl).
+    /// Returns a handle to the same map whose writes don't change when an existing entry expires.
     ///
-    /// While a server has an earlier version, writes that may replace an entry fail with
-    /// [`ResourceError::NotUnderstood`].
+    /// An existing entry that has no TTL remains without one. If you combine this method with
+    /// [`with_ttl`](DistributedMap::with_ttl), only new entries get that TTL.
     ///
-    /// This rate limiter counts the calls of each minute, from the first call on:
+    /// During an upgrade from a version of Atomix that doesn't support this option, any write that could
+    /// replace an entry fails with [`ResourceError::NotUnderstood`].
+    ///
+    /// This example is a rate limiter that counts calls in one-minute windows, each of which starts with its
+    /// first call:
     ///
     #[doc = example!(r#"
 let windows = map.with_ttl(std::time::Duration::from_secs(60)).keeping_ttl();
@@ -85,10 +89,10 @@ assert!(calls <= Some(100), "retry in {:?}", windows.ttl("ada").await?.remaining
         self.with_lifetime(self.lifetime.keeping_ttl())
     }
 
-    /// Returns how long the entry of a key will still live.
+    /// Returns how much time remains before the entry for `key` expires.
     ///
-    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right
-    /// to read.
+    /// This call is as expensive as a write, because the cluster's current time is only available in log
+    /// entries. However, it only needs the `read` permission.
     ///
     #[doc = example!(r#"
 # use atomix_collections::Ttl;
@@ -99,8 +103,9 @@ assert!(map.ttl("a").await?.remaining() > Some(Duration::from_secs(50)));
 "#)]
     ///
     /// # Errors
-    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
-    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    /// - Fails with [`MapError::EarlierMap`] if the map was created by Atomix 0.1.0.
+    /// - Fails with [`ResourceError::NotUnderstood`] during an upgrade from a version of Atomix that doesn't
+    ///   support this operation.
     ///
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn ttl<Q>(&self, key: &Q) -> impl Future<Output = Result<Ttl, MapError>> + Send + use<K, V, Q>
@@ -111,10 +116,10 @@ assert!(map.ttl("a").await?.remaining() > Some(Duration::from_secs(50)));
         self.time_left(self.backend.encoding().key(key))
     }
 
-    /// Lets the entry of a key live for `ttl` from now, whichever deadline it had. Returns whether there is
-    /// such an entry.
+    /// Sets the entry for `key` to expire `ttl` from now, replacing any previous TTL. Returns `true` if the
+    /// entry exists.
     ///
-    /// Its value and version stay, and watches get no change.
+    /// The entry's value and version don't change, and watches aren't notified.
     ///
     #[doc = example!(r#"
 let hour = std::time::Duration::from_secs(3_600);
@@ -124,9 +129,10 @@ assert!(map.renew("a", hour).await?);
 "#)]
     ///
     /// # Errors
-    /// - [`MapError::Fenced`] if the servers refuse the token of a fenced handle.
-    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
-    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    /// - Fails with [`MapError::Fenced`] if this is a fenced handle and the servers reject its token.
+    /// - Fails with [`MapError::EarlierMap`] if the map was created by Atomix 0.1.0.
+    /// - Fails with [`ResourceError::NotUnderstood`] during an upgrade from a version of Atomix that doesn't
+    ///   support this operation.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn renew<Q>(
@@ -141,8 +147,8 @@ assert!(map.renew("a", hour).await?);
         self.set_deadline(self.backend.encoding().key(key), Some(ttl))
     }
 
-    /// Removes the deadline of a key's entry, so that the entry never expires. Returns whether there is such
-    /// an entry.
+    /// Removes the TTL from the entry for `key`, so that it never expires. Returns `true` if the entry
+    /// exists.
     ///
     #[doc = example!(r#"
 map.put_for("a", &1, std::time::Duration::from_secs(60)).await?;
@@ -151,7 +157,7 @@ assert_eq!(map.ttl("a").await?, atomix_collections::Ttl::Unlimited);
 "#)]
     ///
     /// # Errors
-    /// The same as for [`DistributedMap::renew`].
+    /// Fails for the same reasons as [`DistributedMap::renew`].
     pub fn persist<Q>(&self, key: &Q) -> impl Future<Output = Result<bool, MapError>> + Send + use<K, V, Q>
     where
         K: Borrow<Q>,

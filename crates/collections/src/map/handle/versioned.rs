@@ -9,11 +9,14 @@ use super::read::read_pair;
 use crate::map::MapError;
 use crate::map::table::op::When;
 
-/// Writes a value, or removes the key. Returns the version of the write, and whether the key had a value
-/// before. `None` if the key was not as `when` demands.
+/// Stores `value` under `key`, or removes the key if `value` is `None`, provided that the condition `when`
+/// holds.
+///
+/// Returns the version of the write and whether the key previously existed, or `None` if the condition didn't
+/// hold. The HTTP gateway uses the version as an `ETag`.
 ///
 /// # Errors
-/// The same as for [`DistributedMap::put`].
+/// Fails for the same reasons as [`DistributedMap::put`].
 pub async fn write_versioned(
     map: &DistributedMap<Any, Any>,
     key: &Any,
@@ -28,7 +31,8 @@ pub async fn write_versioned(
     Ok(written.done.then(|| (index.into(), written.before.is_some())))
 }
 
-/// As [`DistributedMap::range`], with the version of each entry.
+/// Returns a stream of the entries whose keys are in the given range, each with its version. See
+/// [`DistributedMap::range`] for details.
 pub fn range_versioned(
     map: &DistributedMap<Any, Any>,
     keys: impl KeyRange,

@@ -19,13 +19,14 @@ use crate::map::error::{MapError, read_entry};
 use crate::map::table::Table;
 use crate::map::table::op::Entry;
 
-/// # A local copy
+/// # Keeping a local copy
 impl<K, V> DistributedMap<K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Copies the map, and keeps the copy up to date while changes arrive. Reads of the copy need no server.
+    /// Returns a local copy of the map that the client keeps up to date. Reading the copy doesn't contact the
+    /// servers.
     ///
     #[doc = example!(r#"
 let view = map.view().await?;
@@ -48,17 +49,19 @@ assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when 
     }
 }
 
-/// A local copy of a map. [`DistributedMap::view`] returns it.
+/// A local copy of a map that the client keeps up to date. It is returned by [`DistributedMap::view`].
 ///
-/// The client updates the copy as events arrive, so slow tasks of the program do not delay the copy. A
-/// program that needs each change uses [`DistributedMap::watch`].
+/// The client applies changes to the copy as they arrive, so slow tasks in your application don't hold it
+/// back. A view only shows the latest state. If you need to see every change, use [`DistributedMap::watch`].
 ///
-/// If the whole client was too slow, or has recovered, a background task reads the copy again. Until then the
-/// copy is stale, and [`MapView::is_confirmed`] returns false. If the copy can't catch up any more,
-/// [`MapView::end`] returns why, and [`MapView::get`] and [`MapView::entries`] fail.
+/// If the client itself falls too far behind or recovers its session, a background task reloads the copy.
+/// Until the reload completes, the view returns stale data and [`MapView::is_confirmed`] returns `false`.
 ///
-/// Clones share the copy. Each clone remembers for itself which changes [`MapView::changed`] has reported, so
-/// give each task its own.
+/// If the view can never catch up, for example because the map was deleted, [`MapView::end`] returns the
+/// reason, and [`MapView::get`] and [`MapView::entries`] fail.
+///
+/// Clones share the same copy, but each clone separately tracks which changes [`MapView::changed`] has
+/// reported. You should therefore give each task its own clone.
 #[must_use = "dropping it ends the view"]
 pub struct MapView<K, V> {
     /// Whether reads succeed after the view has ended.
@@ -75,11 +78,13 @@ enum ViewBackend {
 }
 
 impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
-    /// Returns the value of a key.
+    /// Returns the value for `key` from the local copy, or `None` if the key doesn't exist.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if the value does not decode. After the view has [ended](MapView::end), the
-    /// call fails with the reason, unless the program has closed its client.
+    /// Fails with [`MapError::Unreadable`] if the value can't be decoded.
+    ///
+    /// If the view has [stopped updating](MapView::end), this method fails with the reason. The exception is
+    /// when you closed the client yourself, in which case it returns the last known value.
     pub fn get<Q>(&self, key: &Q) -> Result<Option<V>, MapError>
     where
         K: Borrow<Q>,
@@ -89,18 +94,22 @@ impl<K: DeserializeOwned, V: DeserializeOwned> MapView<K, V> {
         self.readable()?.get(&key).map(|entry| read_entry(self.encoding, &key, entry)).transpose()
     }
 
-    /// Returns all entries, as they are now.
+    /// Returns all entries that are currently in the local copy.
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] names the first entry that does not decode; otherwise as [`MapView::get`].
-    /// [`MapView::iter`] goes on behind such an entry.
+    /// Fails with [`MapError::Unreadable`] for the first entry that can't be decoded. Use [`MapView::iter`]
+    /// if you want to skip such entries. This method can also fail for the same reasons as [`MapView::get`].
     pub fn entries(&self) -> Result<Vec<(K, V)>, MapError> {
         self.iter().collect()
     }
 
-    /// Iterates over the entries as they are now, in the order of their keys. An entry that does not decode,
-    /// such as one of a later release, is a [`MapError::Unreadable`], and hides no others. After the
-    /// [end](MapView::end) of the view, the only item is the error of [`MapView::get`].
+    /// Returns an iterator over the entries that are currently in the local copy, sorted by key.
+    ///
+    /// If an entry can't be decoded, for example because a newer release of your application wrote it, the
+    /// iterator yields a [`MapError::Unreadable`] and continues with the next entry.
+    ///
+    /// If the view has [stopped updating](MapView::end) and [`MapView::get`] would fail, the iterator yields
+    /// only that error.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -119,7 +128,7 @@ assert_eq!(readable, [("a".to_owned(), 1)]);
 }
 
 impl<K, V> MapView<K, V> {
-    /// Returns whether a key is present. A key that can't be encoded is absent.
+    /// Returns `true` if the local copy contains `key`. Returns `false` for a key that can't be encoded.
     #[must_use]
     pub fn contains_key<Q>(&self, key: &Q) -> bool
     where
@@ -129,20 +138,23 @@ impl<K, V> MapView<K, V> {
         self.encoding.key(key).is_ok_and(|key| self.held().contains_key(&key))
     }
 
-    /// Returns the number of keys.
+    /// Returns the number of entries in the local copy.
     #[must_use]
     pub fn len(&self) -> usize {
         self.held().len()
     }
 
-    /// Returns whether the copy is empty.
+    /// Returns `true` if the local copy has no entries.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.held().is_empty()
     }
 
-    /// Returns whether the copy has all changes that completed before the client was last in contact with the
-    /// cluster, and the client is in contact.
+    /// Returns `true` if the client is in contact with the cluster and the local copy is keeping up with the
+    /// map.
+    ///
+    /// A confirmed view includes every change that completed before the client's most recent contact with the
+    /// cluster. It can still be missing newer changes. Use [`MapView::refresh`] to wait for those.
     #[must_use]
     pub fn is_confirmed(&self) -> bool {
         match &self.copy {
@@ -151,8 +163,10 @@ impl<K, V> MapView<K, V> {
         }
     }
 
-    /// Returns why the copy can't catch up any more: the map was deleted, the client has ended, or it may not
-    /// read the map.
+    /// Returns the reason why the view has permanently stopped updating, or `None` if it hasn't.
+    ///
+    /// A view stops updating when the map is deleted, when the client stops, or when the client loses
+    /// permission to read the map.
     ///
     #[doc = example!(r#"
 # use atomix_resource::ResourceError;
@@ -171,12 +185,13 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
         }
     }
 
-    /// Returns a clone whose reads return the last known entries after the [end](MapView::end) of the view.
+    /// Returns a clone of the view whose reads return the last known entries, instead of failing, after the
+    /// view has [stopped updating](MapView::end).
     pub fn allowing_old(&self) -> Self {
         MapView { allows_old: true, ..self.clone() }
     }
 
-    /// Waits until the copy has all changes that completed before this call.
+    /// Waits until the local copy includes every change that completed before this call.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -187,8 +202,11 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
         }
     }
 
-    /// Waits for a change that this clone has not seen, and marks all changes so far as seen. As with tokio's
-    /// `watch`, a change between two calls is remembered. If the future is dropped, nothing is marked.
+    /// Waits until the map has a change that this clone of the view hasn't seen, and then marks all changes
+    /// so far as seen.
+    ///
+    /// As with tokio's `watch` channel, a change that happens between two calls isn't missed: the next call
+    /// returns immediately. If you drop the future before it completes, no change is marked as seen.
     ///
     #[doc = example!(r#"
 let view = map.view().await?;
@@ -202,7 +220,8 @@ assert!(!view.has_changed());
 "#)]
     ///
     /// # Errors
-    /// [`StreamEnd::Ended`] if all changes were seen, and the view has [ended](MapView::end).
+    /// Fails with [`StreamEnd::Ended`] if the view has [stopped updating](MapView::end) and this clone has
+    /// already seen all of its changes.
     pub async fn changed(&self) -> Result<(), StreamEnd> {
         match &self.copy {
             ViewBackend::Table(view) => view.changed().await,
@@ -210,7 +229,7 @@ assert!(!view.has_changed());
         }
     }
 
-    /// Returns whether there is a change that this clone has not seen.
+    /// Returns `true` if the map has a change that this clone of the view hasn't seen.
     #[must_use]
     pub fn has_changed(&self) -> bool {
         match &self.copy {
@@ -219,7 +238,8 @@ assert!(!view.has_changed());
         }
     }
 
-    /// Marks all changes so far as seen by this clone.
+    /// Marks all changes so far as seen by this clone of the view, so that [`MapView::changed`] waits for a
+    /// new one.
     pub fn mark_unchanged(&self) {
         match &self.copy {
             ViewBackend::Table(view) => view.mark_unchanged(),

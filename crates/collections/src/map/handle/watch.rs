@@ -25,9 +25,10 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Watches all keys. Once this has returned the stream, every later change arrives.
+    /// Starts watching the whole map, and returns a stream of its changes.
     ///
-    /// To end the watch, drop the stream.
+    /// The stream receives every change that happens after this call completes. To stop watching, drop the
+    /// stream.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -41,17 +42,18 @@ assert_eq!((old, new.value), (entry, 2));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map has its maximum
-    /// number of watches.
+    /// Fails with [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map already
+    /// has the maximum number of watches.
     ///
     #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch(&self) -> impl Future<Output = Result<MapStream<K, V>, MapError>> + Send + use<K, V> {
         self.watch_scope(Ok(Scope::All))
     }
 
-    /// Watches one key. Once this has returned the stream, every later change of the key arrives.
+    /// Starts watching a single key, and returns a stream of its changes.
     ///
-    /// To end the watch, drop the stream.
+    /// The stream receives every change to `key` that happens after this call completes. To stop watching,
+    /// drop the stream.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -64,9 +66,10 @@ assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.va
 "#)]
     ///
     /// # Errors
-    /// - [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map has its maximum
-    ///   number of watches.
-    /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    /// - Fails with [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map already
+    ///   has the maximum number of watches.
+    /// - Fails with [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too
+    ///   long.
     ///
     #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch_key<Q>(
@@ -80,9 +83,10 @@ assert!(matches!(changes.next().await?, MapChange::Removed { old, .. } if old.va
         self.watch_scope(self.backend.encoding().key(key).map(Scope::Key))
     }
 
-    /// Watches a range of keys. Once this has returned the stream, every later change of them arrives.
+    /// Starts watching a range of keys, and returns a stream of their changes.
     ///
-    /// To end the watch, drop the stream.
+    /// The stream receives every change in the range that happens after this call completes. To stop
+    /// watching, drop the stream.
     ///
     #[doc = example!(r#"
 # use atomix_collections::MapChange;
@@ -94,10 +98,11 @@ assert!(matches!(changes.next().await?, MapChange::Added { key, .. } if key == "
 "#)]
     ///
     /// # Errors
-    /// - [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map has its maximum
-    ///   number of watches.
-    /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
-    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
+    /// - Fails with [`MapRefusal::TooManyWatches`](crate::map::MapRefusal::TooManyWatches) if the map already
+    ///   has the maximum number of watches.
+    /// - Fails with [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if an encoded bound of the
+    ///   range is too long.
+    /// - Fails with [`MapError::EarlierMap`] if the map was created by Atomix 0.1.0.
     ///
     #[doc = atomix_resource::errors_doc!(watch)]
     pub fn watch_range<R: KeyRange>(

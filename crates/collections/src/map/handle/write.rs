@@ -16,11 +16,12 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Sets a key, and returns its previous value. To compute the new value from the previous one, use
-    /// [`DistributedMap::update`].
+    /// Stores `value` under `key` and returns the previous value, or `None` if the key didn't exist.
     ///
-    /// A previous value that does not decode is returned as `None`. So a new release of a program can
-    /// overwrite entries that have its former type.
+    /// If the new value depends on the current one, use [`DistributedMap::update`] instead.
+    ///
+    /// This method also returns `None` if the previous value can't be decoded. That allows a new release of
+    /// your application to overwrite entries that were stored with an older type.
     ///
     #[doc = example!(r#"
 assert_eq!(map.put("a", &1).await?, None);
@@ -28,7 +29,8 @@ assert_eq!(map.put("a", &2).await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
+    /// Fails with [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too
+    /// long.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     #[doc(alias = "insert")]
@@ -54,8 +56,10 @@ assert_eq!(map.put("a", &2).await?, Some(1));
         }
     }
 
-    /// Sets a key if it is absent, and returns `None`. Otherwise nothing changes, and this returns the key's
-    /// value.
+    /// Stores `value` under `key` only if the key doesn't exist yet.
+    ///
+    /// Returns `None` if the value was stored. If the key already exists, returns its current value and
+    /// leaves the map unchanged.
     ///
     #[doc = example!(r#"
 assert_eq!(map.put_if_absent("a", &1).await?, None);
@@ -64,8 +68,9 @@ assert_eq!(map.get("a").await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// - [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too long.
-    /// - [`MapError::Occupied`] if the key has a value that does not decode.
+    /// - Fails with [`MapRefusal::KeyTooLong`](crate::map::MapRefusal::KeyTooLong) if the encoded key is too
+    ///   long.
+    /// - Fails with [`MapError::Occupied`] if the key exists but its value can't be decoded.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn put_if_absent<Q, W>(
@@ -88,7 +93,9 @@ assert_eq!(map.get("a").await?, Some(1));
         }
     }
 
-    /// Sets a key if it is present. Returns its previous value, or `None` if the key is absent and stays so.
+    /// Stores `value` under `key` only if the key already exists, and returns the previous value.
+    ///
+    /// If the key doesn't exist, returns `None` and leaves the map unchanged.
     ///
     #[doc = example!(r#"
 assert_eq!(map.replace("a", &1).await?, None);
@@ -98,7 +105,8 @@ assert_eq!(map.replace("a", &2).await?, Some(1));
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if the previous value does not decode. The key was set all the same.
+    /// Fails with [`MapError::Unreadable`] if the previous value can't be decoded. The new value is still
+    /// stored in that case.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn replace<Q, W>(
@@ -116,7 +124,7 @@ assert_eq!(map.replace("a", &2).await?, Some(1));
         async move { replace?.before().await }
     }
 
-    /// Removes a key. Returns its previous value.
+    /// Removes `key` from the map and returns its value, or `None` if the key didn't exist.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;
@@ -125,7 +133,8 @@ assert_eq!(map.remove("a").await?, None);
 "#)]
     ///
     /// # Errors
-    /// [`MapError::Unreadable`] if the previous value does not decode. The key was removed all the same.
+    /// Fails with [`MapError::Unreadable`] if the removed value can't be decoded. The key is still removed in
+    /// that case.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn remove<Q>(
@@ -140,8 +149,11 @@ assert_eq!(map.remove("a").await?, None);
         async move { remove?.before().await }
     }
 
-    /// Removes the keys of a range, and returns their number. One step removes up to 1,000 keys and 256 KiB
-    /// atomically, and a larger range takes several steps. If the future is dropped, no further step follows.
+    /// Removes all entries whose keys are in the given range, and returns how many were removed.
+    ///
+    /// The entries are removed in batches of up to 1,000 keys or 256 KiB. Each batch is atomic, but a range
+    /// that needs several batches is not. The first batch is submitted as soon as you call this method. If
+    /// you drop the future, no more batches are submitted.
     ///
     #[doc = example!(r#"
 # use atomix_collections::map::Prefix;
@@ -151,8 +163,9 @@ assert_eq!(map.remove_range(Prefix("eu/")).await?, 1);
 "#)]
     ///
     /// # Errors
-    /// - [`MapError::EarlierMap`] if Atomix 0.1.0 has created the map.
-    /// - [`ResourceError::PartlyDone`](crate::ResourceError::PartlyDone) if a step after the first fails.
+    /// - Fails with [`MapError::EarlierMap`] if the map was created by Atomix 0.1.0.
+    /// - Fails with [`ResourceError::PartlyDone`](crate::ResourceError::PartlyDone) if a batch other than the
+    ///   first fails.
     ///
     #[doc = atomix_resource::errors_doc!(effect)]
     pub fn remove_range<R: KeyRange>(
@@ -163,7 +176,7 @@ assert_eq!(map.remove_range(Prefix("eu/")).await?, 1);
         async move { Ok(removed.await?.len()) }
     }
 
-    /// Removes all keys at once.
+    /// Removes all entries from the map atomically.
     ///
     #[doc = example!(r#"
 map.put("a", &1).await?;

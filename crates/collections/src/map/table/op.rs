@@ -1,8 +1,10 @@
-//! The operations of a table. Wire format: a released operation never changes, and a new one gets the next
-//! number.
+//! The operations of a table, which is the replicated state behind maps, sets and multimaps.
 //!
-//! Entries, pages, events and refusals have the form that the first release gave them, because its kind
-//! of map uses them too.
+//! These types are part of the wire format. A released operation must never change, and a new operation takes
+//! the next unused number.
+//!
+//! Entries, pages, events and rejections keep the format that they had in Atomix 0.1.0, because maps created
+//! by that release use the same types.
 
 use atomix_resource::turns::{Turn, TurnRequest};
 use atomix_resource::{Fact, Index, Sequence, Ttl, operations};
@@ -12,56 +14,62 @@ use thiserror::Error;
 
 use super::span::Span;
 
-/// Maximum length of a key. It is above that of the first release, because keys now hold the types of their
-/// parts.
+/// The maximum length of an encoded key, in bytes.
+///
+/// This limit is higher than the one for maps created by Atomix 0.1.0, because the current encoding also
+/// stores the type of each part of a key.
 pub const KEY_BYTES: usize = 256 << 10;
 
-/// Maximum number of watches of one map.
+/// The maximum number of watches that one map can have.
 #[doc(alias = "MAX_WATCHES")]
 pub const MOST_WATCHES: usize = 10_000;
 
 operations! {
-    /// The operations of a table.
+    /// The set of commands and queries that a table supports.
     pub struct TableOperations;
     commands {
-        /// Sets a key, or removes it if there is no value. The entry is removed once `keep_ms` milliseconds
-        /// have passed.
+        /// Stores `value` under `key`, or removes the key if `value` is `None`, provided that `when` holds.
+        /// If `keep_ms` is set, the entry expires after that many milliseconds.
         1: Write(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal> [in_transactions],
-        /// Removes all keys.
+        /// Removes all entries.
         2: Clear() -> () [frees, in_transactions],
-        /// Removes the first keys of a range, as many as one reply holds, and replies with their entries.
+        /// Removes one page of entries from the start of a range, and returns the removed entries.
         3: RemoveRange(span: Span) -> Page [frees],
-        /// Registers the caller for later changes. Replies what the key holds, if the watch is about one.
+        /// Subscribes the caller to future changes in `scope`. If the scope is a single key, returns that
+        /// key's current entry.
         4: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal> [for_readers],
-        /// Ends a [`Watch`] made by the same instance.
+        /// Cancels a [`Watch`] that was sent through the same open instance of the resource.
         5: Unwatch(watch: Sequence) -> () [for_readers, frees],
-        /// As [`Write`], but an entry that exists keeps its deadline. `keep_ms` is only for a new entry.
+        /// Writes a key like [`Write`], but preserves the expiry time of an existing entry. `keep_ms` only
+        /// applies if the entry is new.
         14: WriteKeeping(key: Bytes, value: Option<Bytes>, when: When, keep_ms: Option<u64>) -> Result<Written, MapRefusal> [in_transactions],
-        /// Replaces the deadline of an entry, or ends it. Replies whether the entry exists.
+        /// Sets a new TTL for an entry, or removes its TTL if `keep_ms` is `None`. Returns whether the entry
+        /// exists.
         15: Renew(key: Bytes, keep_ms: Option<u64>) -> bool [frees],
-        /// Replies how long an entry will live. It is a command, because a query knows only the time of the
-        /// last log entry.
+        /// Returns an entry's remaining TTL. This is a command because a query only knows the time of the
+        /// most recent log entry.
         16: TimeLeft(key: Bytes) -> Ttl [for_readers],
-        /// Asks for a turn to update a key.
+        /// Requests a reservation, which is a place in the line of clients that want to update a key.
         17: TakeTurn(request: TurnRequest) -> Turn [without_data],
-        /// Ends a [`TakeTurn`] made by the same instance.
+        /// Releases a reservation that the same open instance of the resource requested with [`TakeTurn`].
         18: EndTurn(turn: Sequence) -> () [frees],
-        /// As a [`Write`] without a condition, but the reply lacks the previous entry.
+        /// Stores a value like an unconditional [`Write`], but doesn't return the previous entry.
         22: Set(key: Bytes, value: Bytes, keep_ms: Option<u64>) -> Result<(), MapRefusal>,
     }
     queries {
-        /// Returns what a key holds.
+        /// Returns the entry for a key, if it exists.
         6: Get(key: Bytes) -> Option<Entry> [in_transactions],
-        /// Returns whether a key holds something.
+        /// Returns whether a key exists.
         7: Contains(key: Bytes) -> bool [in_transactions],
-        /// Returns the number of keys.
+        /// Returns the number of entries.
         8: Len() -> u64 [in_transactions],
-        /// Returns the first entries of a range, or the last ones: as many as one reply holds, and at most
-        /// `limit`.
+        /// Returns one page of at most `limit` entries from the start of a range, or from its end if
+        /// `is_backwards` is set.
         9: Range(span: Span, is_backwards: bool, limit: u64) -> Page [in_transactions],
-        /// Returns what a key holds, and whether a caller has the turn to update it.
+        /// Returns the entry for a key, and whether any caller holds a reservation to update it.
         19: GetToUpdate(key: Bytes) -> (Option<Entry>, bool),
-        /// Does nothing. An answer shows that all servers know [`Set`].
+        /// Checks whether all servers support [`Set`]. The query does nothing, but it only succeeds if they
+        /// do.
         24: KnowsSet() -> (),
     }
     fenced {
@@ -75,25 +83,25 @@ operations! {
     close { 13 }
 }
 
-/// A condition on what a key holds.
+/// The condition that a key must meet for a write to take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum When {
-    /// Anything or nothing.
+    /// The write is unconditional.
     Always,
-    /// Nothing.
+    /// The key must not exist.
     Absent,
-    /// Something.
+    /// The key must exist.
     Present,
-    /// An entry of this version.
+    /// The key must have an entry with this version.
     Version(Index),
 }
 
-/// How a [`Write`] went.
+/// The result of a [`Write`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Written {
-    /// Whether the condition held, so that the key was written.
+    /// Whether the condition held and the write took effect.
     pub done: bool,
-    /// What the key held before.
+    /// The key's entry before the write, if it had one.
     pub before: Option<Entry>,
 }
 
@@ -109,7 +117,7 @@ pub enum Scope {
 }
 
 impl Scope {
-    /// Returns whether a key is covered.
+    /// Returns `true` if this scope includes `key`.
     #[must_use]
     pub fn covers(&self, key: &Bytes) -> bool {
         match self {
@@ -120,62 +128,64 @@ impl Scope {
     }
 }
 
-/// A change of a map. The index of the event is the version of the change. If several watches of an instance
-/// cover the change, the instance gets the event once.
+/// An event that tells watchers about a change to a map.
+///
+/// The event's log index is the version of the change. An open instance of the map receives each event only
+/// once, even if several of its watches cover the change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MapEvent {
-    /// A key that was absent was set.
+    /// A new key was added.
     Added {
-        /// The key.
+        /// The encoded key.
         key: Bytes,
-        /// Its new entry.
+        /// The key's new entry.
         entry: Entry,
     },
-    /// A key that was present was set, perhaps to the same value.
+    /// An existing key was written. The new value may be equal to the old one.
     Updated {
-        /// The key.
+        /// The encoded key.
         key: Bytes,
-        /// Its previous entry.
+        /// The key's previous entry.
         old: Entry,
-        /// Its new entry.
+        /// The key's new entry.
         new: Entry,
     },
     /// A key was removed.
     Removed {
-        /// The key.
+        /// The encoded key.
         key: Bytes,
-        /// Its previous entry.
+        /// The entry that was removed.
         old: Entry,
     },
-    /// All keys were removed at once. Watches of a single key get this event only if the key was present.
+    /// The map was cleared. A watch on a single key only receives this event if the key existed.
     Cleared,
-    /// The map was deleted. This is the last event.
+    /// The map was deleted. No more events follow.
     Deleted,
 }
 
-/// The value of a key, with its version.
+/// A stored value and its version.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
-    /// The value.
+    /// The encoded value.
     pub value: Bytes,
-    /// Index of the command that wrote the value.
+    /// The log index of the command that wrote the value.
     pub version: Index,
 }
 
-/// Some entries, in the order of their keys.
+/// A batch of consecutive entries that fits in one response.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Page {
-    /// The entries.
+    /// The encoded keys and their entries.
     pub entries: Vec<(Bytes, Entry)>,
-    /// Whether more entries follow the last one.
+    /// Whether the range has more entries after this page.
     pub more: bool,
 }
 
-/// Why a map refused a command. The map is unchanged.
+/// The reason why a map rejected a command. A rejected command doesn't change the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum MapRefusal {
-    /// The encoded key is longer than [`KEY_BYTES`](crate::map::KEY_BYTES). In maps of the first release,
+    /// The encoded key is longer than [`KEY_BYTES`](crate::map::KEY_BYTES). For maps created by Atomix 0.1.0,
     /// the limit is [`limits::KEY_BYTES`](atomix_resource::limits::KEY_BYTES).
     #[error("the key is too long")]
     KeyTooLong,

@@ -5,17 +5,17 @@ use std::ops::Bound;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-/// The keys from one on, up to another one. By default, all keys.
+/// A half-open range of encoded keys. The default range covers all keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Span {
-    /// No key of the range is smaller.
+    /// The inclusive lower bound.
     pub from: Bytes,
-    /// All keys of the range are smaller. `None`: the range has no end.
+    /// The exclusive upper bound, or `None` if there is no upper bound.
     pub to: Option<Bytes>,
 }
 
 impl Span {
-    /// The keys that begin with `prefix`.
+    /// Returns the range of all keys that start with `prefix`.
     #[must_use]
     pub fn starting_with(prefix: Bytes) -> Self {
         let last = prefix.iter().rposition(|byte| *byte < u8::MAX);
@@ -23,7 +23,7 @@ impl Span {
         Span { from: prefix, to }
     }
 
-    /// The keys between two bounds.
+    /// Returns the range of keys between the two bounds.
     #[must_use]
     pub fn between(from: Bound<Bytes>, to: Bound<Bytes>) -> Self {
         let from = match from {
@@ -39,7 +39,8 @@ impl Span {
         Span { from, to }
     }
 
-    /// What remains of the range behind a key, or before it.
+    /// Returns the part of this range that comes after `key`, or the part before `key` if `is_backwards` is
+    /// set.
     #[must_use]
     pub fn beyond(&self, key: &Bytes, is_backwards: bool) -> Self {
         match is_backwards {
@@ -48,7 +49,7 @@ impl Span {
         }
     }
 
-    /// Returns whether a key belongs to the range.
+    /// Returns `true` if `key` is in this range.
     #[must_use]
     pub fn contains(&self, key: &Bytes) -> bool {
         self.from <= *key && self.to.as_ref().is_none_or(|to| key < to)

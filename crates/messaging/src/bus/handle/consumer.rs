@@ -91,10 +91,13 @@ impl Drop for Responder {
     }
 }
 
-/// Takes the requests to a name: messages of the type `Q`, to be answered with an `A`. Dropping this
-/// withdraws the consumer.
+/// Receives the requests that are sent to a name on a message bus. Each request contains a message of type
+/// `Q` and expects a response of type `A`.
 ///
-/// As a [`Stream`], it returns the error of [`Consumer::next`] once, and then ends.
+/// Dropping the consumer unregisters it.
+///
+/// This type also implements [`Stream`]. If [`Consumer::next`] would fail, the stream yields that error once
+/// and then closes.
 #[must_use = "dropping it stops serving the name"]
 pub struct Consumer<Q, A> {
     bus: Arc<BusInner>,
@@ -112,11 +115,15 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
         Consumer { bus, name, number, is_over: false, types: PhantomData }
     }
 
-    /// Waits for the next request. If the future is dropped, no request is lost. A message that does not
-    /// decode as a `Q` is refused, and its caller gets [`BusError::Unreadable`].
+    /// Waits for the next request and returns it.
+    ///
+    /// A request whose message can't be decoded as a `Q` is skipped, and its sender gets
+    /// [`BusError::Unreadable`].
+    ///
+    /// This method is cancel safe: if you drop the future before it completes, no request is lost.
     ///
     /// # Errors
-    /// [`StreamEnd::Ended`] if the client has ended, or the bus was deleted.
+    /// Fails with [`StreamEnd::Ended`] if the client has stopped or the bus was deleted.
     pub async fn next(&mut self) -> Result<Request<Q, A>, StreamEnd> {
         let mut waiting = WaitGuard(Some(self));
         let request = poll_fn(|cx| self.poll(cx)).await;
@@ -180,7 +187,10 @@ impl<Q, A> fmt::Debug for Consumer<Q, A> {
     }
 }
 
-/// A request of another client. If it is dropped without an answer, the caller gets [`BusError::Unanswered`].
+/// A request that a [`Consumer`] received from the message bus.
+///
+/// Call [`reply`](Self::reply) to respond. If you drop the request without responding, its sender gets
+/// [`BusError::Unanswered`].
 #[must_use = "dropping it leaves the request unanswered"]
 pub struct Request<Q, A> {
     message: Q,
@@ -189,19 +199,22 @@ pub struct Request<Q, A> {
 }
 
 impl<Q, A: Serialize> Request<Q, A> {
-    /// The message.
+    /// Returns the message that the producer sent.
     pub fn message(&self) -> &Q {
         &self.message
     }
 
-    /// Returns whether the caller has given up: it has dropped its future, has timed out, or is gone. That is
-    /// never so for a [one-way request](crate::bus#cancelling).
+    /// Returns `true` if the sender is no longer waiting for a response, because it dropped its future, timed
+    /// out or went away.
+    ///
+    /// A [one-way request](crate::bus#cancellation) is never abandoned.
     #[must_use]
     pub fn is_abandoned(&self) -> bool {
         self.answering.consumers.with(|inbox| inbox.is_abandoned(self.answering.asker))
     }
 
-    /// Resolves when the request [is abandoned](Request::is_abandoned). A handler can then stop its work.
+    /// Waits until the request [is abandoned](Request::is_abandoned) by its sender. Your handler can use this
+    /// to stop working on a response that nobody is waiting for.
     ///
     /// ```
     /// # async fn render(page: &str) -> String { page.into() }
@@ -225,11 +238,11 @@ impl<Q, A: Serialize> Request<Q, A> {
         })
     }
 
-    /// Answers the request.
+    /// Sends `answer` to the producer as the response to this request.
     ///
     /// # Errors
-    /// [`BusError::Unreadable`] or [`BusError::TooLarge`] if this can't be sent. The caller gets
-    /// [`BusError::Unanswered`].
+    /// Fails with [`BusError::Unreadable`] if the response can't be encoded, or with [`BusError::TooLarge`]
+    /// if it is too large. In both cases, the request's sender gets [`BusError::Unanswered`].
     pub fn reply(self, answer: &A) -> Result<(), BusError> {
         let answer = encode(answer)?;
         self.answering.end(End::Answered(answer));

@@ -54,18 +54,18 @@ impl Serialize for Body<'_> {
     }
 }
 
-/// What became of a request at the client that got it.
+/// The outcome of a request at the client that received it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum End<B = Bytes> {
-    /// It was handled. This is the answer.
+    /// A consumer handled the request. Contains the encoded response.
     Answered(B),
-    /// The consumer dropped it.
+    /// A consumer dropped the request without responding.
     Unanswered,
-    /// No consumer has this name here any more.
+    /// The receiving client no longer has a consumer with the requested name.
     NoConsumer,
-    /// The queue of this name is full, or the caller has recalled the request. No consumer has seen it.
+    /// No consumer saw the request, because the name's queue was full or the sender recalled the request.
     Busy,
-    /// The message does not decode as the type that the consumer takes.
+    /// The message couldn't be decoded as the type that the consumer expects.
     Unreadable(String),
 }
 

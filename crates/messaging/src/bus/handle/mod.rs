@@ -36,13 +36,14 @@ use self::producer::Producer;
 use super::error::BusError;
 use super::state::Bus;
 
-/// A message bus: requests and replies, directly between clients.
+/// A handle to a message bus, which lets clients send requests and responses directly to each other.
 ///
-/// `atomix.bus(path)` returns this handle. The [module](crate::bus) has the guarantees and an example.
+/// Call `atomix.bus(path)` to get a handle, and then call [`open`](Self::open) before you send or serve
+/// requests. See the [module documentation](crate::bus) for guarantees and limits.
 ///
-/// Clones are cheap and share the bus. So do the other handles of this bus in this client: once one has
-/// opened it, all can use it. It closes when all these handles, their producers and their consumers are
-/// dropped.
+/// Cloning a handle is cheap. All of a client's handles to the same bus share it, so once you have opened the
+/// bus through one handle, you can use it through all of them. The bus closes when you have dropped all of
+/// those handles, along with their producers and consumers.
 #[derive(Clone)]
 pub struct DistributedMessageBus(Arc<Shared>);
 
@@ -106,27 +107,36 @@ impl Siblings {
 
 /// # Sending and serving requests
 impl DistributedMessageBus {
-    /// Listens at an address at which the other clients reach this one. Completes when all clients of the bus
-    /// know the address, and returns it. A port of zero is replaced by the port that the operating system has
-    /// chosen.
+    /// Starts listening on `address` and registers it with the cluster, so that this client can send and
+    /// serve requests.
     ///
-    /// If another handle of this client has opened the bus at this address, this returns at once. At another
-    /// address, this handle listens by itself from then on.
+    /// `address` must be one that the other clients can reach. If its port is zero, the operating system
+    /// picks a free port. The call completes once all clients of the bus know the address, and returns the
+    /// actual address.
     ///
-    /// Must be called within a tokio runtime, which then moves the messages.
+    /// If another of this client's handles already opened the bus on the same address, this method returns
+    /// immediately. If that handle used a different address, this handle gets its own listener.
+    ///
+    /// You must call this method from within a tokio runtime, because it spawns the task that transfers
+    /// messages.
     ///
     /// # Errors
-    /// - [`BusError::CannotListen`] if the address is unusable, for example because another process listens
-    ///   there.
-    /// - [`BusError::IsOpen`] if this handle or a clone has opened the bus already.
-    /// - [`BusError::Resource`] if the cluster has not registered this client.
+    /// - Fails with [`BusError::CannotListen`] if the address can't be used, for example because another
+    ///   process is listening on it. A wildcard address such as `0.0.0.0` requires
+    ///   [`open_advertising`](Self::open_advertising).
+    /// - Fails with [`BusError::IsOpen`] if the bus was already opened through this handle or one of its
+    ///   clones.
+    /// - Fails with [`BusError::Resource`] if registering the address with the cluster fails.
     pub async fn open(&self, address: &str) -> Result<String, BusError> {
         self.listen(address, None).await
     }
 
-    /// Prefer this to [`open`](Self::open) if the other clients reach this one at another address than it binds,
-    /// as in a container or behind NAT. Listens at `listen`, tells the others `advertise`, and returns that
-    /// address. A port of zero in `advertise` stands for the port at which the bus listens.
+    /// Starts listening on `listen`, but tells the other clients to connect to `advertise`. Returns the
+    /// advertised address.
+    ///
+    /// Use this method instead of [`open`](Self::open) when other clients can't reach the address that this
+    /// client binds to, as in a container or behind NAT. If the port in `advertise` is zero, it is replaced
+    /// by the port that the bus listens on.
     ///
     /// ```
     /// # async fn example(bus: atomix_messaging::DistributedMessageBus) -> Result<(), atomix_messaging::BusError> {
@@ -135,8 +145,8 @@ impl DistributedMessageBus {
     /// ```
     ///
     /// # Errors
-    /// The same as for [`DistributedMessageBus::open`]. The call checks the form of `advertise`, but not that it
-    /// leads to this client.
+    /// Fails for the same reasons as [`DistributedMessageBus::open`]. This method checks that `advertise` is
+    /// a well-formed address, but not that it actually leads to this client.
     pub async fn open_advertising(&self, listen: &str, advertise: &str) -> Result<String, BusError> {
         match self.0.transport.addresses(&[advertise.into()]).as_deref() {
             Ok([advertise]) if !advertise.is_empty() => self.listen(listen, Some(advertise)).await,
@@ -205,12 +215,14 @@ impl DistributedMessageBus {
         Ok(address)
     }
 
-    /// Registers a consumer for the requests to a name. When the future completes, all clients know the
-    /// consumer. Several consumers of a name share its requests.
+    /// Registers a consumer that receives the requests sent to `name`.
+    ///
+    /// When the call completes, all clients of the bus know about the consumer. If several consumers have the
+    /// same name, the requests are divided among them.
     ///
     /// # Errors
-    /// - [`BusError::NotOpen`] if the program has not [opened](DistributedMessageBus::open) the bus.
-    /// - [`BusError::Resource`] if the cluster has not registered the name.
+    /// - Fails with [`BusError::NotOpen`] if you haven't [opened](DistributedMessageBus::open) the bus.
+    /// - Fails with [`BusError::Resource`] if registering the name with the cluster fails.
     pub fn consumer<Q, A>(
         &self,
         name: &str,
@@ -227,14 +239,14 @@ impl DistributedMessageBus {
         }
     }
 
-    /// Returns a producer, which sends requests to the consumers of a name.
+    /// Returns a producer that sends requests to the consumers registered under `name`.
     #[must_use]
     pub fn producer(&self, name: &str) -> Producer {
         Producer::new(self.clone(), name)
     }
 }
 
-/// # Path and lookup
+/// # Looking up a bus and getting its path
 impl DistributedMessageBus {
     /// Returns the path of the bus.
     #[must_use]
@@ -242,10 +254,11 @@ impl DistributedMessageBus {
         self.0.handle.path()
     }
 
-    /// Prefer `atomix.bus(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Returns a handle to the bus at `path`, creating the bus if it doesn't exist. The handle uses
+    /// `transport` to connect to other clients.
     ///
-    /// Finds the bus at a path, and creates it if there is none. Its clients connect to each other over
-    /// `transport`.
+    /// Most applications should call `atomix.bus(path)` instead. This function is for code that has only a
+    /// [`Session`], such as a test that runs without a cluster.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]
@@ -257,11 +270,14 @@ impl DistributedMessageBus {
         Self::find_on(Arc::new(System), session, path, transport)
     }
 
-    /// Prefer this to [`find`](Self::find) in a simulation, where random numbers must come from the simulated
-    /// host.
+    /// Returns a handle to the bus at `path` that gets its random numbers from `host`, creating the bus if it
+    /// doesn't exist.
+    ///
+    /// Use this function instead of [`find`](Self::find) in a simulation, where all randomness must come from
+    /// the simulated host.
     ///
     /// # Errors
-    /// The same as for [`DistributedMessageBus::find`].
+    /// Fails for the same reasons as [`DistributedMessageBus::find`].
     pub fn find_on(
         host: Arc<dyn Host>,
         session: &Arc<dyn Session>,

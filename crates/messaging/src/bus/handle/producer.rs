@@ -21,7 +21,8 @@ use crate::bus::error::BusError;
 /// Default timeout of a request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends requests to the consumers of a name.
+/// Sends requests over a message bus to the consumers that are registered under one name. It is returned by
+/// [`DistributedMessageBus::producer`].
 #[derive(Clone, Debug)]
 pub struct Producer {
     bus: DistributedMessageBus,
@@ -32,14 +33,15 @@ pub struct Producer {
 
 /// # Sending
 impl Producer {
-    /// Sends a message to one consumer, and waits for its answer. The message is on its way when this
-    /// returns.
+    /// Sends `message` to one of the consumers, and returns a future that resolves to its response.
     ///
-    /// For a one-way message, drop the future without polling it. If it is dropped later, the request
-    /// [gives way to others](crate::bus#cancelling).
+    /// The request is submitted as soon as you call this method. To send a one-way message, drop the future
+    /// without polling it. If you drop the future after polling it, the request is
+    /// [abandoned](crate::bus#cancellation), and is only handled if no other request is waiting.
     ///
     /// # Errors
-    /// See [`BusError`]. [`BusError::is_not_done`] returns whether the request was certainly not handled.
+    /// See [`BusError`] for the ways in which a request can fail. If [`BusError::is_not_done`] returns
+    /// `true`, the request definitely wasn't handled, so you can safely retry it.
     pub fn send<Q, A>(&self, message: &Q) -> impl Future<Output = Result<A, BusError>> + Send + use<Q, A>
     where
         Q: Serialize + ?Sized,
@@ -52,15 +54,19 @@ impl Producer {
 
 /// # Settings
 impl Producer {
-    /// Sets how long a request may take, including its wait under backpressure. The default is 10 seconds.
+    /// Sets the timeout for this producer's requests. The default is 10 seconds.
+    ///
+    /// The timeout includes any time that a request spends waiting because the consumers are busy.
     #[must_use]
     pub fn with_timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
         self
     }
 
-    /// Sets the bytes of unfinished requests beyond which this producer's calls end as [`BusError::Busy`].
-    /// The requests of all producers of the open bus count. The default is 256 MiB.
+    /// Sets how many bytes of requests can be unfinished before this producer's calls fail with
+    /// [`BusError::Busy`]. The default is 256 MiB.
+    ///
+    /// The unfinished requests of all producers that share this open bus count toward the limit.
     ///
     /// ```
     /// # fn thumbnails(bus: &atomix_messaging::DistributedMessageBus) -> atomix_messaging::Producer {

@@ -31,11 +31,12 @@ use super::op::{
 };
 use super::state::Value;
 
-/// One shared value of the type `T`, such as the configuration of a service.
+/// A handle to a single replicated value of type `T`, such as a service's configuration.
 ///
-/// `atomix.value(path)` returns this handle. The [module](crate::value) has the guarantees and an example.
+/// Call `atomix.value(path)` to get a handle. See the [module documentation](crate::value) for guarantees and
+/// an example.
 ///
-/// Clones are cheap and share the open value.
+/// Cloning a handle is cheap, and all clones share the same open resource.
 pub struct DistributedValue<T> {
     handle: Handle<Value>,
     consistency: Consistency,
@@ -51,10 +52,10 @@ type WriteFuture<T> = Pin<Box<dyn Future<Output = Result<(Index, T), ValueError>
 
 /// # Reading and writing
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Returns the value.
+    /// Returns the current value, or `None` if no value is set.
     ///
     /// # Errors
-    /// [`ValueError::Unreadable`] if the value does not decode as a `T`.
+    /// Fails with [`ValueError::Unreadable`] if the value can't be decoded as a `T`.
     ///
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn get(&self) -> impl Future<Output = Result<Option<T>, ValueError>> + Send + use<T> {
@@ -62,10 +63,10 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         async move { read(get.await?.1.as_ref().map(|held| &held.value)) }
     }
 
-    /// Sets the value.
+    /// Stores `value`, replacing the current value if there is one.
     ///
     /// # Errors
-    /// [`ResourceError::Refused`] if a `T` can't be read back from its encoding.
+    /// Fails with [`ResourceError::Refused`] if the encoded value couldn't be decoded again as a `T`.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn set<Q>(&self, value: &Q) -> impl Future<Output = Result<(), ValueError>> + Send + use<T, Q>
@@ -77,7 +78,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         async move { set.await.map(drop) }
     }
 
-    /// Removes the value.
+    /// Removes the current value, so that [`get`](Self::get) returns `None`.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -86,7 +87,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         async move { clear.await.map(drop) }
     }
 
-    /// Follows the value. The stream begins with the current one.
+    /// Starts watching the value, and returns a stream that yields the current value and then each new one.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -101,17 +102,21 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
 
 /// # Updating the value
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Changes the value: `change` gets the current one, and returns the new one. `None` stands for no value.
-    /// Returns the new value.
+    /// Atomically updates the value by calling `change` on it, and returns the new value.
     ///
-    /// Unlike `set`, the call does nothing until it is awaited. If another client writes between its read and
-    /// its write, `change` is called again. The write sets the deadline as `set` does: see
-    /// [`DistributedValue::keeping_ttl`].
+    /// `change` receives the current value, or `None` if no value is set. It returns the value to store, or
+    /// `None` to remove the value. If another client writes in the meantime, `change` is called again with
+    /// the newer value, so it shouldn't have side effects.
+    ///
+    /// Unlike `set`, this method does nothing until you await it. Like `set`, it replaces the value's TTL.
+    /// Use [`DistributedValue::keeping_ttl`] to preserve the TTL.
     ///
     /// # Errors
-    /// [`ValueError::Unreadable`] if the current value does not decode: nothing changed.
-    /// [`ResourceError::PartlyDone`] if `change` itself has written the value: it is not called again for
-    /// that. Otherwise as [`DistributedValue::set`].
+    /// - Fails with [`ValueError::Unreadable`] if the current value can't be decoded. Nothing is written in
+    ///   that case.
+    /// - Fails with [`ResourceError::PartlyDone`], instead of retrying, if `change` caused the conflict by
+    ///   writing the value itself.
+    /// - Can also fail for the same reasons as [`DistributedValue::set`].
     pub async fn update(
         &self,
         mut change: impl FnMut(Option<T>) -> Option<T>,
@@ -120,15 +125,18 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         Ok(new)
     }
 
-    /// Prefer this to [`update`](Self::update) if `change` can refuse, for example because a budget is spent.
-    /// Then nothing is written, and the inner result is the error of `change`.
+    /// Atomically updates the value with a closure that can cancel the update by returning an error.
+    ///
+    /// Use this method instead of [`update`](Self::update) when the change isn't always possible, for example
+    /// because a budget is used up. If `change` returns an error, nothing is written, and the inner `Result`
+    /// contains that error. Otherwise, the inner `Result` contains the new value.
     #[doc = example!(r#"
 let seats: DistributedValue<u32> = DistributedValue::open(&session, "/seats").await?;
 let book = |free: Option<u32>| free.unwrap_or(0).checked_sub(1).map(Some).ok_or("sold out");
 assert_eq!(seats.try_update(book).await?, Err("sold out"));
 "#)]
     /// # Errors
-    /// The same as for [`DistributedValue::update`].
+    /// Fails for the same reasons as [`DistributedValue::update`].
     pub async fn try_update<E>(
         &self,
         mut change: impl FnMut(Option<T>) -> Result<Option<T>, E>,
@@ -144,13 +152,16 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
         .await
     }
 
-    /// Sets the value if it is `old`. `None` stands for no value. Returns whether the value was set.
+    /// Atomically replaces the value with `new` if the current value equals `old`. Returns `true` if the
+    /// value was replaced.
     ///
-    /// Values are equal if their encodings are. If the program has changed its type, the current value is
-    /// first read as the type `T`.
+    /// Pass `None` as `old` to require that no value is set, or as `new` to remove the value.
+    ///
+    /// Values are compared by their encodings. If the encodings differ, the current value is decoded as a
+    /// `T`, encoded again and compared once more, so the comparison still works after you change the type.
     ///
     /// # Errors
-    /// The same as for [`DistributedValue::update`].
+    /// Fails for the same reasons as [`DistributedValue::update`].
     pub async fn compare_and_set(&self, old: Option<&T>, new: Option<&T>) -> Result<bool, ValueError> {
         let old = old.map_or(Ok(None), |old| encoded::<T, T>(&self.handle, old))?;
         let new = new.map_or(Ok(None), |new| encoded::<T, T>(&self.handle, new))?;
@@ -169,10 +180,11 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
         .await
     }
 
-    /// Prefer this to [`set`](Self::set) if you need the previous value, which this method returns.
+    /// Stores `value` and returns the previous value, or `None` if no value was set.
     ///
     /// # Errors
-    /// The same as for [`DistributedValue::set`]. After [`ValueError::Unreadable`], the value is set.
+    /// Fails with [`ValueError::Unreadable`] if the previous value can't be decoded. The new value is still
+    /// stored in that case. This method can also fail for the same reasons as [`DistributedValue::set`].
     pub fn get_and_set<Q>(
         &self,
         value: &Q,
@@ -191,11 +203,12 @@ assert_eq!(seats.try_update(book).await?, Err("sold out"));
 
 /// # Time to live
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Sets the value. The servers remove it when at least this much time has passed, unless it was written
-    /// again.
+    /// Stores `value` so that it expires after `ttl`.
+    ///
+    /// The servers remove the value once at least `ttl` has passed, unless it is written again before then.
     ///
     /// # Errors
-    /// The same as for [`DistributedValue::set`].
+    /// Fails for the same reasons as [`DistributedValue::set`].
     pub fn set_for<Q>(
         &self,
         value: &Q,
@@ -208,23 +221,27 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         DistributedValue { lifetime: Lifetime::of(ttl), ..self.clone() }.set(value)
     }
 
-    /// Prefer this to [`set_for`](Self::set_for) if other writes need a time to live too, such as `update`.
+    /// Returns a handle to the same resource whose writes make the value expire after `ttl`. A value never
+    /// expires early.
     ///
-    /// Returns a handle of the same resource. Each value that this handle writes lives at least this long,
-    /// and then the servers remove it.
+    /// Use this method instead of [`set_for`](Self::set_for) to set a TTL with other kinds of writes, such as
+    /// `update`.
     ///
-    /// A later write ends the earlier deadline, unless its handle is
+    /// Writing the value again discards its previous TTL, unless you write it through a handle from
     /// [`keeping_ttl`](DistributedValue::keeping_ttl).
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         DistributedValue { lifetime: self.lifetime.with_ttl(ttl), ..self.clone() }
     }
 
-    /// Returns the same value, but with writes that leave the deadline of an existing value as it is, or its
-    /// lack of one. Only a new value gets the time to live of [`with_ttl`](DistributedValue::with_ttl).
+    /// Returns a handle to the same resource whose writes don't change when an existing value expires.
     ///
-    /// While a server has an earlier version, writes that may replace a value fail with
-    /// [`ResourceError::NotUnderstood`].
+    /// An existing value that has no TTL remains without one. If you combine this method with
+    /// [`with_ttl`](DistributedValue::with_ttl), that TTL only applies when no value was set before the
+    /// write.
+    ///
+    /// During an upgrade from a version of Atomix that doesn't support this option, any write that could
+    /// replace a value fails with [`ResourceError::NotUnderstood`].
     #[doc = example!(r#"
 let calls: DistributedValue<u32> = DistributedValue::open(&session, "/calls").await?;
 let this_minute = calls.with_ttl(std::time::Duration::from_secs(60)).keeping_ttl();
@@ -235,22 +252,23 @@ assert_eq!(this_minute.update(|calls| Some(calls.unwrap_or(0) + 1)).await?, Some
         DistributedValue { lifetime: self.lifetime.keeping_ttl(), ..self.clone() }
     }
 
-    /// Returns how long the value will still live.
+    /// Returns how much time remains before the value expires.
     ///
-    /// Only log entries carry the cluster's time, so this costs as much as a write. It needs only the right
-    /// to read.
+    /// This call is as expensive as a write, because the cluster's current time is only available in log
+    /// entries. However, it only needs the `read` permission.
     ///
     /// # Errors
-    /// [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    /// Fails with [`ResourceError::NotUnderstood`] during an upgrade from a version of Atomix that doesn't
+    /// support this operation.
     ///
     #[doc = atomix_resource::errors_doc!(read)]
     pub fn ttl(&self) -> impl Future<Output = Result<Ttl, ValueError>> + Send + use<T> {
         self.handle.command(&TimeLeft {}).reply()
     }
 
-    /// Lets the value live for `ttl` from now, whichever deadline it had. Returns whether there is a value.
+    /// Sets the value to expire `ttl` from now, replacing any previous TTL. Returns `true` if a value is set.
     ///
-    /// The value and its version stay, and watches get nothing.
+    /// The value and its version don't change, and watches aren't notified.
     #[doc = example!(r#"
 # use std::time::Duration;
 let code: DistributedValue<u32> = DistributedValue::open(&session, "/code").await?;
@@ -261,8 +279,9 @@ assert!(code.persist().await?);
 assert_eq!(code.ttl().await?, Ttl::Unlimited);
 "#)]
     /// # Errors
-    /// - [`ValueError::Fenced`] if the servers refuse the token of a fenced handle.
-    /// - [`ResourceError::NotUnderstood`] while a server has an earlier version.
+    /// - Fails with [`ValueError::Fenced`] if this is a fenced handle and the servers reject its token.
+    /// - Fails with [`ResourceError::NotUnderstood`] during an upgrade from a version of Atomix that doesn't
+    ///   support this operation.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn renew(&self, ttl: Duration) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
@@ -270,10 +289,10 @@ assert_eq!(code.ttl().await?, Ttl::Unlimited);
         async move { Ok(renew.await?.1) }
     }
 
-    /// Ends the deadline of the value, so that it stays. Returns whether there is a value.
+    /// Removes the value's TTL, so that it never expires. Returns `true` if a value is set.
     ///
     /// # Errors
-    /// The same as for [`DistributedValue::renew`].
+    /// Fails for the same reasons as [`DistributedValue::renew`].
     pub fn persist(&self) -> impl Future<Output = Result<bool, ValueError>> + Send + use<T> {
         let persist = self.send(Renew { keep_ms: None });
         async move { Ok(persist.await?.1) }
@@ -282,8 +301,11 @@ assert_eq!(code.ttl().await?, Ttl::Unlimited);
 
 /// # Transactions
 impl<T> DistributedValue<T> {
-    /// Returns this value as a part of a [transaction](atomix_resource::transaction). Its writes have the
-    /// time to live of this handle. If the handle is fenced, they require that the guard is held.
+    /// Returns an object for reading and writing this value as part of a
+    /// [transaction](atomix_resource::transaction).
+    ///
+    /// Writes in the transaction use this handle's TTL. If this handle is fenced, its writes only commit
+    /// while the guard is still held.
     ///
     #[doc = example!(r#"
 let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner").await?;
@@ -300,10 +322,12 @@ assert_eq!(changes.get().await?, 1);
     }
 }
 
-/// # Writing by version
+/// # Conditional writes by version
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Returns the value with its version, for [`DistributedValue::replace_if`] and
-    /// [`DistributedValue::remove_if`].
+    /// Returns the current value together with its version, or `None` if no value is set.
+    ///
+    /// Pass the version to [`DistributedValue::replace_if`] or [`DistributedValue::remove_if`] to change the
+    /// value only if nobody else has written it in the meantime.
     #[doc = example!(r#"
 let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner").await?;
 owner.set("ada").await?;
@@ -312,7 +336,7 @@ assert!(owner.replace_if(seen.version, "alan").await?.is_some());
 assert!(!owner.remove_if(seen.version).await?); // seen is out of date
 "#)]
     /// # Errors
-    /// The same as for [`DistributedValue::get`].
+    /// Fails for the same reasons as [`DistributedValue::get`].
     pub fn get_versioned(
         &self,
     ) -> impl Future<Output = Result<Option<Versioned<T>>, ValueError>> + Send + use<T> {
@@ -323,11 +347,13 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
         }
     }
 
-    /// Sets the value if it still has this `version`. Returns the new version, or `None` if it was written or
-    /// removed since.
+    /// Stores `value` if the current value still has the given `version` (compare-and-swap).
+    ///
+    /// Returns the new version. If the value was written or removed after you read `version`, returns `None`
+    /// and changes nothing.
     ///
     /// # Errors
-    /// The same as for [`DistributedValue::set`].
+    /// Fails for the same reasons as [`DistributedValue::set`].
     pub fn replace_if<Q>(
         &self,
         version: Version,
@@ -344,7 +370,7 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
         }
     }
 
-    /// Removes the value if it still has this `version`. Returns whether it was removed.
+    /// Removes the value if it still has the given `version`. Returns `true` if the value was removed.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]
@@ -357,25 +383,26 @@ assert!(!owner.remove_if(seen.version).await?); // seen is out of date
     }
 }
 
-/// # Fencing and other options of a handle
+/// # Fencing and other handle options
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
-    /// Returns the same value, but with writes that carry the fencing token of a lock's guard. Once the
-    /// lock has a later holder, the servers refuse them with [`ValueError::Fenced`]. The
-    /// returned handle ends with the current session.
+    /// Returns a handle to the same resource that sends `guard`'s fencing token with every write.
+    ///
+    /// Once the lock has a newer holder, writes through the returned handle fail with [`ValueError::Fenced`].
+    /// The returned handle stops working when the current session ends.
     #[must_use]
     pub fn fenced(&self, guard: &impl Fencing) -> Self {
         let handle = self.handle.for_fencing();
         DistributedValue { fence: Some(guard.fencing_token()), handle, ..self.clone() }
     }
 
-    /// Returns the same value with another consistency for reads.
+    /// Returns a handle to the same resource that uses the given consistency level for reads.
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Self {
         DistributedValue { consistency, ..self.clone() }
     }
 }
 
-/// # Path and opening
+/// # Opening a value and getting its path
 impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Returns the path of the value.
     #[must_use]
@@ -383,9 +410,10 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         self.handle.path()
     }
 
-    /// Prefer `atomix.value(path)`, unless you have only a [`Session`], as in a test without a cluster.
+    /// Opens the value at `path`, creating the resource if it doesn't exist.
     ///
-    /// Opens the value at a path, and creates it if there is none.
+    /// Most applications should call `atomix.value(path)` instead. This function is for code that has only a
+    /// [`Session`], such as a test that runs without a cluster.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(open)]

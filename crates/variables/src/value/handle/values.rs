@@ -12,10 +12,12 @@ use serde::de::DeserializeOwned;
 use super::read;
 use crate::value::error::ValueError;
 
-/// The current value, and then each later one.
-/// [`DistributedValue::watch`](crate::value::DistributedValue::watch) returns it. Dropping it ends the watch.
+/// A stream that yields a replicated variable's current value, followed by each new value.
 ///
-/// This is also a [`Stream`], whose last item is the error that ended it.
+/// This stream is returned by [`DistributedValue::watch`](crate::value::DistributedValue::watch). To stop
+/// watching, drop it.
+///
+/// This type also implements [`Stream`], in which case the last item is the error that closed the stream.
 #[must_use = "dropping it ends the watch"]
 pub struct Values<T> {
     values: ValueWatch<Option<Bytes>>,
@@ -29,19 +31,25 @@ impl<T> Values<T> {
 }
 
 impl<T: DeserializeOwned> Values<T> {
-    /// Waits for the next value. `None` means that the value is absent, for example because it was removed.
-    /// If the future is dropped, no value is lost.
+    /// Waits for the next value and returns it. `None` means that no value is set, for example because it was
+    /// cleared. It doesn't mean that the stream has closed.
+    ///
+    /// This method is cancel safe: if you drop the future before it completes, no value is lost.
     ///
     /// # Errors
-    /// - [`ValueError::Ended`] if the stream has ended, for example because the program has read too slowly
-    ///   or the session has ended. Each later call returns that error too.
-    /// - [`ValueError::Unreadable`] if a value does not decode. The stream continues after this error.
+    /// - Returns [`ValueError::Ended`] if the stream has closed, for example because your application read it
+    ///   too slowly or the session ended. All later calls return the same error.
+    /// - Returns [`ValueError::Unreadable`] if a value can't be decoded. You can keep reading after this
+    ///   error.
     pub async fn next(&mut self) -> Result<Option<T>, ValueError> {
         read(self.values.next().await?.as_ref())
     }
 
-    /// Makes the stream watch again after its client has recovered, or after it has lagged. The current value
-    /// follows each gap.
+    /// Converts this stream into one that automatically starts a new watch after it lags or the client
+    /// recovers its session.
+    ///
+    /// Each time that happens, the stream yields a [`StreamItem::Gap`](atomix_resource::StreamItem::Gap),
+    /// followed by the current value.
     #[doc = example!(r#"
 # use atomix_resource::StreamItem;
 let leader: DistributedValue<String> = DistributedValue::open(&session, "/leader").await?;

@@ -7,11 +7,14 @@ use super::{DistributedValue, encoded};
 use crate::value::ValueError;
 use crate::value::op::When;
 
-/// Sets or removes the value. Returns the version of the write, and whether there was a value before. `None`
-/// if the value was not as `when` demands.
+/// Stores `value`, or removes the current value if `value` is `None`, provided that the condition `when`
+/// holds.
+///
+/// Returns the version of the write and whether a value was previously set, or `None` if the condition didn't
+/// hold. The HTTP gateway uses the version as an `ETag`.
 ///
 /// # Errors
-/// The same as for [`DistributedValue::set`].
+/// Fails for the same reasons as [`DistributedValue::set`].
 pub async fn write_versioned(
     variable: &DistributedValue<Any>,
     value: Option<&Any>,

@@ -14,11 +14,13 @@ use super::{DistributedValue, encoded, read};
 use crate::value::op::{Get, Set, SetKeeping, When};
 use crate::value::state::Value;
 
-/// A value as a part of a [transaction](atomix_resource::transaction). [`DistributedValue::within`] returns
-/// it.
+/// Reads and writes a value as part of a [transaction](atomix_resource::transaction). It is returned by
+/// [`DistributedValue::within`].
 ///
-/// Reads see the earlier writes of their transaction. Conditions check the value as it was before the
-/// transaction. If a condition or a write fails, the commit returns the error.
+/// Reads see the transaction's earlier writes. Conditions, on the other hand, are checked against the value
+/// as it was before the transaction.
+///
+/// Conditions and writes don't return errors themselves. If one of them fails, the commit returns the error.
 pub struct ValueWithin<'a, T> {
     pub(super) value: &'a DistributedValue<T>,
     pub(super) scope: Scope<'a, Value>,
@@ -33,7 +35,7 @@ struct Written {
 }
 
 impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
-    /// Returns the value.
+    /// Returns the current value, or `None` if no value is set.
     pub fn get(&self) -> impl Future<Output = Result<Option<T>, TransactionError>> + Send + use<T> {
         let written = self.scope.local(|written: &mut Option<Written>| Some(written.clone()?.value));
         let stored = written.is_none().then(|| self.scope.read_before("get", &Get {}));
@@ -46,7 +48,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         }
     }
 
-    /// Returns the value before the transaction, with its version.
+    /// Returns the value and version from before the transaction, ignoring the transaction's own writes.
     pub fn get_versioned(
         &self,
     ) -> impl Future<Output = Result<Option<Versioned<T>>, TransactionError>> + Send + use<T> {
@@ -57,19 +59,19 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         })
     }
 
-    /// Requires that there is no value.
+    /// Makes the transaction commit only if no value is set.
     pub fn require_absent(&self) -> &Self {
         self.scope.require("require_absent", &Get {}, &None);
         self
     }
 
-    /// Requires that the value has this version.
+    /// Makes the transaction commit only if the stored value has the given `version`.
     pub fn require_version(&self, version: Version) -> &Self {
         self.scope.require_version("require_version", &Get {}, version.index());
         self
     }
 
-    /// Requires that the stored value equals `value`.
+    /// Makes the transaction commit only if the stored value equals `value`.
     pub fn require_value<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -85,7 +87,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         self
     }
 
-    /// Sets the value.
+    /// Stores `value` when the transaction commits.
     pub fn set<Q>(&self, value: &Q) -> &Self
     where
         T: Borrow<Q>,
@@ -94,7 +96,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         self.write("set", encoded::<T, Q>(&self.value.handle, value), self.value.lifetime)
     }
 
-    /// Sets the value. The servers remove it once `ttl` has passed.
+    /// Stores `value` when the transaction commits, and makes it expire after `ttl`.
     pub fn set_for<Q>(&self, value: &Q, ttl: Duration) -> &Self
     where
         T: Borrow<Q>,
@@ -103,7 +105,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
         self.write("set_for", encoded::<T, Q>(&self.value.handle, value), Lifetime::of(ttl))
     }
 
-    /// Removes the value.
+    /// Removes the value when the transaction commits.
     pub fn clear(&self) -> &Self {
         self.write("clear", Ok(None), Lifetime::default())
     }

@@ -24,8 +24,11 @@ use crate::map::table::{Span, When};
 
 /// # Transactions
 impl<K, V> DistributedMap<K, V> {
-    /// Returns this map as a part of a [transaction](atomix_resource::transaction). Its writes have the time
-    /// to live of this handle. If the handle is fenced, they require that the guard is held.
+    /// Returns an object for reading and writing this map as part of a
+    /// [transaction](atomix_resource::transaction).
+    ///
+    /// Writes in the transaction use this handle's TTL. If this handle is fenced, its writes only commit
+    /// while the guard is still held.
     ///
     #[doc = example!(r#"
 # use atomix_resource::Transaction;
@@ -53,24 +56,29 @@ assert_eq!(map.get("bob").await?, Some(30));
     }
 }
 
-/// A map as a part of a [transaction](atomix_resource::transaction). [`DistributedMap::within`] returns it.
+/// Reads and writes a map as part of a [transaction](atomix_resource::transaction). It is returned by
+/// [`DistributedMap::within`].
 ///
-/// Reads see the earlier writes of their transaction. Conditions check the map as it was before the
-/// transaction, so `require_absent` can follow a `put` of the same key. If a condition or a write fails, the
-/// commit returns the error. Several writes of one key become one.
+/// Reads see the transaction's earlier writes. Conditions, on the other hand, are checked against the map as
+/// it was before the transaction, so you can call `require_absent` even after a `put` of the same key.
+///
+/// Conditions and writes don't return errors themselves. If one of them fails, the commit returns the error.
+/// Multiple writes to the same key are merged into one.
 pub struct MapWithin<'a, K, V> {
     map: &'a DistributedMap<K, V>,
     backend: Backend<'a>,
 }
 
 /// # Reads
-/// A read fails as [`Transaction::commit`] does, or if an entry does not decode.
+///
+/// A read fails if an entry can't be decoded. It can also fail for the same reasons as
+/// [`Transaction::commit`].
 impl<'a, K, V> MapWithin<'a, K, V>
 where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Returns the value of a key.
+    /// Returns the value for `key`, or `None` if the key doesn't exist.
     pub fn get<Q>(
         &self,
         key: &Q,
@@ -83,7 +91,8 @@ where
         async move { Ok(entry.await?.map(|entry| entry.value)) }
     }
 
-    /// Returns the value that a key had before the transaction, with its version.
+    /// Returns the value and version that `key` had before the transaction, ignoring the transaction's own
+    /// writes.
     pub fn get_versioned<Q>(
         &self,
         key: &Q,
@@ -95,8 +104,10 @@ where
         self.entry("get_versioned", key, false)
     }
 
-    /// Returns whether a key is present. If another client changes only the value, the transaction has no
-    /// conflict.
+    /// Returns `true` if the map contains `key`.
+    ///
+    /// This read only depends on whether the key exists, so it doesn't cause a conflict if another client
+    /// changes the value.
     pub fn contains_key<Q>(
         &self,
         key: &Q,
@@ -108,7 +119,7 @@ where
         self.contains("contains_key", self.map.backend.encoding().key(key))
     }
 
-    /// Returns the number of keys.
+    /// Returns the number of entries in the map.
     pub fn len(&self) -> impl Future<Output = Result<u64, TransactionError>> + Send + use<K, V> {
         let Overlay { is_cleared, writes } = self.backend.overlay(Overlay::clone);
         let now = writes.values().flatten().count() as u64;
@@ -126,21 +137,23 @@ where
         }
     }
 
-    /// Returns whether the map has no keys.
+    /// Returns `true` if the map has no entries.
     pub fn is_empty(&self) -> impl Future<Output = Result<bool, TransactionError>> + Send + use<K, V> {
         let len = self.len();
         async move { Ok(len.await? == 0) }
     }
 
-    /// Returns all entries, in the order of their keys.
+    /// Returns all entries in the map, sorted by key.
     pub fn entries(
         &self,
     ) -> impl Future<Output = Result<Vec<(K, V)>, TransactionError>> + Send + use<'a, K, V> {
         self.of_span("entries", Ok(Span::default()), read_pair)
     }
 
-    /// Returns the entries of a range, in the order of their keys. If another client changes, adds or removes
-    /// a key in the range before the commit, the transaction has a conflict.
+    /// Returns the entries whose keys are in the given range, sorted by key.
+    ///
+    /// The transaction conflicts if another client adds, changes or removes any key in the range before the
+    /// commit.
     pub fn range<R: KeyRange>(
         &self,
         keys: R,
@@ -237,7 +250,7 @@ where
     K: Serialize + DeserializeOwned,
     V: Serialize + DeserializeOwned,
 {
-    /// Requires that a key is absent.
+    /// Makes the transaction commit only if `key` doesn't exist.
     pub fn require_absent<Q>(&self, key: &Q) -> &Self
     where
         K: Borrow<Q>,
@@ -246,7 +259,7 @@ where
         self.require_presence("require_absent", key, false)
     }
 
-    /// Requires that a key is present.
+    /// Makes the transaction commit only if `key` exists.
     pub fn require_present<Q>(&self, key: &Q) -> &Self
     where
         K: Borrow<Q>,
@@ -255,7 +268,7 @@ where
         self.require_presence("require_present", key, true)
     }
 
-    /// Requires that the entry of a key has this version.
+    /// Makes the transaction commit only if the entry for `key` has the given `version`.
     pub fn require_version<Q>(&self, key: &Q, version: Version) -> &Self
     where
         K: Borrow<Q>,
@@ -265,7 +278,7 @@ where
         self.add("require_version", key, |key| self.backend.require_version(key, version.index()))
     }
 
-    /// Requires that a key has this value.
+    /// Makes the transaction commit only if `key` has the given `value`.
     pub fn require_value<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -279,7 +292,7 @@ where
         self.add("require_value", entry, |(key, value)| self.backend.require_value(key, value, reencode))
     }
 
-    /// Sets a key.
+    /// Stores `value` under `key` when the transaction commits.
     pub fn put<Q, W>(&self, key: &Q, value: &W) -> &Self
     where
         K: Borrow<Q>,
@@ -290,7 +303,7 @@ where
         self.set("put", (key, value), When::Always, None)
     }
 
-    /// Sets a key. The servers remove the entry once `ttl` has passed.
+    /// Stores `value` under `key` when the transaction commits, and makes the entry expire after `ttl`.
     pub fn put_for<Q, W>(&self, key: &Q, value: &W, ttl: Duration) -> &Self
     where
         K: Borrow<Q>,
@@ -301,7 +314,7 @@ where
         self.set("put_for", (key, value), When::Always, Some(ttl))
     }
 
-    /// Removes a key, if it is present.
+    /// Removes `key`, if it exists, when the transaction commits.
     pub fn remove<Q>(&self, key: &Q) -> &Self
     where
         K: Borrow<Q>,
@@ -310,7 +323,7 @@ where
         self.unset(key)
     }
 
-    /// Removes all keys.
+    /// Removes all entries from the map when the transaction commits.
     pub fn clear(&self) -> &Self {
         self.backend.clear(self.map.fence);
         self

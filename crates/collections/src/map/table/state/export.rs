@@ -12,10 +12,11 @@ use crate::map::table::op::Entry;
 /// A key, its value and its deadline.
 type StoredEntry = (Bytes, Bytes, Option<ClusterTime>);
 
-/// Returns the entries in the order of their keys.
+/// Returns an iterator over the entries of a serialized table, sorted by key. Each item consists of the key,
+/// the value and the expiry time, if there is one.
 ///
 /// # Errors
-/// If the bytes hold no table.
+/// Fails if the stored bytes aren't a valid table.
 pub fn stored_entries(
     mut table: Stored,
 ) -> Result<impl Iterator<Item = Result<StoredEntry, RestoreError>>, RestoreError> {

@@ -39,21 +39,22 @@ use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
 /// Maximum number of keys that one command removes from a range.
 const MAX_REMOVED: usize = 1_000;
 
-/// What clients use a table for. Each use is a kind of its own, with the same operations.
+/// A marker for the collection that a [`Table`] implements. Maps, sets and multimaps are separate resource
+/// types, but they share the same operations.
 pub trait TableKind: Clone + Debug + Default + PartialEq + Eq + Send + Sync + 'static {
-    /// Name of the kind.
+    /// The name of the resource type.
     const KIND: &'static str;
 }
 
-/// Maps.
+/// Marks a [`Table`] as a map.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Maps;
 
-/// Sets: their values are keys, and hold nothing.
+/// Marks a [`Table`] as a set. The set's values are stored as keys with no data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Sets;
 
-/// Multimaps: their pairs are keys, and hold nothing.
+/// Marks a [`Table`] as a multimap. Each key-value pair is stored as a key with no data.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct MultiMaps;
 
@@ -69,7 +70,7 @@ impl TableKind for MultiMaps {
     const KIND: &'static str = "std/multimap";
 }
 
-/// Entries, and the clients that watch them.
+/// The replicated state of a map, set or multimap, including its entries and watches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(bound = "")]
 pub struct Table<K: TableKind = Maps> {

@@ -30,12 +30,12 @@ const CONFIRMED_BYTES: usize = 1 << 20;
 /// Stands for this client where callers are named by their link. No link has this number.
 pub(super) const OWN: u64 = 0;
 
-/// Names a request at the client that handles it.
+/// Identifies a request, and who sent it, at the client that handles the request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Asker {
-    /// This client itself.
+    /// This client sent the request to itself. Contains the request number.
     Own(u64),
-    /// The client at the other end of a connection.
+    /// Another client sent the request. Contains the connection ID and the request number.
     Link(u64, u64),
 }
 
@@ -49,60 +49,61 @@ impl Asker {
     }
 }
 
-/// What the driver has to do.
+/// An action that [`Core`] asks its I/O driver to perform.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Connect a link to an address.
+    /// Open a connection with this ID to the given address.
     Dial(u64, String),
-    /// Send a frame on a link.
+    /// Send a frame on the connection with this ID.
     Send(u64, Bytes),
-    /// Close a link.
+    /// Close the connection with this ID.
     Close(u64),
-    /// A consumer of this client gets a request.
+    /// Deliver a request to one of this client's consumers.
     Handle {
-        /// The client that gets the answer.
+        /// Identifies the request and the client that should receive the response.
         asker: Asker,
-        /// The name of the consumer.
+        /// The consumer name to which the request was sent.
         name: Arc<str>,
-        /// The message.
+        /// The encoded message.
         message: Bytes,
     },
-    /// The consumers of this client learn something about a caller.
+    /// Notify this client's consumers about a sender or one of its requests.
     Notify(Notice),
-    /// A request of this client has ended.
+    /// Complete this client's request that has this number, with either a response or an error.
     Ended(u64, Result<Bytes, BusError>),
 }
 
-/// News about a caller, or about one of its requests.
+/// A notification for a client's consumers about a sender or one of its requests.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Notice {
-    /// A caller has connected.
+    /// A new sender connected.
     Connected,
-    /// The request is to be handled although its caller wants no answer.
+    /// The sender doesn't want a response to this request, but the request should still be handled.
     OneWay(Asker),
-    /// The caller has stopped waiting for the request.
+    /// The sender stopped waiting for a response to this request.
     Abandoned(Asker),
-    /// The caller wants to know when all its requests to a name are taken.
+    /// The sender wants to be told when the consumers have taken all of its requests for a name.
     Probe {
-        /// The caller's link.
+        /// The ID of the sender's connection.
         caller: u64,
-        /// The name.
+        /// The consumer name that the sender is asking about.
         name: Arc<str>,
-        /// Maximum number of requests that the caller wants back, for another consumer.
+        /// The maximum number of queued requests that the sender wants back, so that it can redirect them to
+        /// another consumer.
         recall: usize,
     },
-    /// The caller has fallen behind in reading its answers, or has caught up.
+    /// The sender fell behind in reading its responses, or caught up again.
     Behind {
-        /// The caller's link.
+        /// The ID of the sender's connection.
         caller: u64,
-        /// Whether it is behind now.
+        /// Whether the sender is now behind.
         is_behind: bool,
     },
-    /// The connection of a caller has ended.
+    /// A sender's connection closed.
     Gone {
-        /// The caller's link.
+        /// The ID of the sender's connection.
         caller: u64,
-        /// Whether the caller has marked its one-way requests. A legacy caller marks none.
+        /// Whether the sender marks its one-way requests. Clients from Atomix 0.1.1 and older don't.
         marks_one_way: bool,
     },
 }
@@ -183,7 +184,8 @@ impl Connections {
     }
 }
 
-/// The requests and connections of one client.
+/// The state machine that tracks one client's bus requests and connections. It performs no I/O, and instead
+/// produces [`Output`]s for a driver to carry out.
 #[derive(Debug, Default)]
 pub struct Core {
     connections: Connections,
@@ -199,22 +201,25 @@ pub struct Core {
 }
 
 impl Core {
-    /// Begins for a place, with neither requests nor connections.
+    /// Creates a state machine with no requests or connections. `own` is the random identity in this client's
+    /// registration.
     pub fn new(own: u64) -> Self {
         Core { connections: Connections { own, ..Connections::default() }, ..Core::default() }
     }
 
-    /// What is to be done now, in this order.
+    /// Removes and returns the pending actions, which the driver must perform in order.
     pub fn take_outputs(&mut self) -> Vec<Output> {
         mem::take(&mut self.outputs)
     }
 
-    /// When [`Core::tick`] is due. It is also due after any other input.
+    /// Returns the time at which the driver must next call [`Core::tick`], if any. The driver must also call
+    /// `tick` after every other input.
     pub fn next_limit(&self) -> Option<Duration> {
         self.limits.first().map(|(at, _)| *at)
     }
 
-    /// The places have changed. Connections to places that are gone close when their requests have ended.
+    /// Replaces the list of registered clients. A connection to a client that is no longer registered closes
+    /// once its outstanding requests have finished.
     pub fn set_places<'a>(&mut self, places: impl Iterator<Item = &'a Place>) {
         let mut known: BTreeMap<(&str, u64), Share> = BTreeMap::new();
         let names: Vec<Arc<str>> = self.names.keys().cloned().collect();
@@ -239,7 +244,7 @@ impl Core {
         self.connections.avoided.retain(|place, _| present.contains(place));
     }
 
-    /// A consumer of this client is done with a request.
+    /// Reports the outcome of a request that this client received, so that it can be passed to the sender.
     pub fn answer(&mut self, now: Duration, asker: Asker, end: End) {
         match asker {
             Asker::Own(number) => self.replied(now, number, None, end),
@@ -251,7 +256,7 @@ impl Core {
         }
     }
 
-    /// The consumers of a name have taken all requests of a caller that has probed them.
+    /// Tells a sender that the consumers of `name` have taken all of its requests, in response to its probe.
     pub fn ready(&mut self, caller: u64, name: &str) {
         if caller == OWN {
             self.update(name, self.connections.own, Share::ready);
@@ -260,12 +265,12 @@ impl Core {
         }
     }
 
-    /// Another client has connected. Returns the number of the link.
+    /// Records an incoming connection from another client, and returns the new connection's ID.
     pub fn accepted(&mut self, now: Duration) -> u64 {
         self.add_link(now, Link::Stranger)
     }
 
-    /// A frame has arrived on a link.
+    /// Processes a frame that arrived on the connection `link`.
     pub fn frame(&mut self, now: Duration, link: u64, bytes: &Bytes) {
         let own = self.connections.own;
         let is_expected = match (self.connections.links.get_mut(&link), Frame::decode(bytes)) {
@@ -327,7 +332,7 @@ impl Core {
         true
     }
 
-    /// A link could not be dialled, or is lost.
+    /// Records that the connection `link` was lost or couldn't be established.
     pub fn closed(&mut self, now: Duration, link: u64) {
         match self.connections.links.remove(&link) {
             Some(Link::Greeting { place, waiting }) => {
@@ -353,7 +358,8 @@ impl Core {
         }
     }
 
-    /// Sends the requests that have room now, and ends what has taken too long.
+    /// Sends the waiting requests for which a consumer now has capacity, and times out overdue requests and
+    /// handshakes.
     pub fn tick(&mut self, now: Duration) {
         // Even a request without any time goes to a consumer that has room.
         self.dispatch_changed(now);
@@ -379,7 +385,8 @@ impl Core {
         self.dispatch_changed(now);
     }
 
-    /// The bus closes: all requests end. Answers and one-way requests that still wait are sent first.
+    /// Finishes all outstanding requests because the bus is closing. Any responses and one-way requests that
+    /// are still waiting are sent first.
     pub fn end_all(&mut self, now: Duration) {
         self.dispatch_changed(now);
         self.flush_one_way(now);

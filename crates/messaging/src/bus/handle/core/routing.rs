@@ -53,7 +53,8 @@ impl Request {
 }
 
 impl Core {
-    /// Adds a request of the program. The next tick sends it, if a consumer has room. Returns its number.
+    /// Queues a request from the application and returns its request number. The next tick sends the request
+    /// if a consumer has capacity for it.
     pub fn ask(&mut self, now: Duration, name: Arc<str>, message: Bytes, within: Duration) -> u64 {
         self.last_request += 1;
         let number = self.last_request;
@@ -74,14 +75,16 @@ impl Core {
         number
     }
 
-    /// The program wants no answer to a request. The request goes on.
+    /// Marks a request as one-way. The request is still delivered, but the application doesn't want a
+    /// response.
     pub fn detach(&mut self, number: u64) {
         let Some(request) = self.requests.get_mut(&number) else { return };
         request.is_one_way = true;
         self.notify(number, Notice::OneWay, Frame::OneWay { number });
     }
 
-    /// The program has stopped waiting for a request. The request ends, and gives way to others.
+    /// Abandons a request that the application is no longer waiting for. If the request was already sent, its
+    /// consumer handles other requests first.
     pub fn abandon(&mut self, now: Duration, number: u64) {
         // A request that was asked in this turn has had no chance yet.
         self.dispatch_changed(now);
