@@ -1,12 +1,19 @@
-"""Locks, elections, maps, task queues and transactions of an Atomix cluster.
+"""A Python client for Atomix, with distributed locks, elections, maps, task queues and transactions.
+
+Create one `Client` for your application, and use it to get a handle to each resource that you need. This
+example acquires a cluster-wide lock and writes to a map. If the process stalls and another client acquires
+the lock, the cluster rejects the late write:
 
     atomix = Client("http://127.0.0.1:8700")
     with atomix.lock("/jobs/nightly") as guard:
         atomix.map("/reports", str).fenced(guard).put("nightly", "done")
 
-`AsyncClient` has the same API for asyncio. The types of its handles are in `atomix_client.aio`.
+For asyncio, use `AsyncClient`, which has the same API. Its handle types are in `atomix_client.aio`.
 
-<!-- PYTEST_DONT_REWRITE: pytest would otherwise warn if a program has imported the package before it. -->
+Every duration is either a number of seconds or a `timedelta`. Errors from the cluster derive from
+`AtomixError`, whose documentation explains how to tell whether a failed write took effect.
+
+<!-- PYTEST_DONT_REWRITE: pytest would otherwise warn if the package was imported before pytest started. -->
 """
 
 from ._codec import Codec

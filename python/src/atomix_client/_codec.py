@@ -42,11 +42,16 @@ else:
 
 
 class Codec(Generic[V]):
-    """A conversion of your own, in place of a type. Its other side is what `json.loads` returns.
+    """A custom conversion between your values and JSON data.
 
-    The handle trusts that `decode` undoes `encode`.
+    Pass a codec as a handle's `type` when the built-in conversions don't support your class. For example,
+    `Codec(msgspec.to_builtins, lambda data: msgspec.convert(data, Price))` converts values with msgspec.
 
-    Example: `Codec(msgspec.to_builtins, lambda data: msgspec.convert(data, Price))`.
+    You must make sure that `decode` reverses `encode`. A handle doesn't check this for a custom codec.
+
+    Args:
+        encode: Converts a value to the dictionaries, lists and scalars that represent it in JSON.
+        decode: Converts JSON data, in the form that `json.loads` returns, back to a value.
     """
 
     def __init__(self, encode: Callable[[V], Any], decode: Callable[[Any], V]) -> None:
@@ -54,11 +59,15 @@ class Codec(Generic[V]):
         self._decode = decode
 
     def encode(self, value: V) -> Any:
-        """Returns the lists, dictionaries and scalars that stand for a value."""
+        """Converts a value to the dictionaries, lists and scalars that represent it in JSON."""
         return self._encode(value)
 
     def decode(self, data: Any) -> V:
-        """Returns the value, or raises `Undecodable`."""
+        """Converts JSON data, in the form that `json.loads` returns, to a value.
+
+        Raises:
+            Undecodable: The codec's `decode` function raised an exception.
+        """
         try:
             return self._decode(data)
         except Exception as error:

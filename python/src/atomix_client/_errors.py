@@ -4,47 +4,79 @@ from typing import Any
 
 
 class AtomixError(Exception):
-    """The base of all errors. `code` is that of the HTTP API, if a server has sent one."""
+    """The base class of the errors that Atomix reports.
+
+    When a write fails, the class of the error tells you whether the write took effect:
+
+    - `NotDone` and its subclasses mean that nothing changed, so you can safely repeat the call.
+    - `Unknown` means that the write may have taken effect. Use `Client.retry` to find out.
+    - `ResultLost` means that the write took effect, so you should not repeat it.
+
+    Invalid arguments that the client detects locally raise `TypeError` or `ValueError` instead.
+    """
 
     def __init__(self, message: str, code: str | None = None) -> None:
         super().__init__(message)
         self.code = code
+        """The HTTP API's error code, such as `"forbidden"`, or `None` if the error has no code."""
 
 
 class NotDone(AtomixError):
-    """The call has changed nothing, and never will."""
+    """Raised when a call failed without changing anything.
+
+    The failed call can't take effect later either, so you can safely repeat it.
+    """
 
 
 class Unavailable(NotDone):
-    """No server has served the call within the client's timeout."""
+    """Raised when no server was able to handle a call before its timeout. Nothing changed."""
 
 
 class Denied(NotDone):
-    """The cluster does not know the credentials, or they lack a right."""
+    """Raised when the cluster doesn't recognize the client's credentials, or a permission is missing."""
 
 
 class Fenced(NotDone):
-    """The cluster has refused a write, because its grant is no longer held."""
+    """Raised when the cluster rejects a write because the guard that protects it is out of date.
+
+    A write through a `fenced` handle raises this error if the lock, leadership or task has had a newer
+    holder. A commit raises it if a guard that the transaction requires is no longer held.
+    """
 
 
 class Unmet(NotDone):
-    """A condition of a transaction does not hold."""
+    """Raised when a transaction fails to commit because one of its conditions is false.
+
+    You add conditions with methods such as `MapWithin.require_value`. None of the transaction's writes were
+    applied.
+    """
 
 
 class Conflict(NotDone):
-    """Another client has changed what a transaction or an update has read."""
+    """Raised when a concurrent write changed data that a transaction or an `update` call had read.
+
+    `Client.transact` and the `update` methods retry conflicts automatically, and raise this error only if the
+    conflicts continue beyond the client's `timeout`.
+    """
 
 
 class NotAcquired(NotDone):
-    """A wait for a lock, permits or a leadership has timed out."""
+    """Raised when a wait for a lock, semaphore permits or leadership times out."""
 
 
 class Closed(NotDone):
-    """The client, the watch or the view is closed."""
+    """Raised when you use a client, watch or view that is closed.
+
+    A watch or view also raises this error in a child process if it was opened before the fork.
+    """
 
 
 class Unknown(AtomixError):
-    """A write may have taken effect, or may yet. `Client.retry` settles it without applying it twice."""
+    """Raised when the client can't tell whether a write took effect.
+
+    The write may already have been applied, or may still be applied later, so repeating the call could apply
+    it twice. You should pass this error to `Client.retry` instead, which resends the write without that risk.
+    """
 
     _request: Any = None
 
@@ -54,16 +86,24 @@ class Unknown(AtomixError):
 
 
 class ResultLost(AtomixError):
-    """A write has taken effect, but its result is missing. Don't repeat it."""
+    """Raised when a write took effect but its result is unavailable. You should not repeat the write."""
 
 
 class Lost(AtomixError):
-    """A grant is not valid, so another client may have it."""
+    """Raised when you can no longer rely on a lock, permit, leadership, group membership or task.
+
+    Another client may have taken over, so you must stop the work that depends on it. The error message
+    explains what happened.
+    """
 
 
 class Lagged(AtomixError):
-    """A subscription may have missed messages. It goes on with later ones."""
+    """Raised when a topic subscription may have missed messages.
+
+    Messages can be missed during a failover, or when the subscriber falls too far behind. See
+    `Topic.subscribe` for how to continue with later messages.
+    """
 
 
 class Undecodable(AtomixError):
-    """A stored key or value does not fit the type of its handle."""
+    """Raised when a stored key or value can't be converted to the type that its handle expects."""

@@ -8,108 +8,169 @@ from ._codec import K, V
 from ._time import Duration, milliseconds
 
 Outcome: TypeAlias = Literal["done", "dead", "removed"]
-"""The end of a task. A removed one was cancelled, or discarded when it was dead."""
+"""How a task finished.
+
+- `"done"`: A worker completed the task.
+- `"dead"`: The task used up its attempts or failed permanently.
+- `"removed"`: A client canceled the task, or discarded it after it became dead.
+"""
 
 
 @dataclass(frozen=True)
 class Versioned(Generic[V]):
-    """A value with the version of the write that has set it."""
+    """A stored value together with its version, as returned by `get_versioned`."""
 
     value: V
+    """The stored value."""
     version: int
+    """The version of the write that stored the value. You can pass it to `replace_if` or `remove_if`."""
 
 
 @dataclass(frozen=True)
 class Change(Generic[K, V]):
-    """A change of one entry. A removal has no `value`, and an addition no `old`."""
+    """A change to one map entry, as reported by `Map.watch` and `Map.watch_key`."""
 
     kind: Literal["added", "updated", "removed"]
+    """Whether the entry was added, updated or removed."""
     key: K
+    """The key of the entry."""
     value: V | None
+    """The value after the change, or `None` if the entry was removed."""
     old: V | None
+    """The value before the change, or `None` if the entry was added."""
 
 
 @dataclass(frozen=True)
 class Contender:
-    """A session that holds a lock or permits, or waits for them."""
+    """A session that holds or is waiting for a lock or semaphore permits."""
 
     session: int
+    """The ID of the session."""
     token: int | None
+    """The holder's fencing token, or `None` if it has none, as with a read lock or a permit."""
     is_revoked: bool
+    """Whether the lock or permits were revoked, but the holder hasn't released them yet."""
 
 
 @dataclass(frozen=True)
 class Leader(Generic[V]):
-    """The leader of an election. A later leader has a greater `token`."""
+    """The elected leader of an `Election`."""
 
     session: int
+    """The ID of the leader's session."""
     token: int
+    """The fencing token of this leadership. Each new leader has a higher token than the previous one."""
     data: V | None
+    """The data that the leader provided, such as its address, or `None` if it provided none."""
 
 
 @dataclass(frozen=True)
 class Member(Generic[V]):
-    """A member of a group. Only a persistent member is listed after its death."""
+    """A member of a `Group`, as reported by `Group.members` and `Group.watch`."""
 
     id: str
+    """The ID that identifies the member within its group."""
     is_alive: bool
+    """Whether the member is alive.
+
+    This is `False` only for a persistent member (one that joined with an `id`) whose session ended. Other
+    members are removed from the group when their session ends.
+    """
     data: V | None
+    """The data that the member provided, such as its address, or `None` if it provided none."""
 
 
 @dataclass(frozen=True)
 class Submitted:
-    """The id of a new task, or of the task that already has its key."""
+    """The result of submitting a task to a `TaskQueue`."""
 
     id: int
+    """The ID of the new task, or of the existing task that has the same deduplication key."""
     is_new: bool
+    """Whether a task was added. This is `False` if the submission was a duplicate of an existing task."""
 
 
 @dataclass(frozen=True)
 class Task(Generic[V]):
-    """A task in its queue. `error` is that of its last failed attempt."""
+    """Information about a task in a `TaskQueue`, as returned by `get`, `get_by_key` and `list`."""
 
     id: int
+    """The ID that the queue assigned to the task."""
     data: V
+    """The payload that was submitted."""
     state: Literal["waiting", "in-hand", "dead"]
+    """Whether the task is waiting, in progress (`"in-hand"`) or dead."""
     attempts: int
+    """The number of attempts so far, including one that is in progress."""
     priority: int
+    """The task's priority. Among the tasks that are due, those with a higher priority run first."""
     key: str | None
+    """The deduplication key that the task was submitted with, if any."""
     group: str | None
+    """The task group that the task belongs to, if any."""
     headers: Mapping[str, str]
+    """The metadata that was submitted with the task, such as a trace context."""
     error: str | None
+    """The error message of the most recent failed attempt, if any."""
 
 
 @dataclass(frozen=True)
 class TaskCounts:
-    """The numbers of a queue's tasks."""
+    """The number of tasks in each state, as returned by `TaskQueue.counts`."""
 
     due: int
+    """The number of tasks that are waiting only for a worker, or for earlier tasks in their group."""
     delayed: int
+    """The number of tasks that are waiting for their delay or backoff to elapse."""
     in_hand: int
+    """The number of tasks in progress."""
     dead: int
+    """The number of dead tasks, which used up their attempts or failed permanently."""
     is_paused: bool
+    """Whether the queue is paused. See `TaskQueue.pause`."""
 
 
 @dataclass(frozen=True, kw_only=True)
 class QueueSettings:
-    """The settings of a task queue. A limit of `None` does not apply."""
+    """The retry policy, timeouts and limits of a task queue.
+
+    Apply the settings with `TaskQueue.configure`. Setting a limit to `None` disables that limit.
+    """
 
     attempts: int | None = None
-    """Attempts after which a task is dead."""
+    """How many times a task may run before it becomes dead, including the first run.
+
+    By default there is no limit, so a task that always fails is retried forever. With a limit of 1, a task
+    runs at most once, unless you call `Attempt.release` or revive the task.
+    """
     patience: Duration | None = None
-    """Timeout after which another worker may get the task, unless its handler extends it."""
+    """The visibility timeout: how long a worker can keep a task before the queue offers it again.
+
+    When this timeout expires, the attempt counts as failed, but the slow handler's result is still accepted
+    until the task is delivered again or becomes dead. A handler can ask for more time with `Attempt.extend`.
+    """
     time_limit: Duration | None = None
-    """Timeout after which an attempt fails, also if it was extended."""
+    """How long an attempt may run before it fails. `Attempt.extend` can't extend this limit."""
     backoff: tuple[Duration, Duration] = (0.25, 300)
-    """First and longest wait after a failed attempt."""
+    """The wait before the first retry of a failed task, and the longest wait between retries.
+
+    The wait doubles with each failure until it reaches the second duration.
+    """
     capacity: int | None = None
-    """Maximum number of tasks, including dead ones."""
+    """The maximum number of tasks in the queue, counting those that are waiting, in progress or dead."""
     rate_limit: tuple[int, Duration] | None = None
-    """Maximum number of attempts that begin within a period."""
+    """A pair `(count, period)` that lets all workers together start at most `count` attempts per `period`."""
 
 
 class Retry(Exception):
-    """Raised by a handler: the attempt has failed, and the next one is due `after` this time."""
+    """An exception that your task handler can raise to fail an attempt and choose when to retry.
+
+    Like any other failure, `Retry` uses up an attempt. If that was the last attempt, the task becomes dead.
+
+    Args:
+        reason: The error message that the queue records for this attempt.
+        after: How long the queue waits before the next attempt. By default, the queue's backoff applies.
+    """
 
     def __init__(
         self, reason: str = "the handler asks for a retry", *, after: Duration | None = None
@@ -119,11 +180,15 @@ class Retry(Exception):
 
 
 class Dead(Exception):
-    """Raised by a handler: the task gets no further attempt until it is revived."""
+    """An exception that your task handler can raise to fail a task permanently.
+
+    The task becomes dead even if it has attempts left, and runs again only if you call `TaskQueue.revive`.
+    The queue records the exception's message as the task's error.
+    """
 
 
 class Deferred(Generic[V]):
-    """The result of an effect in a transaction."""
+    """The result of a write in a transaction, which becomes available once the transaction commits."""
 
     def __init__(self, results: list[Any], position: int, parse: Callable[[Any], V]) -> None:
         self._results = results
@@ -131,7 +196,11 @@ class Deferred(Generic[V]):
         self._parse = parse
 
     def get(self) -> V:
-        """Returns the result, after the commit."""
+        """Returns the result of the write.
+
+        Raises:
+            RuntimeError: The transaction hasn't committed successfully.
+        """
         if not self._results:
             raise RuntimeError("the result exists only after the transaction has committed")
         return self._parse(self._results[self._position])

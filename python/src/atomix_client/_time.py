@@ -7,7 +7,7 @@ from datetime import timedelta
 from typing import TypeAlias
 
 Duration: TypeAlias = float | timedelta
-"""Seconds, or a `timedelta`."""
+"""A length of time, given as a number of seconds or as a `timedelta`. It must not be negative."""
 
 
 def now() -> float:

@@ -1,7 +1,14 @@
-"""Fixtures that give each test an empty Atomix server.
+"""Pytest fixtures that give each test an empty Atomix server.
 
-pytest loads this plugin in each project that has the package installed. So the plugin has no hooks, and
-imports the client only when a test asks for one.
+To use the server, add `atomix`, `async_atomix` or `atomix_url` to your test's parameters. The fixtures start
+one server per pytest process, and delete all of its resources before each test that uses it. You must
+therefore open watches and views again in each test.
+
+The fixtures need the `atomix` command, either from the `atomix_server` wheel or on the `PATH`. To use a
+different binary, set the `ATOMIX` environment variable to its path.
+
+Pytest loads this plugin automatically wherever `atomix-client` is installed. To avoid affecting unrelated
+tests, the plugin defines no hooks and imports the client only when a test asks for one.
 """
 
 from __future__ import annotations
@@ -29,7 +36,15 @@ def _atomix_server() -> Iterator[Server]:
 
 @pytest.fixture
 def atomix_url(_atomix_server: Server, monkeypatch: pytest.MonkeyPatch) -> str:
-    """The URL of an empty server. During the test, `Client()` and the command line use that server."""
+    """Provides the URL of an empty Atomix server.
+
+    For the duration of the test, this fixture sets `ATOMIX_URL` and `ATOMIX_CLUSTER`, so that `Client()` and
+    the `atomix` command use the test server. It also unsets the environment variables for access tokens and
+    TLS.
+
+    A client reads `ATOMIX_URL` when it is constructed, so the application under test should create its client
+    on first use rather than at import time.
+    """
     _atomix_server.reset()
     for name in list(os.environ):
         if name.startswith(("ATOMIX_TOKEN", "ATOMIX_TLS_", "ATOMIX_CLUSTER")):
@@ -41,7 +56,7 @@ def atomix_url(_atomix_server: Server, monkeypatch: pytest.MonkeyPatch) -> str:
 
 @pytest.fixture
 def atomix(atomix_url: str) -> Iterator[Client]:
-    """A client of an empty server."""
+    """Provides a `Client` for an empty Atomix server, and closes the client after the test."""
     from atomix_client import Client
 
     with Client(atomix_url) as client:
@@ -50,7 +65,11 @@ def atomix(atomix_url: str) -> Iterator[Client]:
 
 @pytest.fixture
 def async_atomix(atomix: Client, atomix_url: str) -> AsyncClient:
-    """The same client for asyncio. It works in any event loop."""
+    """Provides an `AsyncClient` for an empty Atomix server.
+
+    The client works in any event loop. It shares its connections and sessions with the `atomix` fixture, and
+    is closed together with that fixture after the test.
+    """
     from atomix_client import AsyncClient
 
     client = AsyncClient(atomix_url)

@@ -29,9 +29,19 @@ def _is_shortage(error: BaseException) -> bool:
 
 
 class Attempt(Guard, Generic[V]):
-    """One run of a task.
+    """One run of a task, which a worker passes to your handler.
 
-    As a context manager, it reports the task as done at the end of the block, or as failed if that raises.
+    The task's payload is in `data`. An attempt is also a `Guard`, so you can call `check` between the steps
+    of a long task, or pass the attempt to a handle's `fenced` method.
+
+    A worker reports the result of each attempt for you. If you got the attempt from `TaskQueue.take`, you
+    must call `done`, `fail` or `release`, or use the attempt as a context manager. The context manager
+    completes the task at the end of the block, or fails the attempt if the block raises an exception.
+
+    A worker doesn't use up a task's last attempt if it can't decode the payload, or if the handler fails
+    because an Atomix quota, disk or queue is full. Instead, it returns the task to the queue after up to 5
+    seconds. If the queue allows only one attempt, a task whose handler already started becomes dead anyway,
+    so that it never runs twice.
     """
 
     def __init__(self, queue: Handle, codec: Codec[V]) -> None:
@@ -40,52 +50,73 @@ class Attempt(Guard, Generic[V]):
         self._codec = codec
         self._has_begun = False
         self.is_stopping = False
-        """Whether the worker waits for this handler in order to stop."""
+        """Whether the worker is shutting down and waiting for this handler to finish.
+
+        A long-running handler can check this flag to save its progress and call `release`.
+        """
 
     @cached_property
     def data(self) -> V:
-        """The task, as it was submitted."""
+        """The payload that was submitted, converted to the type of the queue's handle.
+
+        Raises:
+            Undecodable: The payload doesn't fit that type. A worker checks this before it calls your handler.
+        """
         return self._codec.decode(self._holding.grant.get("data"))
 
     @property
     def id(self) -> int:
-        """The id of the task, which is the same in all attempts."""
+        """The ID of the task, which is the same for all of its attempts."""
         return int(self._holding.grant["task"])
 
     @property
     def number(self) -> int:
-        """The number of this attempt, from 1."""
+        """The number of this attempt, starting at 1 for the task's first run."""
         return int(self._holding.grant["attempt"])
 
     @property
     def is_last(self) -> bool:
-        """Whether the task is dead if this attempt fails."""
+        """Whether this is the task's last attempt, so that failing it makes the task dead."""
         return bool(self._holding.grant["is_last_attempt"])
 
     @property
     def key(self) -> str | None:
-        """The key with which the task was submitted."""
+        """The deduplication key that the task was submitted with, if any."""
         return self._holding.grant.get("key")
 
     @property
     def group(self) -> str | None:
-        """The group of the task."""
+        """The task group that the task belongs to, if any."""
         return self._holding.grant.get("group")
 
     @property
     def headers(self) -> Mapping[str, str]:
-        """The headers of the task, such as a trace context."""
+        """The metadata that was submitted with the task, such as a trace context."""
         return dict(self._holding.grant.get("headers", {}))
 
     def extend(self, by: Duration) -> None:
-        """Keeps the task for this time from now. Only a queue with a `patience` needs that."""
+        """Extends the visibility timeout, so that you keep the task for the duration `by` from now.
+
+        You only need this method if the queue has a visibility timeout (`QueueSettings.patience`). It can't
+        extend an attempt beyond the queue's `time_limit`.
+
+        Raises:
+            Lost: You no longer own the task.
+        """
         query = {"grant": self._holding.grant["grant"], "by_ms": milliseconds(by)}
         _bridge.run(self._grants.amend(self._holding, "POST", "tasks/extend", query))
 
     def done(self) -> None:
-        """Removes the task. Raises `Lost` if the result no longer counts.
+        """Completes the task, which removes it from the queue.
 
-        If a transaction with an unknown outcome has tried to complete the task, this releases it instead.
+        Suppose that you tried to complete the task in a transaction, and the commit raised `Unknown`. In that
+        case, this method releases the task instead. If the transaction did commit, releasing has no effect.
+        Otherwise, it prevents a late commit, and the task runs again.
+
+        Raises:
+            Lost: You no longer own the task, so the queue didn't accept the result.
+            Unknown: The cluster didn't confirm the result within the client's `timeout`. The client keeps
+                sending the result in the background.
         """
         if self._holding.is_completing:
             # A release has no effect after a commit, and otherwise prevents one.
@@ -94,7 +125,20 @@ class Attempt(Guard, Generic[V]):
             _bridge.run(self._grants.report(self._holding, "done"))
 
     def fail(self, error: Exception | str) -> None:
-        """Ends the attempt as failed. The queue's backoff follows, unless the error is `Retry` or `Dead`."""
+        """Reports that this attempt failed.
+
+        The queue retries the task after its backoff. If this was the last attempt, the task becomes dead
+        instead.
+
+        Args:
+            error: The exception or message to record with the task. Pass a `Retry` to choose the delay before
+                the next attempt, or a `Dead` to fail the task permanently.
+
+        Raises:
+            Lost: You no longer own the task, so the queue didn't accept the result.
+            Unknown: The cluster didn't confirm the result within the client's `timeout`. The client keeps
+                sending the result in the background.
+        """
         text = str(error) if isinstance(error, str | Retry | Dead) else f"{type(error).__name__}: {error}"
         body: dict[str, Any] = {"error": text[:_ERROR_CHARACTERS].encode(errors="replace").decode()}
         if isinstance(error, Dead):
@@ -104,13 +148,16 @@ class Attempt(Guard, Generic[V]):
         _bridge.run(self._grants.report(self._holding, "fail", body))
 
     def release(self) -> None:
-        """Returns the task without using an attempt."""
+        """Returns the task to the queue without using up an attempt.
+
+        The task can run again immediately, even if the queue allows only one attempt.
+        """
         if not (self._holding.is_ended or self._holding.loss()):
             self._holding.is_spent = False
         super().release()
 
     def within(self, transaction: Transaction) -> "AttemptWithin":
-        """Joins a transaction."""
+        """Returns a handle that can complete this task as part of `transaction`."""
         return AttemptWithin(transaction, self)
 
     def _leave(self, error: BaseException | None) -> None:
@@ -141,14 +188,20 @@ class Attempt(Guard, Generic[V]):
 
 
 class AttemptWithin(Within):
-    """An attempt in a transaction."""
+    """A handle that completes a task as part of a transaction. Get one with `Attempt.within`."""
 
     def __init__(self, transaction: Transaction, attempt: Attempt[Any]) -> None:
         super().__init__(transaction, attempt._queue)
         self._attempt = attempt
 
     def done(self) -> None:
-        """Completes the task at the commit, so the transaction takes effect exactly once for this task."""
+        """Completes the task when the transaction commits.
+
+        If you no longer own the task, the commit raises `Lost` and changes nothing. The transaction's writes
+        therefore take effect exactly once for this task, even if its handler runs several times.
+
+        The servers must run Atomix 0.1.4 or later.
+        """
         if self._attempt._holding.is_inherited:
             raise self._attempt._lost()
         self._do("tasks done", token=self._attempt.token)

@@ -24,22 +24,40 @@ T = TypeVar("T")
 
 
 class Client:
-    """A client that connects on first use. Threads, event loops and forked children may share it.
+    """A client for an Atomix cluster, which provides handles to locks, maps and other resources.
 
-    A handle's `type` is a dataclass, a pydantic model, a built-in type such as `list[int]`, or a `Codec`.
-    A write raises `TypeError` if a reader would get another value. A tuple may stand for a list, and a time
-    zone comes back as its offset. Without a type, values are what `json.loads` returns.
+    You should create one client for your application and share it. It is safe to use from multiple threads,
+    event loops and forked child processes. The client connects on first use, so creating a client or a handle
+    doesn't contact the cluster. Retries, failover and session renewal are automatic.
+
+    You can use the client as a context manager, which calls `close` at the end of the block.
+
+    Values are sent as JSON. Methods such as `map` take a `type` that tells the handle how to convert them.
+    The type can be a dataclass, a pydantic model, a `TypedDict`, an enum, a built-in type such as
+    `list[int]`, or a custom `Codec`. Without a type, reads return what `json.loads` returns.
+
+    A write raises `TypeError` if the value doesn't fit the type, or would be read back as a different value.
+    Two differences are allowed: you can pass a tuple in place of a list, and a time zone is read back as a
+    fixed UTC offset. A read raises `Undecodable` if the stored data doesn't fit the type.
 
     Args:
-        urls: The servers' HTTP addresses, or that of a load balancer. Default: `ATOMIX_URL`.
-        token: The client's token. Default: `ATOMIX_TOKEN`.
-        token_file: A file with the token, which is read again when it changes. Default: `ATOMIX_TOKEN_FILE`.
-        ca: The CA of the servers' certificates. Default: `ATOMIX_TLS_CA`, or else the system's.
-        cert: The client's certificate. Default: `ATOMIX_TLS_CERT`.
-        key: The key of that certificate. Default: `ATOMIX_TLS_KEY`.
-        timeout: Maximum time of a read or a write, with all its retries.
-        session_timeout: Time after which the grants of a dead or stalled process pass on.
-        label: A text that operators see with the client's sessions.
+        urls: The HTTP addresses of the servers or of a load balancer, as a list or a comma-separated string.
+            Defaults to the `ATOMIX_URL` environment variable.
+        token: The access token that identifies this client. Defaults to `ATOMIX_TOKEN`.
+        token_file: A file that contains the access token, as an alternative to `token`. The client reloads
+            the file when it changes. Defaults to `ATOMIX_TOKEN_FILE`.
+        ca: A PEM file with the certificate authority that signed the servers' certificates. Defaults to
+            `ATOMIX_TLS_CA` or, if that isn't set, to the system's certificate authorities.
+        cert: A PEM file with the client's certificate. Defaults to `ATOMIX_TLS_CERT`.
+        key: A PEM file with the unencrypted private key for the client's certificate. Defaults to
+            `ATOMIX_TLS_KEY` if you don't pass `cert`.
+        timeout: How long one read or write may take, including all retries. The maximum is 540 seconds.
+        session_timeout: How long the cluster waits for a crashed or stalled process before it releases that
+            process's locks, tasks and anything else it held. Must be from 0.5 to 3600 seconds.
+        label: A description that operators see next to this client's sessions.
+
+    Raises:
+        ValueError: No address was provided, an argument is invalid, or two arguments conflict.
     """
 
     def __init__(
@@ -79,54 +97,83 @@ class Client:
         return f"<Client {','.join(self._link.settings.urls)}>"
 
     def map(self, path: str, type: ValueType[V] = None, *, key: ValueType[K] = None) -> Map[K, V]:
-        """Returns a map with values of `type`. Its keys are texts, unless `key` names another type."""
+        """Returns a handle to the map at `path`.
+
+        Args:
+            path: The name of the map, such as `/prices`.
+            type: The type of the map's values. See `Client` for the supported types.
+            key: The type of the map's keys. Defaults to `str`.
+        """
         keys: Any = key or str
         # A UUID or a date names the entry of its text.
         return Map(self._link, path, codec_of(keys, is_exact=keys is not str), codec_of(type))
 
     def value(self, path: str, type: ValueType[V] = None) -> Value[V]:
-        """Returns a single value."""
+        """Returns a handle to the resource at `path` that stores a single value of the given `type`."""
         return Value(self._link, path, codec_of(type))
 
     def number(self, path: str) -> Number:
-        """Returns a number, such as a counter."""
+        """Returns a handle to the counter at `path`, an integer that clients can change atomically."""
         return Number(self._link, path)
 
     def lock(self, path: str, *, timeout: Duration | None = None) -> Lock:
-        """Returns a lock. Entering it waits for ever, or raises `NotAcquired` after `timeout`."""
+        """Returns a handle to the lock at `path`, without acquiring the lock.
+
+        Args:
+            path: The name of the lock, such as `/jobs/nightly`.
+            timeout: How long to wait each time you acquire the lock before raising `NotAcquired`. By default,
+                the wait is unlimited.
+        """
         return Lock(self._link, path, timeout)
 
     def semaphore(
         self, path: str, permits: int | None = None, *, timeout: Duration | None = None
     ) -> Semaphore:
-        """Returns a semaphore. A new one needs `permits`, and an existing one refuses another number."""
+        """Returns a handle to the semaphore at `path`, without acquiring a permit.
+
+        Args:
+            path: The name of the semaphore.
+            permits: The total number of permits. You must pass this unless the semaphore already exists. If
+                it exists with a different number, the cluster rejects your requests for permits.
+            timeout: How long to wait each time you acquire permits before raising `NotAcquired`. By default,
+                the wait is unlimited.
+        """
         return Semaphore(self._link, path, permits, timeout)
 
     def election(self, path: str, type: ValueType[V] = None) -> Election[V]:
-        """Returns an election whose candidates have data of `type`."""
+        """Returns a handle to the election at `path`, whose candidates provide data of the given `type`."""
         return Election(self._link, path, codec_of(type))
 
     def group(self, path: str, type: ValueType[V] = None) -> Group[V]:
-        """Returns a group whose members have data of `type`."""
+        """Returns a handle to the group at `path`, whose members provide data of the given `type`."""
         return Group(self._link, path, codec_of(type))
 
     def task_queue(self, path: str, type: ValueType[V] = None) -> TaskQueue[V]:
-        """Returns a task queue."""
+        """Returns a handle to the task queue at `path`, whose tasks have payloads of the given `type`."""
         return TaskQueue(self._link, path, codec_of(type))
 
     def topic(self, path: str, type: ValueType[V] = None) -> Topic[V]:
-        """Returns a topic."""
+        """Returns a handle to the topic at `path`, whose messages are of the given `type`."""
         return Topic(self._link, path, codec_of(type))
 
     def transaction(self) -> Transaction:
-        """Begins a transaction. If its writes depend on its reads, use `transact`."""
+        """Starts a transaction, which changes several resources atomically.
+
+        If the transaction's writes depend on its reads, you should use `transact` instead, which retries
+        automatically after a conflict.
+        """
         return Transaction(self._link)
 
     def transact(self, function: Callable[[Transaction], T]) -> T:
-        """Runs a function in a transaction, commits, and returns its result.
+        """Runs `function` in a transaction, commits the transaction, and returns the function's result.
 
-        After a conflict the function runs again, until the client's timeout. So it should change nothing
-        outside the transaction.
+        If a concurrent write changes something that the function read, the function is called again with a
+        new transaction. It should therefore have no side effects outside the transaction. If the function
+        raises an exception, the transaction isn't committed.
+
+        Raises:
+            Conflict: The conflicts continued beyond the client's `timeout`.
+            Unmet: A condition that the function added is false. This error isn't retried.
         """
         deadline = now() + self._link.settings.timeout
         pauses = backoff()
@@ -140,10 +187,20 @@ class Client:
             _bridge.sleep(next(pauses))
 
     def retry(self, error: Unknown) -> Any:
-        """Sends a write again under its idempotency key, so that it takes effect at most once.
+        """Resends the write that failed with `error`, without the risk of applying it twice.
 
-        Returns the result of the write, which for a transaction is that of `commit`. Nine minutes after the
-        first attempt, the cluster may forget the key, so this only raises `Unknown` again.
+        The client reuses the write's idempotency key. If the cluster already applied the write, it responds
+        with the original result instead of applying the write again.
+
+        You must retry within nine minutes of the first attempt. After that, the cluster may forget the key,
+        so this method raises `Unknown` without sending anything.
+
+        Returns:
+            The result of the original write. For a transaction, this is the result of `Transaction.commit`.
+
+        Raises:
+            Unknown: The outcome is still unknown, or the write can't be resent because it has no idempotency
+                key. For example, `Attempt.done` doesn't use one.
         """
         request = error._request
         if request is None or "Idempotency-Key" not in request.headers:
@@ -151,7 +208,11 @@ class Client:
         return request.parse(read(self._link, request))
 
     def close(self) -> None:
-        """Gives back all grants, and ends all watches, within seconds. The end of the program does so too."""
+        """Releases everything that this client holds, and closes its watches and views.
+
+        This method returns within a few seconds, even if the cluster is unreachable. Later requests raise
+        `Closed`. A client is also closed automatically when the interpreter exits normally.
+        """
         _bridge.run(self._link.local.close())
 
     def __enter__(self) -> "Client":

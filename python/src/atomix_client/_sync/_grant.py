@@ -21,10 +21,17 @@ F = TypeVar("F", bound="Fenceable")
 
 
 class Grant:
-    """Something that this client holds, and renews until it is released.
+    """A lock, permit, leadership, group membership or task that this client currently holds.
 
-    As a context manager, it releases at the end of the block, and raises `Lost` if the block has outlasted
-    it. Under asyncio, a loss also cancels the block.
+    The client renews a grant in the background until you release it. A grant can still be *lost*, for example
+    if the process is paused or disconnected for too long, or if an operator revokes the grant. You must then
+    stop the work that depends on it, because another client may take over.
+
+    When you use a grant as a context manager, it is released at the end of the block. If the grant was lost
+    in the meantime, leaving the block raises `Lost`, unless the block is already raising an exception.
+
+    With asyncio, losing the grant also cancels the block. Synchronous code can't be interrupted, so it should
+    call `check` between steps.
     """
 
     def __init__(self, link: Link, holding: Holding) -> None:
@@ -33,25 +40,38 @@ class Grant:
         self._holding = holding
         self._interruption: _bridge.Interruption | None = None
         self.path = holding.slot.path
+        """The path of the resource that this grant belongs to."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path}, valid for {self.valid_for:.1f} s>"
 
     @property
     def valid_for(self) -> float:
-        """Seconds for which no other client can get the grant. Zero after a loss or a release."""
+        """The number of seconds for which no other client can take over this grant.
+
+        This is zero once the grant is lost or released.
+        """
         return self._holding.valid_for()
 
     @property
     def is_valid(self) -> bool:
-        """Whether the grant is valid at this moment."""
+        """Whether you can rely on this grant right now.
+
+        This becomes `False` before the cluster can give the grant to another client. Like `check`, it doesn't
+        contact the cluster, but may pause briefly to let an overdue renewal finish.
+        """
         self._holding.yield_to_renewal()
         return self.valid_for > 0
 
     def check(self, need: Duration = 0) -> None:
-        """Raises `Lost` unless the grant stays valid for more than `need`. It sends nothing.
+        """Raises `Lost` unless this grant will remain valid for longer than `need`.
 
-        If calls into C have kept the GIL from a renewal, this and `is_valid` first let the renewal finish.
+        Call this before each step of your work, and pass the time that the step may take. The check uses the
+        local clock and doesn't contact the cluster. Because the process can be paused right after a check,
+        you should also protect your writes with a `fenced` handle or `Guard.token`.
+
+        Calls into C that hold the GIL can delay the background renewal. If that happened, this method first
+        pauses briefly to let the renewal finish.
         """
         self._holding.yield_to_renewal()
         left = self.valid_for
@@ -67,14 +87,24 @@ class Grant:
         )
 
     def lost(self, timeout: Duration | None = None) -> bool:
-        """Waits until the grant is lost or released. Returns `False` if the timeout comes first."""
+        """Waits until this grant is lost or released.
+
+        You can use this method in place of a sleep, so that your loop wakes up as soon as the grant is lost.
+
+        Returns:
+            `True` if the grant was lost or released, or `False` if `timeout` elapsed first.
+        """
         if not self._holding.loss():
             wait = seconds(timeout)
             _bridge.run(Job(happens(self._holding.over, wait), wait, lambda: False))
         return self._holding.is_ended or self._holding.loss() is not None
 
     def release(self) -> None:
-        """Gives the grant back. After 3 s without an answer, the client keeps trying in the background."""
+        """Releases this grant so that another client can acquire it.
+
+        If the cluster doesn't respond within 3 seconds, this method returns and the client keeps trying in
+        the background. Releasing a grant a second time does nothing.
+        """
         if not (self._holding.is_inherited or self._holding.is_ended):
             self._grants.abandon(self._holding)
             _bridge.run(self._grants.returned(self._holding))
@@ -121,16 +151,33 @@ class Grant:
 
 
 class Guard(Grant):
-    """A grant with a fencing token: an exclusive lock, a leadership or a task."""
+    """A `Grant` that has a fencing token: an exclusive lock, a leadership or a task in progress.
+
+    A holder can stall and then continue writing after another client has taken over. To have such late writes
+    rejected, pass the guard to the `fenced` method of a map, value or counter. For data outside Atomix, use
+    `token`.
+    """
 
     @property
     def token(self) -> int:
-        """The fencing token, for stores outside Atomix. A later holder has a greater one."""
+        """The fencing token, a number that is higher for each new holder.
+
+        To protect a store outside Atomix, send the token with each request. Your store must record the
+        highest token it has seen and reject lower ones.
+        """
         return int(self._holding.grant["token"])
 
 
 class Claim(Generic[G]):
-    """Acquires a grant for each block that enters it. Threads and tasks may share it. It is not reentrant."""
+    """A reusable way to acquire a lock, permits, leadership or group membership.
+
+    Use a claim as a context manager. Entering the block waits as `acquire` does and provides the resulting
+    `Grant`, and leaving the block releases it. See `Grant` for what happens if the grant is lost while the
+    block is running.
+
+    Threads and asyncio tasks can share a claim, because each block acquires a separate grant. For the same
+    reason, a claim isn't reentrant: if you enter a lock that you already hold, you wait for yourself.
+    """
 
     def __init__(self, make: Callable[[], G], timeout: Duration | None) -> None:
         self._make = make
@@ -138,9 +185,18 @@ class Claim(Generic[G]):
         self._blocks: Blocks[G] = Blocks()
 
     def acquire(self, *, timeout: Duration | None = None) -> G:
-        """Waits for the grant, which the caller must release. `timeout` replaces that of the handle.
+        """Waits until the grant is acquired, and returns it.
 
-        At the timeout it raises `NotAcquired`, or `Unavailable` if the cluster has not answered.
+        You must release the grant, either by calling its `release` method or by using it as a context
+        manager.
+
+        Args:
+            timeout: How long to wait. Defaults to the timeout that the claim or its handle was created with.
+                If neither timeout is set, the wait is unlimited.
+
+        Raises:
+            NotAcquired: The timeout elapsed while another holder had the grant.
+            Unavailable: The timeout elapsed and the cluster didn't respond.
         """
         wait = self._timeout if timeout is None else seconds(timeout)
         grant = self._make()
@@ -149,7 +205,14 @@ class Claim(Generic[G]):
         return grant
 
     def try_acquire(self) -> G | None:
-        """Returns the grant if it is free now."""
+        """Acquires and returns the grant if it is available right now, or returns `None` otherwise.
+
+        You must release a returned grant, either by calling its `release` method or by using it as a context
+        manager.
+
+        This method doesn't wait for the current holder, but it does need a response from the cluster. During
+        an outage, it can take as long as the client's `timeout` and then raise `Unavailable`.
+        """
         grant = self._make()
         return grant if grant._acquire(0) else None
 
@@ -187,12 +250,20 @@ def fence_of(guard: Guard) -> str:
 
 
 class Fenceable(Handle):
-    """A handle whose writes can depend on a grant."""
+    """The base class of handles whose writes can be protected with a fencing token."""
 
     _guard: Guard | None = None
 
     def fenced(self: F, guard: Guard) -> F:
-        """Returns a handle whose writes raise `Fenced` once the cluster has passed the grant on."""
+        """Returns a copy of this handle whose writes are protected by the fencing token of `guard`.
+
+        Once the guard's lock, leadership or task has had a newer holder, writes through the returned handle
+        raise `Fenced` and change nothing. This prevents a stalled process from overwriting its successor's
+        work. Reads aren't checked, and neither are writes through the original handle.
+
+        Raises:
+            TypeError: `guard` has no fencing token. Read locks, permits and group memberships don't have one.
+        """
         fence_of(guard)
         handle = copy.copy(self)
         handle._guard = guard

@@ -18,7 +18,14 @@ from ._watch import View, Watch
 
 
 class Map(Fenceable, Generic[K, V]):
-    """A map, sorted by its keys. Reads are linearizable. A write without `ttl` makes its entry stay."""
+    """A handle to a replicated map, whose entries are sorted by key.
+
+    Get a handle with `Client.map`. Reads are linearizable, which means that a read sees every write that
+    completed before the read started.
+
+    Methods that store a value accept a `ttl` (time to live), after which the cluster removes the entry.
+    Storing a value without a `ttl` removes any TTL that the entry had, so the entry no longer expires.
+    """
 
     def __init__(self, link: Link, path: str, keys: Codec[K], values: Codec[V]) -> None:
         super().__init__(link, path)
@@ -30,44 +37,75 @@ class Map(Fenceable, Generic[K, V]):
     @overload
     def get(self, key: K, default: V) -> V: ...
     def get(self, key: K, default: V | None = None) -> V | None:
-        """Returns the value of a key, or the default."""
+        """Returns the value for `key`, or `default` if the key isn't in the map."""
         entry = self.get_versioned(key)
         return entry.value if entry else default
 
     def get_versioned(self, key: K) -> Versioned[V] | None:
-        """Returns the value with its version, for `replace_if` and `remove_if`."""
+        """Returns the value for `key` together with its version, or `None` if the key isn't in the map.
+
+        Pass the version to `replace_if` or `remove_if` to write only if the entry hasn't changed since.
+        """
         return self._cell(key).get()
 
     def contains_key(self, key: K) -> bool:
-        """Returns whether the key has a value."""
+        """Returns whether `key` is in the map."""
         return self.ttl(key) is not None
 
     def put(self, key: K, value: V, *, ttl: Duration | None = None) -> int:
-        """Sets a value, and returns its version. The cluster removes the entry after `ttl`."""
+        """Stores `value` under `key`, replacing any existing value, and returns the entry's new version.
+
+        If you pass `ttl`, the entry expires after that time. Otherwise it never expires, even if it had a TTL
+        before.
+        """
         return self._cell(key).put(value, ttl)
 
     def put_if_absent(self, key: K, value: V, *, ttl: Duration | None = None) -> bool:
-        """Adds an entry, and returns `False` if the key has one."""
+        """Stores `value` under `key` only if the key isn't in the map yet.
+
+        If you pass `ttl`, the new entry expires after that time.
+
+        Returns:
+            `True` if the entry was added, or `False` if the key already exists.
+        """
         return self._cell(key).put_if(None, value, ttl)
 
     def replace_if(self, key: K, value: V, *, version: int, ttl: Duration | None = None) -> bool:
-        """Replaces the entry with this version, and returns `False` if it has changed."""
+        """Replaces the value for `key` only if the entry still has the given `version`.
+
+        You get the version from `get_versioned` or `put`. As with `put`, `ttl` replaces the entry's TTL.
+
+        Returns:
+            `True` if the value was replaced, or `False` if the entry was changed or removed.
+        """
         return self._cell(key).put_if(version, value, ttl)
 
     def update(self, key: K, change: Callable[[V | None], V], *, ttl: Duration | None = None) -> V:
-        """Stores and returns `change(old)`. After a competing write, it calls `change` again."""
+        """Atomically replaces the value for `key` with `change(old)`, and returns the new value.
+
+        `change` receives the current value, or `None` if the key isn't in the map. If a concurrent write
+        changes the entry first, `change` is called again with the newer value, so it should have no side
+        effects. As with `put`, `ttl` replaces the entry's TTL.
+
+        Raises:
+            Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
+        """
         return self._cell(key).update(change, ttl)
 
     def remove(self, key: K) -> bool:
-        """Removes an entry, and returns whether there was one."""
+        """Removes the entry for `key`, and returns whether the entry existed."""
         return self._cell(key).remove()
 
     def remove_if(self, key: K, *, version: int) -> bool:
-        """Removes the entry with this version, and returns `False` if it has changed."""
+        """Removes the entry for `key` only if it still has the given `version`.
+
+        Returns:
+            `True` if this call removed the entry, or `False` if the entry was changed or already removed.
+        """
         return self._cell(key).remove(int(version))
 
     def clear(self) -> None:
-        """Removes all entries."""
+        """Removes all entries from the map."""
         write(
             self._link,
             Request("DELETE", f"maps/entries{self.path}", {"all": True}, headers=self._fence()),
@@ -75,15 +113,22 @@ class Map(Fenceable, Generic[K, V]):
         )
 
     def ttl(self, key: K) -> float | None:
-        """Returns the seconds that an entry has left: infinity if it stays, and `None` if there is none."""
+        """Returns the number of seconds until the entry for `key` expires.
+
+        The result is `math.inf` if the entry never expires, and `None` if the key isn't in the map.
+        """
         return self._cell(key).ttl()
 
     def renew(self, key: K, ttl: Duration) -> bool:
-        """Lets an entry live for this time from now. Returns whether there is one."""
+        """Makes the entry for `key` expire after `ttl` from now, and returns whether the entry exists."""
         return self._cell(key).set_ttl(ttl)
 
     def persist(self, key: K) -> bool:
-        """Lets an entry stay. Returns whether there is one."""
+        """Removes the TTL of the entry for `key` so that it never expires.
+
+        Returns:
+            Whether the entry exists.
+        """
         return self._cell(key).set_ttl(None)
 
     def items(
@@ -94,9 +139,17 @@ class Map(Fenceable, Generic[K, V]):
         stop: K | None = None,
         reverse: bool = False,
     ) -> Iterator[tuple[K, V]]:
-        """Yields the entries with a prefix, or from `start` to before `stop`.
+        """Yields the map's entries as `(key, value)` pairs, sorted by key.
 
-        It reads page by page, so it is no snapshot. An entry that does not change appears exactly once.
+        The entries are fetched one page at a time, so they aren't a snapshot and may reflect concurrent
+        writes. An entry that doesn't change during the iteration appears exactly once.
+
+        Args:
+            prefix: Selects only the string keys that start with this prefix. You can't combine it with
+                `start` or `stop`.
+            start: The lower bound of the keys, inclusive.
+            stop: The upper bound of the keys, exclusive.
+            reverse: Whether to yield the entries in descending order.
         """
         query: dict[str, object] = {"prefix": prefix, "backwards": reverse, "json_key": True, "limit": PAGE}
         for name, bound in (("from", start), ("to", stop)):
@@ -111,23 +164,47 @@ class Map(Fenceable, Generic[K, V]):
             query["page"] = page["next"]
 
     def watch(self, *, prefix: str | None = None, current_first: bool = False) -> Watch[Change[K, V]]:
-        """Follows the changes. With `current_first`, the present entries come first, as additions.
+        """Returns a `Watch` that yields a `Change` when an entry is added, updated or removed.
 
-        The watch keeps the selected entries in memory. After a failover or a long backlog it reads them
-        again, and reports the differences. So several changes of a key may arrive as one.
+        If the watch misses events because of a failover or because you fell too far behind, it reads the
+        entries again and reports the differences. You therefore always end up at the current state, but
+        several changes to one key may arrive as a single change.
+
+        To compute those differences, the watch keeps all watched entries in memory. For a large map, you
+        should pass a `prefix` or use `watch_key`.
+
+        Args:
+            prefix: Watches only the string keys that start with this prefix.
+            current_first: Whether to start by reporting each existing entry as `"added"`.
         """
         return self._watch({"prefix": prefix}, current_first)
 
     def watch_key(self, key: K, *, current_first: bool = False) -> Watch[Change[K, V]]:
-        """Follows one key, as `watch` follows all."""
+        """Returns a `Watch` that yields a `Change` when the entry for `key` is added, updated or removed.
+
+        As with `watch`, several changes may arrive as one after a failover or if you fall too far behind.
+
+        Args:
+            key: The key to watch.
+            current_first: Whether to start by reporting the existing entry, if any, as `"added"`.
+        """
         return self._watch(self._cell(key).query, current_first)
 
     def view(self, *, prefix: str | None = None) -> View[K, V]:
-        """Returns a local copy that follows the map while its block runs."""
+        """Returns a `View`, a read-only local copy of the map that the client keeps up to date.
+
+        Before you read from the view, you must enter it as a context manager or call its `open` method.
+
+        Args:
+            prefix: Copies only the entries whose string keys start with this prefix.
+        """
         return View(self._link, self.path, prefix, self._keys, self._values)
 
     def within(self, transaction: Transaction) -> "MapWithin[K, V]":
-        """Joins a transaction."""
+        """Returns a handle that reads and writes this map as part of `transaction`.
+
+        If this handle is `fenced`, the transaction commits only if the handle's guard is still held.
+        """
         return MapWithin(transaction, self)
 
     def _cell(self, key: K) -> Cell[V]:
@@ -154,7 +231,13 @@ class Map(Fenceable, Generic[K, V]):
 
 
 class MapWithin(Within, Generic[K, V]):
-    """A map in a transaction."""
+    """A handle that reads and writes a map as part of a transaction.
+
+    Get one with `Map.within`. Writes take effect when the transaction commits.
+
+    The `require_*` methods add conditions, which the cluster checks at commit time against the state before
+    the transaction's writes. If a condition is false, the commit raises `Unmet` and changes nothing.
+    """
 
     def __init__(self, transaction: Transaction, handle: Map[K, V]) -> None:
         super().__init__(transaction, handle, handle._guard)
@@ -166,34 +249,41 @@ class MapWithin(Within, Generic[K, V]):
     @overload
     def get(self, key: K, default: V) -> V: ...
     def get(self, key: K, default: V | None = None) -> V | None:
-        """Reads a key, after the transaction's own writes. The commit checks that it is unchanged."""
+        """Returns the value for `key`, or `default` if the key isn't in the map.
+
+        The result reflects this transaction's earlier writes. If a concurrent write changes the entry
+        afterward, the commit or a later read in the transaction raises `Conflict`.
+        """
         row = self._transaction._read("map", {"path": self._path, "key": self._key(key)})
         return self._values.decode(row["value"]) if row else default
 
     def require_absent(self, key: K) -> None:
-        """Requires that the key has no value."""
+        """Adds the condition that `key` isn't in the map."""
         self._require("map absent", key=self._key(key))
 
     def require_present(self, key: K) -> None:
-        """Requires that the key has a value."""
+        """Adds the condition that `key` is in the map."""
         self._require("map present", key=self._key(key))
 
     def require_value(self, key: K, value: V) -> None:
-        """Requires that the key has this value."""
+        """Adds the condition that the value for `key` equals `value`."""
         self._require("map equals", key=self._key(key), value=self._values.encode(value))
 
     def require_version(self, key: K, version: int) -> None:
-        """Requires that the entry has this version."""
+        """Adds the condition that the entry for `key` has the given `version`."""
         self._require("map version", key=self._key(key), version=version)
 
     def put(self, key: K, value: V, *, ttl: Duration | None = None) -> None:
-        """Sets a value at the commit."""
+        """Stores `value` under `key` when the transaction commits.
+
+        If you pass `ttl`, the entry expires after that time. Otherwise it never expires.
+        """
         self._do("map put", key=self._key(key), value=self._values.encode(value), **timed("ttl", ttl))
 
     def remove(self, key: K) -> None:
-        """Removes an entry at the commit."""
+        """Removes the entry for `key` when the transaction commits."""
         self._do("map remove", key=self._key(key))
 
     def clear(self) -> None:
-        """Removes all entries at the commit."""
+        """Removes all entries from the map when the transaction commits."""
         self._do("map clear")

@@ -14,14 +14,24 @@ from ._watch import Watch
 
 
 class Topic(Handle, Generic[V]):
-    """Sends messages to the present subscribers, in one order. It stores none."""
+    """A handle to a publish/subscribe channel.
+
+    Get a handle with `Client.topic`. Each message goes to the clients that are subscribed when it is
+    published, and all subscribers see messages in the same order.
+
+    A topic doesn't store messages, so a subscriber can miss some. If every message must be processed, use a
+    `TaskQueue` instead.
+    """
 
     def __init__(self, link: Link, path: str, codec: Codec[V]) -> None:
         super().__init__(link, path)
         self._codec = codec
 
     def publish(self, message: V) -> None:
-        """Sends a message once, also if the request is retried."""
+        """Publishes `message` to the topic's current subscribers.
+
+        The message is published only once, even if the client has to retry the request.
+        """
         write(
             self._link,
             Request("POST", f"topics/messages{self.path}", body=self._codec.encode(message)),
@@ -29,21 +39,32 @@ class Topic(Handle, Generic[V]):
         )
 
     def subscribe(self, *, on_gap: Callable[[], object] | None = None) -> Watch[V]:
-        """Follows the messages. Where some may be missing, it calls `on_gap`, or else raises `Lagged`."""
+        """Returns a `Watch` that yields the messages published to this topic.
+
+        The subscription starts when you open the watch or begin iterating over it.
+
+        A subscriber can miss messages during a failover, or if it falls too far behind. By default, the watch
+        then raises `Lagged`. If you had opened the watch before iterating, it remains open and you can
+        continue with later messages. Otherwise, the loop closes the watch.
+
+        Args:
+            on_gap: A function to call, without arguments, when messages may have been missed. The watch then
+                continues with later messages instead of raising `Lagged`.
+        """
         return Watch(self._link, lambda it: Feed(it, f"topics/events{self.path}"), self._codec.decode, on_gap)
 
     def within(self, transaction: Transaction) -> "TopicWithin[V]":
-        """Joins a transaction."""
+        """Returns a handle that publishes to this topic as part of `transaction`."""
         return TopicWithin(transaction, self)
 
 
 class TopicWithin(Within, Generic[V]):
-    """A topic in a transaction."""
+    """A handle that publishes to a topic as part of a transaction. Get one with `Topic.within`."""
 
     def __init__(self, transaction: Transaction, handle: Topic[V]) -> None:
         super().__init__(transaction, handle)
         self._codec = handle._codec
 
     def publish(self, message: V) -> None:
-        """Sends a message at the commit."""
+        """Publishes `message` when the transaction commits."""
         self._do("topic publish", value=self._codec.encode(message))

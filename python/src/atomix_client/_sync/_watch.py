@@ -19,7 +19,7 @@ S = TypeVar("S", bound="Subscription")
 
 
 class Subscription:
-    """Follows a resource, and reconnects by itself."""
+    """The base class of watches and views, which follow a resource and reconnect automatically."""
 
     def __init__(self, link: Link, make: Callable[[Transport], Feed]) -> None:
         self._link = link
@@ -28,11 +28,23 @@ class Subscription:
 
     @property
     def is_stale(self) -> bool:
-        """Whether contact with the cluster is missing. A server that freezes is noticed within 20 s."""
+        """Whether this watch or view is currently out of contact with the cluster.
+
+        It can take up to 20 seconds to notice that a server is frozen, and this property remains `False`
+        during that time. It is `True` before the watch or view is opened.
+        """
         return self._feed is None or self._feed.is_stale
 
     def open(self: S) -> S:
-        """Subscribes, as entering a block does. Each later change is seen."""
+        """Subscribes to the resource, and returns this watch or view.
+
+        Changes that happen after this method returns are picked up, even if you only start reading later. You
+        should call `close` when you are done. Using the object as a context manager calls both methods for
+        you.
+
+        Raises:
+            Unavailable: No server accepted the subscription within the client's `timeout`.
+        """
         if self._feed is None:
             connection = self._link.local
             feed = self._feed = self._make(connection.transport)
@@ -46,7 +58,11 @@ class Subscription:
         return self
 
     def close(self) -> None:
-        """Ends the subscription, and a loop over it. Any thread may call it."""
+        """Closes this watch or view, and discards any events that you haven't read yet.
+
+        A loop over a watch finishes normally when the watch is closed. You can call this method from any
+        thread.
+        """
         if self._feed:
             self._feed.close()
 
@@ -75,7 +91,15 @@ class Subscription:
 
 
 class Watch(Subscription, Generic[V]):
-    """The events of a resource. Loop over it, or enter it first to fix the moment at which it begins."""
+    """A stream of events from a resource, such as changes to a map or messages on a topic.
+
+    Iterate over the watch to receive its events, or call `next` to receive one at a time. The watch
+    reconnects automatically if its connection breaks.
+
+    A watch doesn't subscribe until you start reading from it, and a loop that opened the watch also closes
+    it. To subscribe earlier, enter the watch as a context manager or call `open`. For example, you should do
+    so before you trigger the change that you want to observe.
+    """
 
     def __init__(
         self,
@@ -89,7 +113,18 @@ class Watch(Subscription, Generic[V]):
         self._on_gap = on_gap
 
     def next(self, timeout: Duration | None = None) -> V:
-        """Returns the next event, or raises `TimeoutError`. An interrupted call loses no event."""
+        """Waits for the next event and returns it, opening the watch first if necessary.
+
+        If the wait is interrupted or canceled, no event is lost.
+
+        Args:
+            timeout: How long to wait for an event. By default, the wait is unlimited.
+
+        Raises:
+            TimeoutError: No event arrived within `timeout`.
+            Lagged: This is a topic subscription without `on_gap`, and it may have missed messages.
+            Closed: The watch or its client is closed.
+        """
         deadline = now() + seconds(timeout)
         self.open()
         while (item := self._pop(deadline)) is GAP:
@@ -118,7 +153,16 @@ def watch_states(link: Link, route: str, parse: Callable[[Any], V]) -> Watch[V]:
 
 
 class View(Subscription, Mapping[K, V]):
-    """A read-only copy of a map that follows it entry by entry. Reading sends nothing, also in an outage."""
+    """A read-only local copy of a map that the client keeps up to date.
+
+    Get a view with `Map.view`, enter it as a context manager or call `open`, and then read it like a
+    dictionary. Reading raises `RuntimeError` before the view is opened, and `Closed` after it is closed.
+
+    Reads don't contact the cluster, so they keep working during an outage, but the data may be out of date.
+    Use `is_stale` to find out whether the view has lost contact with the cluster.
+
+    A view applies changes one entry at a time, so you may see only some of a transaction's writes.
+    """
 
     def __init__(self, link: Link, path: str, prefix: str | None, keys: Codec[K], values: Codec[V]) -> None:
         super().__init__(link, lambda transport: MapFeed(transport, path, {"prefix": prefix}, is_view=True))
@@ -126,7 +170,14 @@ class View(Subscription, Mapping[K, V]):
         self._values = values
 
     def changed(self, timeout: Duration | None = None) -> bool:
-        """Waits for a change since the last call. Returns `False` if the timeout comes first."""
+        """Waits until the view changes.
+
+        This method returns immediately if the view has already changed since the previous call, or since it
+        was opened if this is the first call.
+
+        Returns:
+            `True` if the view changed, or `False` if `timeout` elapsed first.
+        """
         try:
             self._pop(now() + seconds(timeout))
         except TimeoutError:
@@ -134,17 +185,17 @@ class View(Subscription, Mapping[K, V]):
         return True
 
     def copy(self) -> dict[K, V]:
-        """Returns the entries of this moment."""
+        """Returns the view's current entries as a new dictionary, which later changes don't affect."""
         return {
             self._keys.decode(it.key): self._values.decode(it.value) for it in self._entries().copy().values()
         }
 
     def items(self) -> ItemsView[K, V]:
-        """Returns the entries of this moment, so that a removal can't break a loop."""
+        """Returns a copy of the current `(key, value)` pairs, which is safe to iterate as the map changes."""
         return self.copy().items()
 
     def values(self) -> ValuesView[V]:
-        """Returns the values of this moment."""
+        """Returns a copy of the current values, which is safe to iterate as the map changes."""
         return self.copy().values()
 
     def __getitem__(self, key: K) -> V:

@@ -1,4 +1,8 @@
-"""The client and the handles of one face. Errors and plain results are in `atomix_client`."""
+"""The Atomix client and its resource handles.
+
+Each class exists in two versions with the same API: a synchronous one in `atomix_client`, and one for asyncio
+in `atomix_client.aio`. Both versions use the error, option and result types in `atomix_client`.
+"""
 
 from ._attempt import Attempt, AttemptWithin
 from ._client import Client

@@ -18,11 +18,15 @@ class _Contended(Handle):
     _kind: str
 
     async def holders(self) -> list[Contender]:
-        """Returns the present holders."""
+        """Returns the sessions that currently hold this lock or permits of this semaphore."""
         return await self._contenders("holders")
 
     async def waiters(self) -> list[Contender]:
-        """Returns the queue in the cluster. Of each client, it has only the first waiter."""
+        """Returns the sessions that are waiting for this lock or semaphore, in queue order.
+
+        If several threads or asyncio tasks are waiting through the same client, only the first is listed. The
+        others wait inside that client, so the cluster doesn't know about them.
+        """
         return await self._contenders("waiters")
 
     async def _contenders(self, role: str) -> list[Contender]:
@@ -34,7 +38,15 @@ class _Contended(Handle):
 
 
 class Lock(_Contended, Claim[Guard]):
-    """A lock with one holder among all processes, threads and tasks. Its block never runs without it."""
+    """A handle to a cluster-wide lock, which only one holder can acquire at a time.
+
+    Get a handle with `Client.lock`, and use it as a context manager. The block starts only after the lock is
+    acquired, and receives a `Guard`. Leaving the block releases the lock. See `Grant` for what happens if the
+    lock is lost while the block is running.
+
+    The lock excludes other threads and asyncio tasks in this process as well as other processes. Like
+    `threading.Lock`, it isn't reentrant.
+    """
 
     _kind = "lock"
 
@@ -43,12 +55,21 @@ class Lock(_Contended, Claim[Guard]):
         Claim.__init__(self, lambda: Guard(link, Holding("lock", self.path)), timeout)
 
     def shared(self) -> Claim[Grant]:
-        """Returns the lock for readers, which exclude only an exclusive holder."""
+        """Returns a `Claim` that acquires this lock for reading.
+
+        Any number of readers can hold the lock together, but never at the same time as an exclusive holder. A
+        read lock has no fencing token. The claim uses this handle's timeout.
+        """
         return Claim(lambda: Grant(self._link, Holding("lock", self.path, {"shared": True})), self._timeout)
 
 
 class Semaphore(_Contended, Claim[Grant]):
-    """Limits the holders among all processes, threads and tasks. Its block holds one permit."""
+    """A handle to a cluster-wide semaphore, which limits concurrency to a set number of permits.
+
+    Get a handle with `Client.semaphore`, and use it as a context manager to hold one permit for the duration
+    of the block. The limit applies across all processes, threads and asyncio tasks. Permits have no fencing
+    token.
+    """
 
     _kind = "permits"
 
@@ -58,7 +79,11 @@ class Semaphore(_Contended, Claim[Grant]):
         self._permits = permits
 
     def many(self, count: int) -> Claim[Grant]:
-        """Returns a claim to several permits, which come all at once."""
+        """Returns a `Claim` that acquires `count` permits together, rather than one at a time.
+
+        The claim uses this handle's timeout. Acquiring it raises `NotDone` if `count` is more than the
+        semaphore's total number of permits.
+        """
         return Claim(lambda: self._grant(count), self._timeout)
 
     def _grant(self, count: int) -> Grant:
@@ -78,15 +103,39 @@ class _WithData(Handle, Generic[V]):
 
 
 class Election(_WithData[V]):
-    """Chooses one leader. Other clients see its `data`, such as an address."""
+    """A handle to an election, which picks one instance of your application as the leader.
+
+    Get a handle with `Client.election`. Candidates call `terms` to lead whenever they can, or `lead` to lead
+    once. A candidate can provide data, such as its address, which other clients read with `leader` or `watch`
+    while that candidate is the leader.
+    """
 
     def lead(self, data: V | None = None, *, timeout: Duration | None = None) -> Claim[Guard]:
-        """Returns a claim to one term. Its block runs as the leader, and resigns at the end."""
+        """Returns a `Claim` that makes this client the leader for the duration of a block.
+
+        Entering the block waits until this candidate is elected, and provides a `Guard` for the leadership.
+        Leaving the block resigns.
+
+        Args:
+            data: What other clients see as `Leader.data`, such as this instance's address.
+            timeout: How long to wait to be elected before raising `NotAcquired`. By default, the wait is
+                unlimited.
+        """
         body = self._body(data)
         return Claim(lambda: Guard(self._link, Holding("leadership", self.path, body=body)), timeout)
 
     async def terms(self, data: V | None = None) -> AsyncIterator[Guard]:
-        """Yields each term that this candidate wins. After the loop's body it resigns, and stands again."""
+        """Runs for election repeatedly, and yields a `Guard` each time this candidate is elected.
+
+        When the body of your loop finishes, the candidate resigns and runs for election again. Leaving the
+        loop resigns without running again.
+
+        Losing the leadership doesn't raise an exception or cancel the loop's body, even with asyncio. You
+        must watch the guard, for example with `is_valid` or `lost`, and stop working when it is lost.
+
+        Args:
+            data: What other clients see as `Leader.data`, such as this instance's address.
+        """
         while True:
             term = await self.lead(data).acquire()
             try:
@@ -97,11 +146,14 @@ class Election(_WithData[V]):
                 term._grants.abandon(term._holding)
 
     async def leader(self) -> Leader[V] | None:
-        """Returns the present leader."""
+        """Returns the current leader, or `None` if there is no leader."""
         return self._leader(await self._find("elections/leader"))
 
     def watch(self) -> Watch[Leader[V] | None]:
-        """Follows the leader, beginning with the present one."""
+        """Returns a `Watch` that yields the current leader, and then each change of leader.
+
+        The watch yields `None` when there is no leader.
+        """
         return watch_states(self._link, f"elections/events{self.path}", self._leader)
 
     def _leader(self, found: Any) -> Leader[V] | None:
@@ -109,7 +161,10 @@ class Election(_WithData[V]):
 
 
 class Membership(Grant, Generic[V]):
-    """The place of this client in a group."""
+    """This client's membership in a `Group`, which you get from `Group.join`.
+
+    Releasing the membership leaves the group. A membership has no fencing token.
+    """
 
     def __init__(self, link: Link, holding: Holding, codec: Codec[V]) -> None:
         super().__init__(link, holding)
@@ -117,11 +172,15 @@ class Membership(Grant, Generic[V]):
 
     @property
     def id(self) -> str:
-        """The id under which other clients see the member."""
+        """The ID of this member, which other clients see as `Member.id`."""
         return str(self._holding.grant["member"])
 
     async def set_data(self, data: V) -> None:
-        """Replaces what other clients get with the member."""
+        """Replaces the data that other clients see for this member.
+
+        Raises:
+            Lost: The membership was lost or released before or during the call.
+        """
         self.check()
         body = {**self._holding.body, "data": self._codec.encode(data)}
         await _bridge.run(self._grants.amend(self._holding, "PUT", "groups/members", {}, body))
@@ -129,23 +188,42 @@ class Membership(Grant, Generic[V]):
 
 
 class Group(_WithData[V]):
-    """The instances of a service, each with its data."""
+    """A handle to a group, which lists the instances of a service that joined it.
+
+    Get a handle with `Client.group`. Groups are typically used for service discovery: each instance calls
+    `join` with data such as its address, and other clients find the instances with `members` or `watch`.
+    """
 
     def join(
         self, data: V | None = None, *, id: str | None = None, timeout: Duration | None = None
     ) -> Claim[Membership[V]]:
-        """Returns a claim whose block runs as a member. With an `id`, a member that dies stays listed."""
+        """Returns a `Claim` that makes this client a group member for the duration of a block.
+
+        Calling this method doesn't join the group yet. Entering the block joins and provides a `Membership`,
+        and leaving the block leaves the group.
+
+        Args:
+            data: What other clients see as `Member.data`, such as this instance's address.
+            id: A stable name that makes the member persistent. If a persistent member's session ends, the
+                group lists the member as dead until a client joins with the same ID. A member that joined
+                without an ID is removed instead.
+            timeout: How long to keep trying to join. By default, there is no limit.
+        """
         body = {**self._body(data), "id": id}
         return Claim(
             lambda: Membership(self._link, Holding("membership", self.path, body=body), self._codec), timeout
         )
 
     async def members(self) -> list[Member[V]]:
-        """Returns the members, in the order of their ids."""
+        """Returns the members of the group, sorted by ID.
+
+        The list includes dead persistent members, so you must check `Member.is_alive` if you only want live
+        ones.
+        """
         return self._members(await self._get("groups/members"))
 
     def watch(self) -> Watch[list[Member[V]]]:
-        """Follows the list of members, beginning with the present one."""
+        """Returns a `Watch` that yields the current list of members, and the whole list after each change."""
         return watch_states(self._link, f"groups/events{self.path}", self._members)
 
     def _members(self, found: Any) -> list[Member[V]]:

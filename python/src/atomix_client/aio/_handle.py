@@ -30,11 +30,15 @@ def nothing(_: object) -> None:
 
 
 class Handle:
-    """Names a resource. Making one sends nothing."""
+    """The base class of handles, each of which refers to one resource by its path.
+
+    Creating a handle doesn't contact the cluster.
+    """
 
     def __init__(self, link: Link, path: str) -> None:
         self._link = link
         self.path = full_path(path)
+        """The path of the resource, such as `/jobs/nightly`."""
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.path}>"

@@ -30,7 +30,17 @@ def _options(
 
 
 class TaskQueue(Handle, Generic[V]):
-    """Tasks with retries. Each is done at least once, or is dead, and has one valid owner at a time."""
+    """A handle to a task queue, which delivers background jobs to workers and retries those that fail.
+
+    Get a handle with `Client.task_queue`. Producers add tasks with `submit`, and workers process them with
+    `work`. The queue retries a task until a worker completes it or it becomes *dead*, which happens when the
+    task uses up its attempts or fails permanently. By default, attempts are unlimited, so you should set a
+    limit with `configure`.
+
+    Only one worker owns a task at a time, but a task can run more than once. For example, a worker may crash
+    after doing the work and before reporting it. You should therefore make your handler idempotent, or
+    complete the task in a transaction with `Attempt.within`.
+    """
 
     def __init__(self, link: Link, path: str, codec: Codec[V]) -> None:
         super().__init__(link, path)
@@ -48,17 +58,30 @@ class TaskQueue(Handle, Generic[V]):
         headers: Mapping[str, str] | None = None,
         keep_outcome: bool = False,
     ) -> Submitted:
-        """Adds a task.
+        """Adds a task to the queue.
 
         Args:
-            task: What the handler gets as `attempt.data`.
-            delay: Time before a worker can get it.
-            priority: From -128 to 127. Of the tasks that are due, the highest comes first.
-            key: The task is not added while another one with this key waits or is in progress.
-            rerun: If a worker has the task with this key, this one runs afterwards all the same.
-            group: The tasks of a group run one at a time, in the order of their submission.
-            headers: Texts for the handler, such as a trace context.
-            keep_outcome: Lets any client `wait` for the task. It needs a finished upgrade to 0.1.5.
+            task: The payload, which the handler receives as `attempt.data`.
+            delay: How long to wait before the task can run.
+            priority: A number from -128 to 127. Among the tasks that are due, those with a higher priority
+                run first.
+            key: A deduplication key. The task isn't added if another task with this key is waiting or in
+                progress.
+            rerun: Whether to add the task even if a task with the same `key` is in progress. The new task
+                runs after that one finishes. If a task with the key is still waiting, its payload is replaced
+                instead.
+            group: The name of a task group. Tasks in the same group run one at a time, in the order in which
+                they were submitted.
+            headers: Metadata for the handler, such as a trace context.
+            keep_outcome: Whether to record the task's outcome, so that any client can `wait` for it. The
+                cluster must have finished upgrading to Atomix 0.1.5 or later.
+
+        Returns:
+            The ID of the task, and whether the task is new or a duplicate.
+
+        Raises:
+            NotDone: The task wasn't added, for example because the queue is full.
+            ValueError: `key` or `group` is an empty string.
         """
         query = {"delay_ms": milliseconds(delay), **_options(priority, key, rerun, group, headers)}
         query["keep_outcome"] = keep_outcome or None
@@ -85,11 +108,19 @@ class TaskQueue(Handle, Generic[V]):
         group: str | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> Outcome:
-        """Adds a task as `submit` does, and waits for its outcome, or for that of the task with its `key`.
+        """Adds a task to the queue, waits for it to finish, and returns its `Outcome`.
+
+        `timeout` limits the wait, starting from when the task was submitted. By default, the wait is
+        unlimited. See `submit` for the other arguments. If the task is a duplicate of an existing task with
+        the same `key`, this method waits for the existing task.
+
+        The outcome doesn't include the handler's return value. If you need a result, have the handler store
+        it in a map. The cluster must have finished upgrading to Atomix 0.1.5 or later.
 
         Raises:
-            TimeoutError: The task has not ended within `timeout` after its submission. It stays in the queue.
-            ResultLost: The task is submitted, but the wait has failed, as after a deletion of the queue.
+            TimeoutError: The task didn't finish within `timeout`. It remains in the queue.
+            ResultLost: The task was submitted, but waiting for it failed, for example because the queue was
+                deleted.
         """
         limit = seconds(timeout)
         submitted = await self.submit(
@@ -114,9 +145,16 @@ class TaskQueue(Handle, Generic[V]):
         return outcome
 
     async def wait(self, id: int, timeout: Duration | None = None) -> Outcome | None:
-        """Waits for a task that was submitted with `keep_outcome`. Returns `None` after `timeout`.
+        """Waits for the task with the given `id` to finish, and returns its `Outcome`.
 
-        The queue keeps an outcome for at least ten minutes. Without one, this raises `NotDone`.
+        The task must have been submitted with `keep_outcome=True`. The queue keeps the outcome for at least
+        ten minutes, so you can also call this method after the task has finished.
+
+        Returns:
+            The outcome, or `None` if `timeout` elapsed first. By default, the wait is unlimited.
+
+        Raises:
+            NotDone: The queue isn't keeping an outcome for this task, or the cluster didn't respond in time.
         """
         until = now() + seconds(timeout)
         deadline = until + self._link.local.transport.overtime(seconds(timeout))
@@ -137,9 +175,32 @@ class TaskQueue(Handle, Generic[V]):
         concurrency: int = 1,
         grace: Duration | None = None,
     ) -> None:
-        """Runs a handler for each task until SIGTERM, and then waits for the handlers, at most for `grace`.
+        """Calls `handler` for each task in the queue until the process receives SIGTERM.
 
-        A handler that returns has done its task. One that raises has failed: see `Retry` and `Dead`.
+        If the handler returns, the task is completed, and the return value is ignored. If the handler raises
+        an exception, the attempt fails, and the queue retries the task if it has attempts left. Raise `Retry`
+        to choose the delay, or `Dead` to fail the task permanently.
+
+        On SIGTERM, the worker stops taking tasks, and this method returns once the running handlers finish.
+        If the `grace` period elapses first, the unfinished tasks return to the queue without using up an
+        attempt. (If the queue allows only one attempt, they become dead instead.)
+
+        With asyncio, handlers that outlast the grace period are canceled. A synchronous handler can't be
+        interrupted, so its task returns to the queue only when the handler finishes or the client closes. A
+        long-running synchronous handler should therefore call `Attempt.check` regularly.
+
+        You must call this method from the main thread, because it installs a signal handler. To run a worker
+        in another thread or to stop it yourself, use `worker`.
+
+        Args:
+            handler: The function that processes a task. It receives an `Attempt`. The synchronous client
+                calls it in a thread, and the asyncio client runs it in an asyncio task.
+            concurrency: The maximum number of tasks to process at the same time.
+            grace: How long to wait for running handlers after SIGTERM. By default, the wait is unlimited.
+
+        Raises:
+            AtomixError: Taking a task failed with an error that retrying can't fix, such as `Denied`.
+            RuntimeError: This isn't the main thread, or all handlers are hung (see `Worker.run`).
         """
         worker = self.worker(handler, concurrency=concurrency, grace=grace)
         with at_sigterm(worker.stop):
@@ -152,11 +213,23 @@ class TaskQueue(Handle, Generic[V]):
         concurrency: int = 1,
         grace: Duration | None = None,
     ) -> Worker[V]:
-        """Returns the worker of `work` without its signal handler, for a program that stops it itself."""
+        """Creates a `Worker` that you start with `Worker.run` and stop with `Worker.stop`.
+
+        Use this method instead of `work` if your application manages its own shutdown. The arguments are the
+        same, but the worker installs no signal handler, so it can run in any thread.
+        """
         return Worker(lambda: Attempt(self, self._codec), handler, concurrency, grace)
 
     async def take(self, timeout: Duration | None = None) -> Attempt[V] | None:
-        """Waits for one task, which the caller must end. Returns `None` if none was due in time."""
+        """Waits for one task and returns its `Attempt`, for use in a custom worker loop.
+
+        You must finish the attempt by calling `done`, `fail` or `release`, or by using it as a context
+        manager.
+
+        Returns:
+            The attempt, or `None` if no task became available within `timeout`. By default, the wait is
+                unlimited.
+        """
         attempt = Attempt(self, self._codec)
         if not await attempt._acquire(timeout):
             return None
@@ -164,17 +237,27 @@ class TaskQueue(Handle, Generic[V]):
         return attempt
 
     async def get(self, id: int) -> Task[V] | None:
-        """Returns a task, unless it is done."""
+        """Returns the task with the given `id`, or `None` if it isn't in the queue.
+
+        This method finds tasks that are waiting, in progress or dead. Completed tasks are removed from the
+        queue.
+        """
         found = await self._find("tasks/task", id=id)
         return self._task(found) if found else None
 
     async def get_by_key(self, key: str) -> Task[V] | None:
-        """Returns the task with this key that waits or is in progress."""
+        """Returns the task with the deduplication key `key`, or `None` if there is no such task.
+
+        This method finds tasks that are waiting or in progress. It doesn't find dead tasks.
+        """
         found = await self._find("tasks/task", key=key)
         return self._task(found) if found else None
 
     async def list(self, state: Literal["waiting", "in-hand", "dead"]) -> AsyncIterator[Task[V]]:
-        """Yields the tasks in one state, page by page."""
+        """Yields the tasks that are waiting, in progress (`"in-hand"`) or dead, depending on `state`.
+
+        The tasks are fetched one page at a time, so the result isn't a snapshot of the queue.
+        """
         position = None
         while True:
             page = await self._get("tasks/list", state=state, page=position)
@@ -184,36 +267,57 @@ class TaskQueue(Handle, Generic[V]):
                 return
 
     async def counts(self) -> TaskCounts:
-        """Counts the tasks by what they wait for."""
+        """Returns how many tasks are due, delayed, in progress and dead, and whether the queue is paused."""
         found = await self._get("tasks/counts")
         return TaskCounts(found["due"], found["delayed"], found["in_hand"], found["dead"], found["paused"])
 
     async def cancel(self, id: int) -> bool:
-        """Removes a task that waits. Returns whether there was one."""
+        """Removes the waiting task with the given `id`.
+
+        Returns:
+            `True` if the task was removed, or `False` if it is in progress, dead or not in the queue.
+        """
         return await self._manage("cancel", id=id)
 
     async def cancel_by_key(self, key: str) -> bool:
-        """Removes the waiting task with this key. Returns whether there was one."""
+        """Removes the waiting task with the deduplication key `key`.
+
+        Returns:
+            `True` if a task was removed, or `False` if no waiting task has that key.
+        """
         return await self._manage("cancel", key=key)
 
     async def revive(self, id: int) -> bool:
-        """Gives a dead task its attempts again. Returns `False` if there is none, or its key is taken."""
+        """Queues the dead task with the given `id` again, with a fresh set of attempts.
+
+        Returns:
+            `True` if the task was revived. `False` if there is no such dead task, or if another task now has
+                its deduplication key.
+        """
         return await self._manage("revive", id=id)
 
     async def discard(self, id: int) -> bool:
-        """Removes a dead task. Returns whether there was one."""
+        """Deletes the dead task with the given `id`, and returns whether there was such a task."""
         return await self._manage("discard", id=id)
 
     async def pause(self) -> None:
-        """Hands out no further task. Attempts in progress go on, and clients can submit."""
+        """Stops delivering tasks to all workers until `resume` is called.
+
+        Attempts that already started continue, and producers can still submit tasks. You can pause a queue
+        while a dependency of your handlers is down, so that tasks don't use up their attempts.
+        """
         await write(self._link, Request("POST", f"tasks/pause{self.path}"), nothing)
 
     async def resume(self) -> None:
-        """Ends a pause."""
+        """Resumes delivering tasks to workers after `pause`."""
         await write(self._link, Request("POST", f"tasks/resume{self.path}"), nothing)
 
     async def configure(self, settings: QueueSettings) -> None:
-        """Replaces all settings, also while the queue is in use."""
+        """Replaces all of the queue's settings, for every producer and worker.
+
+        You can call this method while the queue is in use. Any field that you leave out of `settings` is
+        reset to its default. To change a single field, start from the result of the `settings` method.
+        """
         rate = settings.rate_limit
         body = {
             "attempts": settings.attempts,
@@ -227,7 +331,7 @@ class TaskQueue(Handle, Generic[V]):
         await write(self._link, Request("PUT", f"tasks/settings{self.path}", body=body), nothing)
 
     async def settings(self) -> QueueSettings:
-        """Returns the settings, with durations in seconds."""
+        """Returns the queue's current settings, with all durations in seconds."""
         found = await self._get("tasks/settings")
         times = {name: it / 1000 for name, it in found.items() if name.endswith("_ms") and it is not None}
         rate = found.get("rate_limit")
@@ -241,7 +345,7 @@ class TaskQueue(Handle, Generic[V]):
         )
 
     def within(self, transaction: Transaction) -> "TaskQueueWithin[V]":
-        """Joins a transaction."""
+        """Returns a handle that submits and cancels this queue's tasks as part of `transaction`."""
         return TaskQueueWithin(transaction, self)
 
     async def _manage(self, action: str, **query: object) -> bool:
@@ -255,7 +359,7 @@ class TaskQueue(Handle, Generic[V]):
 
 
 class TaskQueueWithin(Within, Generic[V]):
-    """A task queue in a transaction."""
+    """A handle that submits and cancels tasks as part of a transaction. Get one with `TaskQueue.within`."""
 
     def __init__(self, transaction: Transaction, handle: TaskQueue[V]) -> None:
         super().__init__(transaction, handle)
@@ -272,7 +376,13 @@ class TaskQueueWithin(Within, Generic[V]):
         group: str | None = None,
         headers: Mapping[str, str] | None = None,
     ) -> Deferred[Submitted]:
-        """Adds a task at the commit, with the options of `TaskQueue.submit`."""
+        """Adds a task to the queue when the transaction commits.
+
+        See `TaskQueue.submit` for the meaning of the arguments.
+
+        Returns:
+            A `Deferred` that provides the `Submitted` result after the commit.
+        """
         fields = timed("delay", delay or None) | _options(priority, key, rerun, group, headers)
         return self._defer(
             "tasks submit",
@@ -282,9 +392,17 @@ class TaskQueueWithin(Within, Generic[V]):
         )
 
     def cancel(self, id: int) -> Deferred[bool]:
-        """Removes a waiting task at the commit. The result tells whether there was one."""
+        """Removes the waiting task with the given `id` when the transaction commits.
+
+        Returns:
+            A `Deferred` that tells you after the commit whether a task was removed.
+        """
         return self._defer("tasks cancel", lambda row: bool(row["removed"]), id=id)
 
     def cancel_by_key(self, key: str) -> Deferred[bool]:
-        """Removes the waiting task with this key at the commit."""
+        """Removes the waiting task with the deduplication key `key` when the transaction commits.
+
+        Returns:
+            A `Deferred` that tells you after the commit whether a task was removed.
+        """
         return self._defer("tasks cancel", lambda row: bool(row["removed"]), key=key)

@@ -23,9 +23,15 @@ def timed(name: str, duration: Duration | None) -> Part:
 
 
 class Transaction:
-    """Changes several resources in one step, or not at all. A handle joins it with `within`.
+    """A set of changes to one or more resources that is applied atomically.
 
-    As a context manager, it commits at the end of the block, unless the block raises.
+    Either all of a transaction's writes take effect, or none do. Start a transaction with
+    `Client.transaction` or `Client.transact`. To read or write a resource in the transaction, call `within`
+    on the resource's handle and use the handle that it returns. All handles must come from the same client as
+    the transaction.
+
+    When you use a transaction as a context manager, it commits at the end of the block. If the block raises
+    an exception, the writes are discarded instead.
     """
 
     def __init__(self, link: Link) -> None:
@@ -39,17 +45,34 @@ class Transaction:
         self._is_over = False
 
     def require_held(self, guard: Guard) -> None:
-        """Lets the commit raise `Fenced` unless the grant is still held."""
+        """Adds the condition that `guard` is still held when the transaction commits.
+
+        If the guard's lock, leadership or task is no longer held, the commit raises `Fenced` and changes
+        nothing.
+
+        Raises:
+            TypeError: `guard` has no fencing token. Read locks, permits and group memberships don't have one.
+        """
         fence_of(guard)
         condition = {"op": _HELD[guard._holding.slot.kind], "path": guard.path, "token": guard.token}
         if condition not in self._conditions:
             self._require(condition)
 
     async def commit(self) -> int | None:
-        """Applies all effects, and returns their version.
+        """Checks the transaction's conditions and applies all of its writes atomically.
 
-        Raises `Unmet` if a condition does not hold, `Conflict` if a read is outdated, and `Lost` if a task
-        that it completes is lost.
+        You can't use the transaction again after this call, even if the commit fails.
+
+        Returns:
+            The version that all of the writes share, or `None` if the transaction has no writes.
+
+        Raises:
+            Unmet: A condition is false.
+            Conflict: A concurrent write changed something that the transaction read.
+            Fenced: A guard that the transaction requires is no longer held.
+            Lost: The worker lost a task that the transaction was supposed to complete.
+            Unknown: The commit may have taken effect. Use `Client.retry` to find out.
+            RuntimeError: The transaction has already finished.
         """
         self._check_open()
         self._is_over = True
@@ -153,7 +176,10 @@ class Transaction:
 
 
 class Within:
-    """A resource as a part of a transaction. Conditions apply to the state before all effects."""
+    """The base class of handles that use a resource as part of a transaction.
+
+    The cluster checks all conditions against the state before any of the transaction's writes.
+    """
 
     def __init__(self, transaction: Transaction, handle: Handle, guard: Guard | None = None) -> None:
         if transaction._link is not handle._link:

@@ -21,7 +21,13 @@ _PASSING = ("full", "unreadable")
 
 
 class Worker(Generic[V]):
-    """Takes tasks only while a handler is free, and outlasts failovers and lost sessions."""
+    """A loop that takes tasks from a task queue and calls your handler for each one.
+
+    Create a worker with `TaskQueue.worker`, start it with `run`, and shut it down with `stop`.
+
+    A worker takes a task only when it has capacity to run the handler. It keeps running through failovers and
+    outages, and opens a new session if its session expires.
+    """
 
     def __init__(
         self,
@@ -46,9 +52,16 @@ class Worker(Generic[V]):
         self._error: BaseException | None = None
 
     async def run(self) -> None:
-        """Works until `stop`. Raises an error that no retry can cure, such as `Denied`.
+        """Processes tasks until `stop` is called, and then waits for the running handlers.
 
-        Raises `RuntimeError` if all handlers hang far beyond the queue's `time_limit` or `patience`.
+        If the worker has a `grace` period, the wait ends when that period elapses. See `TaskQueue.work` for
+        what happens to unfinished tasks.
+
+        Raises:
+            AtomixError: Taking a task failed with an error that retrying can't fix, such as `Denied`.
+            RuntimeError: The worker can't take more tasks because all of its handlers are hung, far beyond
+                the queue's `time_limit` or `patience`. You should restart the process. If the queue has
+                neither setting, hung handlers aren't detected.
         """
         lanes = _bridge.Lanes(self._concurrency, self._serve)
         try:
@@ -63,7 +76,11 @@ class Worker(Generic[V]):
             raise self._error
 
     def stop(self) -> None:
-        """Takes no further task, and lets `run` return after the handlers. Any thread may call it."""
+        """Tells the worker to stop taking tasks, so that `run` returns once the handlers finish.
+
+        This method returns immediately, and you can call it from any thread. It starts the worker's `grace`
+        period, and running handlers see `Attempt.is_stopping` become `True`.
+        """
         self._deadline = min(self._deadline, now() + self._grace)
         self._is_stopping = True
         post(self._end_waits)
