@@ -14,7 +14,11 @@ use tokio::sync::watch;
 /// notified without a change of the value.
 static MISSED: OnceLock<watch::Sender<Duration>> = OnceLock::new();
 
-/// Receives the jumps of the wall clock from now on.
+/// Reports forward jumps of the wall clock, which can mean that the machine's boot clock missed some time.
+///
+/// A paused virtual machine can't notice the pause, because its clocks stop too. When its wall clock is
+/// corrected afterward, the size of the jump shows how long the pause was. Only jumps that happen after this
+/// value was created are reported.
 #[derive(Clone, Debug)]
 pub struct Jumps {
     missed: watch::Receiver<Duration>,
@@ -33,16 +37,18 @@ impl Jumps {
         Jumps::new(missed.subscribe())
     }
 
-    /// Follows a total of missed time, which must only grow. After its sender is dropped, no more jumps
-    /// occur.
+    /// Creates a `Jumps` from a channel that carries the total time missed so far.
+    ///
+    /// The total must never decrease. No more jumps are reported after the channel's sender is dropped.
     #[must_use]
     pub fn new(missed: watch::Receiver<Duration>) -> Self {
         let seen = *missed.borrow();
         Jumps { missed, seen }
     }
 
-    /// Waits for a jump, and returns the time that the boot clock may have missed. The future may be dropped
-    /// at any time.
+    /// Waits for the next jump, and returns how much time the boot clock may have missed.
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> Duration {
         if self.missed.changed().await.is_err() {
             std::future::pending().await

@@ -17,11 +17,12 @@ thread_local! {
     static OWNER: Cell<usize> = const { Cell::new(NO_MACHINE) };
 }
 
-/// An allocator that counts the heap of each simulated machine, for
-/// [`Process::heap_bytes`](crate::Process::heap_bytes).
+/// A global allocator that tracks the heap usage of each simulated machine.
 ///
-/// A block counts for the machine whose task has allocated it, until it is freed. Jobs of `spawn_blocking`
-/// and the timeline are not counted.
+/// You must install this allocator to use [`Process::heap_bytes`](crate::Process::heap_bytes).
+///
+/// An allocation counts toward the machine whose task made it, until it is freed. Allocations by
+/// `spawn_blocking` jobs and for the run's timeline aren't counted.
 ///
 /// ```standalone_crate
 /// #[global_allocator]

@@ -49,8 +49,11 @@ impl State {
     }
 }
 
-/// Counts that the run has reached a situation. [`Simulation::must_reach`](crate::Simulation::must_reach)
-/// fails a test in which no seed reaches it, because such a test shows nothing about the situation.
+/// Records that the current run reached the situation called `name`.
+///
+/// A test proves nothing about a situation that it never reaches. Set a mark where the situation occurs, and
+/// pass the same name to [`Simulation::must_reach`](crate::Simulation::must_reach). The test then fails if no
+/// seed reaches the mark.
 ///
 /// ```
 /// # use atomix_sim::{Simulation, mark};
@@ -67,8 +70,10 @@ pub fn mark(name: &str) {
     }
 }
 
-/// Returns the true time since the run began. Checks use it to compare events of different machines, whose
-/// own clocks differ.
+/// Returns the virtual time that has passed since the run started.
+///
+/// Each simulated machine has its own clock, and these clocks can disagree. This function is independent of
+/// them, so you can use it to compare the times of events on different machines.
 #[must_use]
 pub fn now() -> Duration {
     Duration::from_micros(state().now)

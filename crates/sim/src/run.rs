@@ -6,33 +6,34 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// What happened with one seed.
+/// The result of running a scenario with one seed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Run {
-    /// The seed.
+    /// The seed that this run used.
     pub seed: u64,
-    /// Why the run has failed, if it has.
+    /// The reason why the run failed, or `None` if it passed.
     pub failure: Option<Failure>,
-    /// Simulated time.
+    /// The amount of virtual time that the run covered.
     pub time: Duration,
-    /// Number of faults that the seed has drawn.
+    /// The number of random faults that the seed chose.
     pub faults: u32,
-    /// Hash of all packets, disk jobs and lines, with their times. Two runs of a seed have the same digest.
+    /// A hash of all packets, disk jobs and timeline lines, including their times. Two runs with the same
+    /// seed have the same digest.
     pub digest: u64,
-    /// Faults, `tracing` events, and starts and ends of processes.
+    /// A chronological record of the run's faults, `tracing` events, and process starts and exits.
     pub timeline: Vec<Line>,
-    /// How often the run has reached each [mark](crate::mark).
+    /// The number of times that the run reached each [mark](crate::mark).
     pub marks: BTreeMap<String, u64>,
 }
 
-/// Why a run has failed.
+/// The reason why a run failed.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Failure {
-    /// The message of a panic, or the simulator's own.
+    /// The panic message, or the simulator's description of the failure.
     pub message: String,
-    /// File and line of a panic. `None` for other failures.
+    /// The file and line of the panic, or `None` if the failure wasn't a panic.
     pub place: Option<String>,
 }
 
@@ -43,35 +44,36 @@ impl fmt::Display for Failure {
     }
 }
 
-/// A line of a timeline.
+/// One event in the timeline of a [`Run`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Line {
-    /// True time since the run began.
+    /// The virtual time since the run started, regardless of what the machine's own clock showed.
     pub time: Duration,
-    /// Name of the machine, or an empty text for the test's own code.
+    /// The name of the machine on which the event happened, or an empty string for the test's own code.
     pub machine: String,
-    /// Origin of the line.
+    /// Where the line came from.
     pub source: Source,
-    /// What happened.
+    /// A description of the event.
     pub text: String,
     /// Digest of the run up to this line.
     pub(crate) digest: u64,
 }
 
-/// Origin of a [`Line`].
+/// The origin of a [`Line`] in a run's timeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Source {
-    /// A `tracing` event of the program.
+    /// A `tracing` event from your program.
     Program,
-    /// A `tracing` event of Atomix. Only a replay prints these.
+    /// A `tracing` event from Atomix. These lines are printed only when you replay a seed.
     Library,
-    /// The simulator reports a start, the end of a fault, a new leader or an expired session.
+    /// A report from the simulator, such as a process start, the end of a fault, a new leader or an expired
+    /// session.
     World,
-    /// A fault begins.
+    /// The start of a fault.
     Fault,
-    /// The run fails.
+    /// The failure of the run.
     Failure,
 }
 
@@ -92,18 +94,18 @@ impl fmt::Display for Line {
     }
 }
 
-/// Totals of all runs of a simulation that has passed.
+/// Totals over all runs of a simulation that passed.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Summary {
-    /// Number of seeds.
+    /// The number of seeds that were run.
     pub seeds: u64,
-    /// Simulated time.
+    /// The total virtual time that the runs covered.
     pub time: Duration,
-    /// Number of drawn faults.
+    /// The total number of random faults that the seeds chose.
     pub faults: u64,
-    /// How often the runs have reached each [mark](crate::mark). The simulator sets marks too, such as
-    /// `fault: Pause`.
+    /// The number of times that the runs reached each [mark](crate::mark). This includes the marks that the
+    /// simulator sets itself, such as `fault: Pause`.
     pub marks: BTreeMap<String, u64>,
 }
 

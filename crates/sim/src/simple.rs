@@ -4,10 +4,13 @@ use atomix::{Atomix, Cluster, ClusterBuilder};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
-/// Starts a server on the present runtime, and returns a client of it. Neither uses ports, files or threads.
+/// Starts an in-memory server on the current runtime and returns a client that is connected to it.
 ///
-/// The call pauses tokio's clock. Time then jumps to the next timer whenever all tasks wait, so a test may
-/// sleep for hours. The server runs until the test ends.
+/// Use this function for tests that need a real client but no faults. Neither the server nor the client uses
+/// ports, files or threads. The server runs until the test ends.
+///
+/// This function pauses tokio's clock. Whenever all tasks are waiting, the clock jumps ahead to the next
+/// timer, so a test can sleep for hours without taking hours to run.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), atomix::Error> {
@@ -19,7 +22,7 @@ use tokio::time::Instant;
 /// ```
 ///
 /// # Panics
-/// On a runtime with several threads, whose clock tokio can't pause.
+/// Panics on a multi-threaded runtime, because tokio can't pause that runtime's clock.
 pub async fn atomix() -> Atomix {
     let cluster = cluster(1).await.expect("a server in memory starts");
     let atomix = cluster.client().await.expect("a client reaches a server in memory");
@@ -30,8 +33,10 @@ pub async fn atomix() -> Atomix {
     atomix
 }
 
-/// As [`atomix()`], but returns a builder for a whole cluster. Use it for several clients, for resources of
-/// your own, or to stop a server.
+/// Pauses tokio's clock and returns a builder for an in-memory cluster with the given number of servers.
+///
+/// Use this function instead of [`atomix()`] if your test needs several clients, uses custom resources or
+/// stops a server.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")] async fn main() -> Result<(), atomix::Error> {
@@ -43,7 +48,7 @@ pub async fn atomix() -> Atomix {
 /// ```
 ///
 /// # Panics
-/// As [`atomix()`], and outside a runtime.
+/// Panics if called outside a tokio runtime, or on a multi-threaded runtime, whose clock tokio can't pause.
 #[track_caller]
 pub fn cluster(servers: usize) -> ClusterBuilder {
     assert!(

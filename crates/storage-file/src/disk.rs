@@ -6,114 +6,132 @@ use atomix_storage::StorageError;
 
 use crate::names;
 
-/// One flat directory of files. [`FolderDisk`](crate::FolderDisk) is the real one. The simulator has its own,
-/// which can drop unsynced data in a simulated crash.
+/// A flat directory of files, through which the file storage performs all of its I/O.
 ///
-/// Names are plain file names. All calls are synchronous. The storage repeats no call after an error. A
-/// handle from [`Disk::fork`] may be used on another thread at the same time.
+/// [`FolderDisk`](crate::FolderDisk) implements this trait for a real directory. The simulator has its own
+/// implementation, which can lose unsynced data in a simulated crash.
+///
+/// Names are plain file names, and all methods are synchronous. The storage never retries a call after an
+/// error. Other threads may concurrently use the handles that [`Disk::fork`] returns.
 pub trait Disk: Send {
-    /// Returns whether the files may have been restored from an older copy since a process last used them.
+    /// Returns `true` if the files may have been restored from an older copy since a process last used them.
+    ///
+    /// The default implementation returns `false`.
     fn may_be_a_copy(&mut self) -> bool {
         false
     }
 
-    /// Returns names and lengths of all files, in any order.
+    /// Returns the name and length of every file, in any order.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// Returns any error that the operating system reports.
     fn list(&mut self) -> io::Result<Vec<(String, u64)>>;
 
-    /// Returns the free bytes of the volume, and its size. With `None`, the default, the storage keeps no
-    /// space for snapshots.
+    /// Returns the volume's free space and its total size, in bytes.
+    ///
+    /// The default implementation returns `None`, in which case the storage doesn't keep any space free for
+    /// snapshots.
     fn free_and_total_bytes(&mut self) -> Option<(u64, u64)> {
         None
     }
 
-    /// Creates a file of `length` zeros, and replaces an existing one. The file has its space, so that later
-    /// syncs need no more. The log waits for this call, so it should not write many zeros itself. Content and name are durable only after `sync` and `sync_dir`.
+    /// Creates a file that contains `length` zero bytes, replacing any existing file with that name.
+    ///
+    /// The file's space must be allocated, so that later syncs don't need any more. The log waits for this
+    /// call, so you should avoid writing a large number of zeros in it. The file's contents are durable only
+    /// after `sync`, and its name only after `sync_dir`.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// Returns any error that the operating system reports.
     fn allocate(&mut self, name: &str, length: u64) -> io::Result<()>;
 
-    /// Creates a file of `length` zeros for which space is reserved. The zeros need not be written yet, so
-    /// the first writes to the file may be slow. Otherwise like [`Disk::allocate`], which is the default
-    /// implementation.
+    /// Creates a file that reads as `length` zero bytes, and reserves space for it.
+    ///
+    /// Unlike with [`Disk::allocate`], the zeros don't have to be written yet, so the first writes to the
+    /// file may be slow. The default implementation calls `allocate`, whose other rules apply here too.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// Returns any error that the operating system reports.
     fn set_aside(&mut self, name: &str, length: u64) -> io::Result<()> {
         self.allocate(name, length)
     }
 
-    /// Cuts a file to `length` bytes, and frees the space of the rest. The length is durable only after `sync`.
-    /// The default does nothing. Then a volume that other files have filled has no space for a snapshot.
+    /// Truncates a file to `length` bytes and frees the rest of its space. The new length is durable only
+    /// after `sync`.
+    ///
+    /// The default implementation does nothing. In that case, the storage can't make space for a snapshot
+    /// when other files have filled the volume.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// Returns any error that the operating system reports.
     fn shorten(&mut self, name: &str, length: u64) -> io::Result<()> {
         let _ = (name, length);
         Ok(())
     }
 
-    /// Announces a later call of `allocate` with the same arguments. A disk may create the file in the
-    /// background, so that `allocate` returns at once. After a crash that file may be complete, partial or
-    /// missing.
+    /// Hints that the storage will later call `allocate` with the same arguments.
+    ///
+    /// You may create the file in the background, so that `allocate` can return immediately. After a crash,
+    /// that file may be complete, partial or missing. The default implementation does nothing.
     fn prepare(&mut self, name: &str, length: u64) {
         let _ = (name, length);
     }
 
-    /// Reads at most `buffer.len()` bytes at `offset`. Reads fewer only at the end of the file.
+    /// Reads from a file at `offset` into `buffer`, and returns the number of bytes read.
+    ///
+    /// This method must fill the buffer unless it reaches the end of the file.
     ///
     /// # Errors
-    /// The error of the operating system; `NotFound` if the file does not exist.
+    /// Returns any error that the operating system reports, including `NotFound` if the file doesn't exist.
     fn read_at(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize>;
 
-    /// Like [`Disk::read_at`], which is the default implementation, but reads from the device. A cached copy
-    /// would hide a bad sector.
+    /// Reads from a file at `offset` directly from the device, because a cached copy would hide a bad sector.
+    ///
+    /// The default implementation calls [`Disk::read_at`], whose other rules apply here too.
     ///
     /// # Errors
-    /// The error of the operating system; `NotFound` if the file does not exist.
+    /// Returns any error that the operating system reports, including `NotFound` if the file doesn't exist.
     fn read_uncached(&mut self, name: &str, offset: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.read_at(name, offset, buffer)
     }
 
-    /// Writes all parts in order, starting at `offset`, in one system call where possible. Extends the file
-    /// if necessary. The bytes are durable only after `sync`.
+    /// Writes all of `parts` to a file in order, starting at `offset`, and extends the file if necessary.
+    ///
+    /// You should use a single system call where possible. The bytes are durable only after `sync`.
     ///
     /// # Errors
-    /// The error of the operating system; `NotFound` if the file does not exist.
+    /// Returns any error that the operating system reports, including `NotFound` if the file doesn't exist.
     fn write_at(&mut self, name: &str, offset: u64, parts: &[&[u8]]) -> io::Result<()>;
 
-    /// Makes the content of a file durable (`fdatasync`).
+    /// Makes a file's contents durable, as `fdatasync` does.
     ///
     /// # Errors
-    /// The error of the operating system. Then no byte written since the last successful sync can be trusted.
-    /// `NotFound` if the file is no longer in the directory.
+    /// Returns any error that the operating system reports. After an error, none of the bytes written since
+    /// the last successful sync can be trusted. Returns `NotFound` if the file is no longer in the directory.
     fn sync(&mut self, name: &str) -> io::Result<()>;
 
-    /// Makes names durable: created, renamed and removed files.
+    /// Syncs the directory itself, which makes the creation, renaming and removal of files durable.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// Returns any error that the operating system reports.
     fn sync_dir(&mut self) -> io::Result<()>;
 
-    /// Renames a file, and replaces an existing `to`.
+    /// Renames the file `from` to `to`, replacing any existing file with that name.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// Returns any error that the operating system reports.
     fn rename(&mut self, from: &str, to: &str) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// The error of the operating system; `NotFound` if the file does not exist.
+    /// Returns any error that the operating system reports, including `NotFound` if the file doesn't exist.
     fn remove(&mut self, name: &str) -> io::Result<()>;
 
-    /// Opens another handle to the same directory, for another thread.
+    /// Opens another handle to the same directory, for use on another thread.
     ///
     /// # Errors
-    /// The error of the operating system.
+    /// Returns any error that the operating system reports.
     fn fork(&self) -> io::Result<Box<dyn Disk>>;
 }
 

@@ -281,18 +281,18 @@ pub(crate) const fn record_bytes(payload: u64) -> u64 {
     HEADER as u64 + payload.next_multiple_of(ALIGNMENT)
 }
 
-/// Position up to which the log is known to have been synced.
+/// The position up to which the log is known to have been synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 // Implements D3 of protocol.md.
 pub struct Mark {
-    /// Number of the segment.
+    /// The number of the segment that contains the position.
     pub segment: u64,
-    /// Offset in the segment.
+    /// The offset of the position in that segment.
     pub offset: u64,
-    /// Number of the batch that ends there.
+    /// The number of the batch that ends at the position.
     pub batch: u64,
-    /// Last entry of the log at that time.
+    /// The log's last entry at the time of the sync.
     pub last: EntryId,
 }
 

@@ -1,30 +1,12 @@
-//! Stores identity, hard state, log and snapshots of one server in the files of one directory.
+//! A storage backend that keeps an Atomix server's identity, term, vote, log and snapshots in the files of
+//! one directory.
 //!
-//! Not in here: consensus, a runtime and clocks. All file access goes through the small [`Disk`] trait. The
-//! log is append-only: a truncation is a record of its own and erases nothing.
-//! `docs/internals/storage-format.md` describes the files, the order of durable steps, and recovery.
+//! The main type is [`FileStorage`], which accesses files only through the small [`Disk`] trait. This crate
+//! contains no consensus logic and needs no async runtime.
 //!
-//! | module | what it holds |
-//! |---|---|
-//! | `storage` | [`FileStorage`], which combines log and snapshots |
-//! | `options` | [`FileOptions`] |
-//! | `manifest` | identity, hard state and configuration, in two copies |
-//! | `log` | the writer of the log: appends batches, starts segments, compacts |
-//! | `mark` | the file that records how far the log was synced |
-//! | `spares` | segment files outside the log: a spare one, and the reserve for a full disk |
-//! | `batch` | the bytes of a batch |
-//! | `recovery` | decides what the files mean after a crash or corruption, without changing them |
-//! | `snapshot` | writes, publishes and verifies snapshot files |
-//! | `reader` | reads log ranges and parts of snapshots on another thread |
-//! | `scrub` | verifies all files of a running server in small steps |
-//! | `catalog` | an index in memory of the positions of log entries |
-//! | `window` | reads segments record by record |
-//! | `format` | headers of segments, records and marks |
-//! | `names` | names of the files |
-//! | `disk` | [`Disk`], the interface to a directory |
-//! | `folder` | [`FolderDisk`], a real directory; [`UnfinishedDirectory`], one that a restore fills |
-//! | `read_only` | [`ReadOnlyStorage`], the source of a restore |
-//! | [`inspect`] | reports content and corruption of a data directory, without changing it |
+//! The log is append-only, so even a truncation is written as a new record and erases nothing. The page
+//! `docs/internals/storage-format.md` describes the files, the order in which changes become durable, and
+//! recovery.
 //!
 //! ```
 //! use atomix_protocol::{Identity, Incarnation, WriteBatch};
@@ -43,6 +25,30 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! The source code is organized as follows:
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `storage` | [`FileStorage`], which combines the log and the snapshots |
+//! | `options` | [`FileOptions`] |
+//! | `manifest` | Stores two copies of the identity, term, vote and configuration |
+//! | `log` | Appends batches to the log, starts new segments and compacts old ones |
+//! | `mark` | Maintains the file that records how far the log was synced |
+//! | `spares` | Manages the spare segment file, and the reserve for when the disk is full |
+//! | `batch` | Encodes a batch as bytes |
+//! | `recovery` | Interprets the files after a crash or corruption, without changing them |
+//! | `snapshot` | Writes, publishes and verifies snapshot files |
+//! | `reader` | Reads log ranges and snapshot chunks on another thread |
+//! | `scrub` | Verifies all of a running server's files in small steps |
+//! | `catalog` | Keeps an in-memory index of the positions of log entries |
+//! | `window` | Reads segments one record at a time |
+//! | `format` | Defines the headers of segments, records and marks |
+//! | `names` | Defines the file names |
+//! | `disk` | [`Disk`], the interface to a directory |
+//! | `folder` | [`FolderDisk`], a real directory, and [`UnfinishedDirectory`], the target of a restore |
+//! | `read_only` | [`ReadOnlyStorage`], the source of a restore |
+//! | [`inspect`] | Reports a data directory's contents and any corruption, without changing it |
 
 #![deny(unsafe_code)]
 

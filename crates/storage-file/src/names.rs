@@ -133,8 +133,9 @@ pub(crate) fn is_ours(name: &str) -> bool {
         || has_data(name)
 }
 
-/// Returns whether a path is in a data directory, and has a name that only the server may use there. Another
-/// file at that path would destroy data, or keep the server from starting.
+/// Returns `true` if `path` is in a data directory and has a file name that is reserved for the server.
+///
+/// Writing any other file to such a path would destroy data or prevent the server from starting.
 #[must_use]
 pub fn is_reserved(path: &Path) -> bool {
     let Some(name) = path.file_name().and_then(|name| name.to_str()) else { return false };

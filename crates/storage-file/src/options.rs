@@ -2,16 +2,18 @@
 
 use atomix_protocol::limits;
 
-/// Options of the file storage. They may change between two starts with the same directory.
+/// Settings for the file storage. You can change them between restarts, even for an existing data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FileOptions {
-    /// Length of a log segment. A longer batch gets a segment of its own length. With the default, the first
-    /// three are shorter.
+    /// The size of a log segment file in bytes. The default is 64 MiB.
+    ///
+    /// A batch that is larger than this gets a segment that is large enough to hold it. With the default
+    /// size, the first three segments are smaller.
     pub segment_bytes: u64,
 }
 
 impl FileOptions {
-    /// Shortest log segment.
+    /// The smallest allowed value of [`segment_bytes`](Self::segment_bytes).
     pub const SEGMENT_BYTES_MIN: u64 = 512;
 }
 

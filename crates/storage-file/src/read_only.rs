@@ -15,9 +15,10 @@ use crate::reader::FileReader;
 use crate::recovery::{Fit, Survey};
 use crate::{Disk, FolderDisk};
 
-/// Returns what a starting server would recover from a data directory, but repairs nothing. It needs no
-/// permission to write, and refuses all changes. No server can start in the directory while this value
-/// exists.
+/// A read-only [`Storage`] for the data directory of a stopped server.
+///
+/// Recovery returns what a starting server would find, but repairs nothing. This storage doesn't need write
+/// permission, and it rejects all changes. No server can start in the directory while this value exists.
 pub struct ReadOnlyStorage {
     disk: FolderDisk,
     /// `None` before recovery.
@@ -31,11 +32,12 @@ impl fmt::Debug for ReadOnlyStorage {
 }
 
 impl ReadOnlyStorage {
-    /// Opens a data directory.
+    /// Opens a data directory for reading.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] if a server uses it, [`StorageError::Unusable`] if it can't be read,
-    /// [`StorageError::Foreign`] if it contains no file of a server.
+    /// - Returns [`StorageError::InUse`] if a server is using the directory.
+    /// - Returns [`StorageError::Unusable`] if the directory can't be read.
+    /// - Returns [`StorageError::Foreign`] if the directory contains no server files.
     pub fn open(path: impl AsRef<Path>) -> Result<ReadOnlyStorage, StorageError> {
         Ok(ReadOnlyStorage { disk: FolderDisk::open_used(path.as_ref())?, survey: None })
     }

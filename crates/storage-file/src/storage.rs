@@ -21,7 +21,7 @@ use crate::verifying::Consumer;
 use crate::version_mark::VersionMark;
 use crate::{Disk, FileOptions};
 
-/// Stores all data of one server in the files of one directory.
+/// A [`Storage`] that keeps all of a server's data in the files of one directory.
 // Implements D5 of protocol.md.
 pub struct FileStorage {
     disk: Box<dyn Disk>,
@@ -51,10 +51,11 @@ impl fmt::Debug for FileStorage {
 }
 
 impl FileStorage {
-    /// Creates a storage on `disk`. Reads and writes nothing before [`Storage::recover`].
+    /// Creates a storage on top of `disk`. Nothing is read or written until you call [`Storage::recover`].
     ///
     /// # Errors
-    /// If `options` has too short segments.
+    /// Returns [`StorageError::Unusable`] if the segment size in `options` is less than
+    /// [`FileOptions::SEGMENT_BYTES_MIN`].
     pub fn open(disk: Box<dyn Disk>, options: FileOptions) -> Result<FileStorage, StorageError> {
         if options.segment_bytes < FileOptions::SEGMENT_BYTES_MIN {
             let least = FileOptions::SEGMENT_BYTES_MIN;

@@ -1,32 +1,8 @@
-//! Stores all data of one server in one redb database file. It shows that the storage can be replaced.
+//! A storage backend that keeps all of an Atomix server's data in a single redb database file.
 //!
-//! Not in here: consensus, and a log format of its own. Each batch is one transaction, so a crash leaves a
-//! batch complete or not at all. redb takes care of torn writes, the order of writes, and checksums of pages.
-//! This crate adds what redb leaves to its users:
-//!
-//! - **Two-phase commits.** With a one-phase commit, redb takes a corrupt page of the newest transaction for
-//!   a crash, and silently returns to the previous transaction. An acknowledged write would be lost. With two
-//!   phases, redb reports the corruption.
-//! - **Verification.** redb verifies every page when it opens the file, but not when it reads a page later.
-//!   So each value also has a CRC, and corrupt values are never returned. A running server replaces a corrupt
-//!   entry or snapshot by a new snapshot. A read that the device refuses is final, like a failed write.
-//! - **Full disks.** redb accepts nothing after an I/O error. This crate then opens the file again; the
-//!   interrupted transaction has no effect. It also keeps some space in reserve.
-//!
-//! It is slower than the file log, because a commit rewrites pages from leaf to root and syncs twice. Opening
+//! This crate demonstrates that you can replace the default file storage. It is slower than the file storage,
+//! because each commit rewrites pages from leaf to root and syncs twice, and because opening the database
 //! reads the whole file.
-//!
-//! | module | what it holds |
-//! |---|---|
-//! | `storage` | [`RedbStorage`], which the storage thread uses |
-//! | `recovery` | finds out after a start what the database contains, and what is corrupt |
-//! | `snapshot` | writes and publishes snapshots |
-//! | `reader` | reads log ranges and parts of snapshots on another thread |
-//! | `tables` | the tables and the encoding of their values |
-//! | `database` | transactions, and opening the database again after an error |
-//! | `tracked_file` | the file as redb uses it; remembers the first error |
-//! | `directory` | the data directory with its lock and its reserve |
-//! | `options` | [`RedbOptions`] |
 //!
 //! ```
 //! use atomix_protocol::{Identity, Incarnation, WriteBatch};
@@ -44,6 +20,36 @@
 //! # Ok(())
 //! # }
 //! ```
+//!
+//! # Design
+//! This crate has no log format of its own, and no consensus logic. Each batch is one transaction, so after a
+//! crash a batch is either completely stored or not stored at all. redb handles torn writes, write ordering
+//! and page checksums. This crate adds the protections that redb leaves to its users:
+//!
+//! - **Two-phase commits.** With one-phase commits, redb would mistake a corrupt page in the newest
+//!   transaction for a crash and silently roll back to the previous transaction, which would lose an
+//!   acknowledged write. With two-phase commits, redb reports the corruption.
+//! - **Verification on every read.** redb verifies all pages when it opens the file, but not when it reads a
+//!   page later. This crate therefore stores a CRC with each value, and never returns a corrupt value. A
+//!   running server replaces a corrupt entry or snapshot with a new snapshot. A read that fails on the device
+//!   is fatal, like a failed write.
+//! - **Recovery from a full disk.** After an I/O error, redb rejects all further operations, so this crate
+//!   reopens the file. The interrupted transaction has no effect. This crate also keeps some disk space in
+//!   reserve.
+//!
+//! The source code is organized as follows:
+//!
+//! | Module | Purpose |
+//! |---|---|
+//! | `storage` | [`RedbStorage`], which the server's storage thread uses |
+//! | `recovery` | Determines at startup what the database contains and what is corrupt |
+//! | `snapshot` | Writes and publishes snapshots |
+//! | `reader` | Reads log ranges and snapshot chunks on another thread |
+//! | `tables` | Defines the tables and the encoding of their values |
+//! | `database` | Runs transactions, and reopens the database after an error |
+//! | `tracked_file` | Wraps the file that redb uses, and remembers the first error |
+//! | `directory` | Manages the data directory, its lock and its reserved space |
+//! | `options` | [`RedbOptions`] |
 
 #![forbid(unsafe_code)]
 

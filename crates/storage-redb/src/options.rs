@@ -1,11 +1,12 @@
 //! Options of the database.
 
-/// Options of the database. They may change between two starts with the same directory.
+/// Settings for the redb storage. You can change them between restarts, even for an existing data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedbOptions {
-    /// Memory for cached pages.
+    /// The number of bytes of memory to use for caching database pages. The default is 64 MiB.
     pub cache_bytes: usize,
-    /// Space that is reserved for writes on a full disk; zero for none.
+    /// The number of bytes of disk space to reserve for writes when the disk is full. The default is 16 MiB,
+    /// and zero disables the reserve.
     pub reserve_bytes: u64,
 }
 

@@ -25,7 +25,7 @@ use crate::version_mark;
 /// Entries that compaction removes in one transaction. A write waits for at most one such transaction.
 const COMPACTED_AT_ONCE: u64 = 16_384;
 
-/// Stores all data of one server in one database file.
+/// A [`Storage`] that keeps all of a server's data in a single redb database file.
 pub struct RedbStorage {
     pub(crate) shared: Arc<Shared>,
     list: Arc<Mutex<SnapshotList>>,
@@ -50,13 +50,14 @@ impl fmt::Debug for RedbStorage {
 }
 
 impl RedbStorage {
-    /// Opens a data directory, creates it and its parents if necessary, and locks it. The lock ends when this
-    /// value, its snapshot writer and its reader are dropped, or when the process ends. [`Storage::recover`]
-    /// opens or creates the database.
+    /// Opens and locks a data directory, creating it and its parents if necessary.
+    ///
+    /// The database itself is opened or created later, by [`Storage::recover`]. The lock is released when
+    /// this value, its snapshot writer and its reader have all been dropped, or when the process exits.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] if another process uses the directory, [`StorageError::Unusable`] if it can't
-    /// be created or written.
+    /// - Returns [`StorageError::InUse`] if another process is using the directory.
+    /// - Returns [`StorageError::Unusable`] if the directory can't be created or written to.
     pub fn open(directory: impl AsRef<Path>, options: RedbOptions) -> Result<RedbStorage, StorageError> {
         let directory = Directory::open(directory.as_ref(), options.reserve_bytes)?;
         let may_be_a_copy = directory.may_be_a_copy;

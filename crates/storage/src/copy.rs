@@ -17,16 +17,18 @@ const REMEMBERED: Duration = Duration::from_secs(3_600);
 /// How often the file is written again when a busy machine took longer than [`SLACK`].
 const MAX_ATTEMPTS: usize = 3;
 
-/// Returns whether the directory of `file` may have been restored from a copy since the last call. For a new
-/// file the answer is yes.
+/// Returns `true` if the directory that contains `file` may have been restored from a copy since the previous
+/// call.
 ///
-/// The file holds its own inode, its creation time, and the time of the last write. A program that copies a
-/// file can't preserve the creation time or set the change time (`ctime`). So a copy is detected in a new
-/// directory, and also when it overwrites the original files.
+/// `file` must be open for reading and writing, and you must not store anything else in it. This function
+/// also returns `true` for a new file, and if the operating system can't provide the necessary metadata.
 ///
-/// A volume that is rolled back as a whole keeps all these values, and is not detected. If the system can't
-/// provide a value, the answer is yes. `file` must be open for reading and writing, and must contain nothing
-/// else.
+/// The function records the file's inode, creation time and last write time in the file itself. A program
+/// that copies a file can't preserve its creation time or set its change time (`ctime`). A copy is therefore
+/// detected both when it is in a new directory and when it overwrites the original files. Once a copy is
+/// detected, the function keeps returning `true` for an hour.
+///
+/// Rolling back an entire volume preserves all of these values, so this function can't detect it.
 #[must_use]
 // Implements S13 of protocol.md.
 pub fn may_be_a_copy(file: &File) -> bool {

@@ -2,38 +2,40 @@
 
 use thiserror::Error;
 
-/// Why a storage failed.
+/// An error from a storage backend.
 ///
-/// After any error but [`StorageError::Full`] and [`StorageError::BadSnapshot`] the server stops using the
-/// storage; it never retries. The exception is a failed read of a [`StorageReader`](crate::StorageReader),
-/// which begins a repair. The texts are for operators: they name the failed step, the file and the error of
-/// the operating system.
+/// Most errors are fatal: the server stops using the storage and never retries. It continues only after
+/// [`StorageError::Full`], [`StorageError::BadSnapshot`], or a failed read by a
+/// [`StorageReader`](crate::StorageReader), which starts a repair.
+///
+/// The messages are meant for operators. They identify the step that failed, the file and the operating
+/// system's error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 // Implements D5 of protocol.md.
 pub enum StorageError {
-    /// The device or file system refused a write, a sync or a read.
+    /// A write, sync or read failed on the device or file system.
     #[error("{0}")]
     Failed(String),
-    /// No space left. The failed call had no effect, and the caller may repeat it.
+    /// There is no space left. The failed call had no effect, and the caller may retry it.
     #[error("no space left: {0}")]
     Full(String),
-    /// The data is corrupt in a way that a crash can't explain. Such data is never truncated.
+    /// The data is corrupt in a way that a crash can't explain. The storage never truncates such data.
     #[error("corrupt: {0}")]
     Corrupt(String),
-    /// Another process uses the data directory.
+    /// Another process is using the data directory.
     #[error("in use by another process: {0}")]
     InUse(String),
-    /// The data directory can't be created, opened or written.
+    /// The data directory can't be created, opened or written to.
     #[error("{0}")]
     Unusable(String),
-    /// The data directory holds files that do not belong to a server.
+    /// The data directory contains files that don't belong to a server.
     #[error("{0}")]
     Foreign(String),
-    /// The data is whole, but its format belongs to another version.
+    /// The data is intact, but another version of Atomix wrote it in a format that this version can't read.
     #[error("{0}")]
     OtherVersion(String),
-    /// The bytes of a snapshot do not match its description, or no snapshot has that description. Nothing has
+    /// A snapshot's contents don't match its metadata, or no snapshot has the given metadata. Nothing was
     /// changed.
     #[error("snapshot does not verify: {0}")]
     BadSnapshot(String),

@@ -1,20 +1,22 @@
-//! Durable state of a server: the traits that a server writes through, and an implementation in memory for
+//! The traits through which an Atomix server stores its durable state, and an in-memory implementation for
 //! tests.
 //!
-//! Not in here: files, threads and consensus. A storage makes no decisions. It keeps what the server writes,
-//! in order, and returns it. To check an implementation of your own, run the conformance suite of
-//! `atomix-testkit` against it.
+//! A storage backend makes no decisions. It stores what the server writes, in order, and returns it after a
+//! restart. File handling, threads and consensus are implemented in other crates.
 //!
-//! | item | what it is |
+//! If you implement a custom storage backend, you should run the conformance suite in `atomix-testkit`
+//! against it.
+//!
+//! | Item | Purpose |
 //! |---|---|
-//! | [`Storage`] | identity, hard state, configuration, log and snapshots of one server |
-//! | [`SnapshotWriter`] | writes a snapshot on another thread; the snapshot is visible only after it is published |
-//! | [`receive`] | assembles a snapshot from the chunks that a leader sends |
-//! | [`StorageReader`] | reads log ranges and snapshot chunks on another thread |
-//! | [`Taken`] | collects entries up to a limit of bytes |
-//! | [`may_be_a_copy`] | detects a data directory that was restored from a copy |
-//! | [`load`] | reads a whole snapshot and verifies it |
-//! | [`MemoryStorage`] | keeps everything in memory; survives a restart within one process |
+//! | [`Storage`] | Stores one server's identity, term, vote, configuration, log and snapshots |
+//! | [`SnapshotWriter`] | Writes a snapshot on another thread, to be published later |
+//! | [`receive`] | Assembles a snapshot from the chunks that a leader sends |
+//! | [`StorageReader`] | Reads log ranges and snapshot chunks on another thread |
+//! | [`Taken`] | Collects log entries up to a size limit |
+//! | [`may_be_a_copy`] | Detects a data directory that was restored from a copy |
+//! | [`load`] | Reads and verifies a whole snapshot |
+//! | [`MemoryStorage`] | Keeps everything in memory, and survives a server restart within one process |
 
 #![forbid(unsafe_code)]
 

@@ -10,10 +10,12 @@ use crate::{StorageError, StorageReader};
 /// Bytes of a snapshot that are read at once.
 const READ_BYTES: usize = 1 << 20;
 
-/// Reads a published snapshot and verifies it, so that bytes corrupt after publication are never returned.
+/// Reads a whole published snapshot into memory and verifies its checksum.
+///
+/// This function never returns bytes that became corrupt after the snapshot was published.
 ///
 /// # Errors
-/// If the device refused, or the snapshot does not match its description.
+/// Returns an error if the device fails, or if the snapshot doesn't match `meta`.
 pub fn load(reader: &mut dyn StorageReader, meta: &SnapshotMeta) -> Result<Bytes, StorageError> {
     let mut whole = Vec::new();
     // The stream keeps the error.
@@ -21,10 +23,12 @@ pub fn load(reader: &mut dyn StorageReader, meta: &SnapshotMeta) -> Result<Bytes
     Ok(whole.into())
 }
 
-/// Lets `consume` read a published snapshot in pieces. The last piece comes only if the whole has verified.
+/// Calls `consume` with a reader that streams a published snapshot in chunks.
+///
+/// The reader returns the last chunk only if the whole snapshot passes verification.
 ///
 /// # Errors
-/// As [`load`], whatever `consume` has made of the failed read.
+/// Returns the same errors as [`load`], regardless of how `consume` handled the failed read.
 #[doc(hidden)]
 pub fn stream<T>(
     reader: &mut dyn StorageReader,

@@ -9,11 +9,13 @@ use parking_lot::{Mutex, MutexGuard};
 
 use crate::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader, Taken};
 
-/// Keeps everything in memory. Clones share the data: a clone stands for the disk that a restarted server
-/// finds.
+/// A [`Storage`] that keeps everything in memory.
 ///
-/// Only the clone that recovered last may write. So a killed server whose thread still runs can't change the
-/// data of its successor.
+/// All clones share the same data. To simulate a restart, pass a clone to the new server, which then finds
+/// the data as it would on a disk.
+///
+/// Only the clone that recovered most recently may write. A killed server whose thread is still running
+/// therefore can't change its successor's data.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryStorage {
     image: Arc<Mutex<Image>>,

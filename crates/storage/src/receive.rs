@@ -4,24 +4,26 @@ use atomix_protocol::peer::SnapshotMeta;
 
 use crate::{SnapshotWriter, StorageError};
 
-/// Outcome of one chunk.
+/// The outcome of passing one snapshot chunk to [`receive`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Received {
     /// The chunk was written. The next chunk must start at this offset.
     Next(u64),
-    /// The last chunk was written. The whole snapshot verifies and is durable.
+    /// The last chunk was written, and the complete snapshot is verified and durable.
     Whole,
-    /// The chunk does not follow the bytes written so far, or the whole snapshot does not verify. The sender
-    /// must start again at offset zero.
+    /// The chunk doesn't continue the bytes written so far, or the complete snapshot failed verification. The
+    /// sender must start again at offset zero.
     Bad,
 }
 
-/// Appends a chunk to the snapshot that a leader is sending. Offset zero starts a new snapshot. Any other
-/// offset must continue the bytes that were written of the same snapshot. The last chunk makes the snapshot
-/// verified and durable, ready to be published.
+/// Appends a chunk to the snapshot that a leader is sending.
+///
+/// A chunk at offset zero starts a new snapshot. Any other chunk must continue the same snapshot from where
+/// the previous chunk ended. If `done` is `true`, this function also verifies the snapshot and makes it
+/// durable, so that it is ready to be published.
 ///
 /// # Errors
-/// If the device refused.
+/// Returns an error if the device fails or is full.
 pub fn receive(
     writer: &mut dyn SnapshotWriter,
     meta: &SnapshotMeta,

@@ -8,112 +8,149 @@ use bytes::Bytes;
 
 use crate::{Space, StorageError};
 
-/// Term and vote of a server whose committed entries a leader has contradicted. No server starts with them.
+/// The term and vote that a server stores to seal its data, after a leader contradicted entries that the
+/// server knows to be committed. A server won't start on sealed data.
 ///
-/// Every storage keeps a term, also on a full disk or beside a corrupt log. No election or restore reaches this one,
-/// so a release that does not know the seal takes every leader for a deposed one, and keeps the log too.
+/// The seal takes the form of a term because every storage backend can store a term, even if its disk is full
+/// or its log is corrupt. No election or restore ever reaches this term. An older version that doesn't know
+/// about seals therefore treats every leader as outdated, and so it preserves the log too.
 #[doc(hidden)]
 pub const SEAL: HardState = HardState { term: Term(3 << 61), voted_for: None };
 
-/// Result of [`Storage::recover`], apart from the entries.
+/// The stored state that [`Storage::recover`] found, except for the log entries.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// `None` in an empty storage.
+    /// The server's identity, or `None` if the storage is empty.
     pub identity: Option<Identity>,
-    /// Term and vote as last written.
+    /// The most recently written term and vote.
     pub hard_state: HardState,
-    /// Configuration as last written.
+    /// The most recently written cluster configuration, if any.
     pub configuration: Option<Configuration>,
-    /// The server must not vote before its log reaches this index. It is the value last written, unless that
-    /// was cleared. If the log is found corrupt, it is at least the highest index that the server may have
-    /// acknowledged.
+    /// The index that the server's log must reach before the server may vote again, or `None` if there is no
+    /// such restriction.
+    ///
+    /// This is normally the most recently written value. If recovery finds that the log is corrupt, the value
+    /// must be at least the highest index that the server may have acknowledged.
     pub abstention: Option<Index>,
-    /// Newest published snapshot that verifies.
+    /// The newest published snapshot that passes verification, if any.
     pub snapshot: Option<SnapshotMeta>,
-    /// What is corrupt, and where, in plain words for an operator; empty without corruption. If acknowledged
-    /// entries may be lost, [`abstention`](Recovered::abstention) is set, and durable, before `recover`
-    /// returns.
+    /// Messages that tell an operator what is corrupt and where. The list is empty if no corruption was
+    /// found.
+    ///
+    /// If acknowledged entries may have been lost, `recover` must also set
+    /// [`abstention`](Recovered::abstention) and make it durable before returning.
     #[doc(alias = "corruption")]
     pub damage: Vec<String>,
 }
 
-/// Everything that a server needs to find again after a crash.
+/// A storage backend, which holds everything that a server needs to recover after a crash.
 ///
 /// # For implementers
 ///
-/// **Calls.** Only the server's storage thread calls these methods, one at a time, in the order in which
-/// consensus requested them. The first call is [`recover`](Storage::recover), once. Right after it come one
-/// [`snapshot_writer`](Storage::snapshot_writer) and one [`reader`](Storage::reader); each of these two
-/// objects moves to a thread of its own. The other methods follow in any order. A call may block while the
-/// device works. It must not wait for the snapshot writer or the reader, because commits wait for
-/// [`write`](Storage::write).
+/// ## Order of calls
+/// Only the server's storage thread calls these methods. It calls them one at a time, in the order in which
+/// the consensus algorithm requested them:
 ///
-/// **Durability.** When a call returns `Ok`, its change and all earlier changes are durable. After a crash
-/// during a call, the change is there completely or not at all. The exception is [`write`](Storage::write),
-/// of which a prefix may be there.
+/// 1. It calls [`recover`](Storage::recover) once.
+/// 2. It calls [`snapshot_writer`](Storage::snapshot_writer) and [`reader`](Storage::reader) once each, and
+///    moves each of the returned objects to a dedicated thread.
+/// 3. It calls the other methods in any order.
 ///
-/// **Errors.** Two errors are not final: [`StorageError::Full`] and [`StorageError::BadSnapshot`]. The failed
-/// call changed nothing, apart from the exception described at [`write`](Storage::write), and the server may
-/// repeat it or call other methods. After any other error the server calls no method again and stops serving,
-/// because the change may or may not be durable. An implementation never repeats an operation that the device
-/// refused; above all, it never repeats a failed sync. Errors of the [`StorageReader`] have their own rule.
+/// A method may block while the device is working. It must not wait for the snapshot writer or the reader,
+/// because commits are waiting for [`write`](Storage::write).
 ///
-/// **End.** The storage, its snapshot writer and its reader are dropped in any order, on any thread. Nothing
-/// needs to be written then. As long as one of them exists, another process can't open the same data
-/// ([`StorageError::InUse`]). A killed process leaves no lock behind.
+/// ## Durability
+/// When a method returns `Ok`, its change and all earlier changes must be durable. If the machine crashes
+/// during a call, the change must be stored either completely or not at all. The exception is
+/// [`write`](Storage::write), for which a prefix of the batch may be stored.
 ///
-/// **Invalid calls.** Consensus passes only batches that continue the log, and compacts only what a snapshot
-/// covers. A violation is a bug in consensus. An implementation may panic on it, which stops the server.
+/// ## Errors
+/// The server can continue after [`StorageError::Full`] and [`StorageError::BadSnapshot`]. A call that
+/// returns one of these errors must change nothing, except as described for [`write`](Storage::write). The
+/// server may then retry the call or call other methods.
 ///
-/// **Tests.** In `atomix_testkit::conformance::storage`, `suite` checks the log, snapshots and readers across
-/// clean restarts, `exclusive` checks the lock, and `crashes` checks the states that a recorded device can have
-/// after a crash. None of them corrupts stored data, fills or fails the device, or calls
-/// [`set_aside`](Storage::set_aside). So a storage without checksums passes: test those cases yourself.
+/// Any other error is fatal, because the change may or may not be durable. The server stops serving and makes
+/// no more calls. [`StorageReader`] has different rules for its errors.
+///
+/// Your implementation must never retry an operation that failed on the device. This is especially important
+/// for a failed sync.
+///
+/// ## Shutdown and locking
+/// The storage, its snapshot writer and its reader can be dropped in any order and on any thread. They don't
+/// need to write anything when they are dropped.
+///
+/// As long as any of the three exists, an attempt by another process to open the same data must fail with
+/// [`StorageError::InUse`]. A process that is killed must not leave a lock behind.
+///
+/// ## Invalid calls
+/// The server passes only batches that continue the log, and compacts only entries that a snapshot covers.
+/// Anything else is a bug in the consensus code. Your implementation may panic in that case, which stops the
+/// server.
+///
+/// ## Testing
+/// The `atomix_testkit::conformance::storage` module has three sets of tests:
+///
+/// - `suite` checks the log, snapshots and readers across clean restarts.
+/// - `exclusive` checks the locking.
+/// - `crashes` checks the states in which a crash can leave a recorded device.
+///
+/// None of these tests corrupts stored data, fills the device, makes the device fail or calls
+/// [`set_aside`](Storage::set_aside). Even a backend without checksums passes them, so you must test those
+/// cases yourself.
 // Implements D1 of protocol.md.
 pub trait Storage: Send {
-    /// Reads the stored state. The server calls it before any other method, and again after
-    /// [`set_aside`](Storage::set_aside). An implementation may open, lock and verify its data here.
+    /// Reads the stored state when the server starts.
     ///
-    /// `entry` receives every entry after the newest snapshot, in ascending order and without a gap.
-    /// Truncations are already applied. The first index is `snapshot.last.index + 1`, or 1 without a
-    /// snapshot. Entries are passed one by one, because the log may not fit in memory.
+    /// The server calls this method before any other, and again after [`set_aside`](Storage::set_aside). Your
+    /// implementation may open, lock and verify its data here.
     ///
-    /// The log may conflict with the snapshot: it has another term at the snapshot's index, or ends before
-    /// that index. Then its entries are not returned and leave the log, which continues right after the
-    /// snapshot.
+    /// # Log entries
+    /// You must call `entry` with every entry that follows the newest snapshot, in ascending order, without
+    /// gaps, and with any truncations already applied. The first index is `snapshot.last.index + 1`, or 1 if
+    /// there is no snapshot. Entries are passed one at a time because the log may not fit in memory.
     ///
-    /// If the log or a snapshot is corrupt, everything before the corruption is returned. Entries behind the
-    /// corruption are never returned again; a leader sends them again. Before this call returns,
-    /// [`Recovered::abstention`] is durable. On a full disk it may become durable later, but before anything
-    /// else is written; until then the next start finds the corruption again.
+    /// The log conflicts with the snapshot if it has a different term at the snapshot's index, or if it ends
+    /// before that index. In that case, you must discard the log's entries instead of returning them. The log
+    /// then continues immediately after the snapshot.
     ///
-    /// Corruption is what a crash can't explain. A batch that was being written during a power cut may be missing
-    /// or incomplete, and that is not corruption. An implementation that can't tell how much of its data is sound
-    /// must refuse all of it.
+    /// # Corruption
+    /// Corruption is damage that a crash can't explain. For example, a batch that was being written during a
+    /// power cut may be missing or incomplete, and that isn't corruption.
     ///
-    /// Repairs made by this call are durable. A crash during or after the call does not change what the next
-    /// call finds.
+    /// If the log or a snapshot is corrupt, you must return everything that precedes the corruption. You must
+    /// never return the entries that follow it, which a leader will send again. If you can't tell how much of
+    /// the data is intact, you must reject all of it.
+    ///
+    /// [`Recovered::abstention`] must be durable before this method returns. If the disk is full, you may
+    /// store it later, but you must do so before you write anything else. Until then, a restart must find the
+    /// same corruption again.
+    ///
+    /// Any repairs that this method makes must be durable. A crash during or after the call must not change
+    /// what the next call finds.
     ///
     /// # Errors
-    /// - [`StorageError::InUse`], [`StorageError::Unusable`], [`StorageError::Foreign`],
-    ///   [`StorageError::OtherVersion`]: nothing was changed.
-    /// - [`StorageError::Corrupt`]: identity or hard state are lost, so the server can only start again with
-    ///   an empty storage.
-    /// - [`StorageError::Failed`]: the data can't be read.
+    /// - [`StorageError::InUse`], [`StorageError::Unusable`], [`StorageError::Foreign`] and
+    ///   [`StorageError::OtherVersion`] mean that the data can't be used and that nothing was changed.
+    /// - [`StorageError::Corrupt`] means that the identity, or the term and vote, are lost. The server can
+    ///   then only start again with empty storage.
+    /// - [`StorageError::Failed`] means that the data can't be read.
     fn recover(&mut self, entry: &mut dyn FnMut(Entry)) -> Result<Recovered, StorageError>;
 
-    /// As [`recover`](Storage::recover), and lets the server read the snapshot while the storage verifies it. So a
-    /// start reads the snapshot only once. The server calls this method in place of `recover`.
+    /// Reads the stored state, and lets the server load the snapshot while the storage is verifying it.
     ///
-    /// `snapshot` gets the description and the bytes of a snapshot, before any entry is passed on. Reading them
-    /// must fail before their end if they are corrupt. `snapshot` may stop early, and may be called again with an
-    /// older snapshot.
+    /// The server calls this method in place of [`recover`](Storage::recover), so that the snapshot is read
+    /// only once at startup. All of the rules for `recover` apply.
     ///
-    /// The default never calls it, which suits a storage that verifies nothing at its start. The server then reads
-    /// the snapshot through the [`reader`](Storage::reader).
+    /// Call `snapshot` with a snapshot's metadata and a reader for its contents, before you pass any entries
+    /// to `entry`. If the contents are corrupt, the reader must return an error before it reaches the end.
+    /// The callback may stop reading early, and you may call it again with an older snapshot.
+    ///
+    /// The default implementation calls `recover` and never calls `snapshot`, which suits a backend that
+    /// verifies nothing at startup. The server then reads the snapshot through the
+    /// [`reader`](Storage::reader).
     ///
     /// # Errors
-    /// Those of [`recover`](Storage::recover).
+    /// Returns the same errors as [`recover`](Storage::recover).
     fn recover_streaming(
         &mut self,
         _snapshot: &mut dyn FnMut(&SnapshotMeta, &mut dyn Read),
@@ -122,163 +159,199 @@ pub trait Storage: Send {
         self.recover(entry)
     }
 
-    /// Returns whether the data may have been replaced by an older copy since a process last used it. Called
-    /// once, after [`recover`](Storage::recover).
+    /// Returns `true` if the data may have been replaced with an older copy since a process last used it.
     ///
-    /// If so, clients may still hold locks that this data does not contain. The server then grants no lock
-    /// before the sessions of those clients would have expired. The default, `false`, suits data that is
-    /// never restored from a copy.
+    /// The server calls this method once, after [`recover`](Storage::recover). If the data is an older copy,
+    /// clients may still hold locks that it doesn't record. The server therefore grants no locks until those
+    /// clients' sessions would have expired.
+    ///
+    /// The default implementation returns `false`, which is correct for data that is never restored from a
+    /// copy.
     fn may_be_a_copy(&mut self) -> bool {
         false
     }
 
-    /// Writes a batch. The whole batch is durable when the call returns. After a crash during the call, a
-    /// prefix of the batch may be durable, in the order of its fields and entry by entry. The server passes
-    /// the next batch only after the call has returned.
+    /// Writes a batch of changes, and returns once the whole batch is durable.
+    ///
+    /// If the machine crashes during the call, a prefix of the batch may be durable. The prefix follows the
+    /// order of the batch's fields, and then the order of its entries. The server doesn't pass the next batch
+    /// until this call has returned.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there is no space. Then the truncation and the entries of the batch have no
-    /// effect; the fields before them may or may not be durable. The next batch may be a different one. A
-    /// term and a vote need little space, and should succeed even when entries do not fit.
+    /// Returns [`StorageError::Full`] if there isn't enough space. The batch's truncation and entries must
+    /// then have no effect, while the fields that precede them may or may not be durable. The server may
+    /// continue with a different batch. Writing a term and a vote takes little space, and should succeed even
+    /// when entries don't fit.
     ///
-    /// After any other error the batch may or may not be durable, and nothing may be written any more.
+    /// After any other error, the batch may or may not be durable, and nothing more may be written.
     fn write(&mut self, batch: &WriteBatch) -> Result<(), StorageError>;
 
-    /// Writes a batch like [`write`](Storage::write), and calls `durable` once, as soon as the batch is
-    /// durable. Work for which the server need not wait follows after that call.
+    /// Writes a batch of changes, and calls `durable` once, as soon as the batch is durable.
+    ///
+    /// Override this method if your backend has follow-up work that the server doesn't need to wait for, and
+    /// do that work after calling `durable`. All of the rules for [`write`](Storage::write) apply.
     ///
     /// # Errors
-    /// Those of [`write`](Storage::write). [`StorageError::Full`] is possible only before `durable` was
-    /// called.
+    /// Returns the same errors as [`write`](Storage::write). You must not return [`StorageError::Full`] after
+    /// you have called `durable`.
     fn write_and_tell(&mut self, batch: &WriteBatch, durable: &mut dyn FnMut()) -> Result<(), StorageError> {
         self.write(batch)?;
         durable();
         Ok(())
     }
 
-    /// Makes a finished snapshot the newest one, durably. It replaces a published snapshot that ends at the
-    /// same entry.
+    /// Durably makes a finished snapshot the newest snapshot.
     ///
-    /// The log does not change. [`Storage::compact`] removes the entries that the snapshot covers, and
-    /// [`WriteBatch::truncate_after`] those that conflict with it. An implementation should keep the previous
-    /// snapshot and the log behind it: if the newest snapshot is corrupt, nothing is lost.
+    /// If a published snapshot ends at the same entry, the new one replaces it.
     ///
-    /// If the reader has failed to read a newer snapshot, an implementation should drop that one and accept
-    /// this one. The server has never used the newer one then, and would stop after a refusal.
+    /// Publishing doesn't change the log. The server uses [`Storage::compact`] to remove the entries that the
+    /// snapshot covers, and [`WriteBatch::truncate_after`] to remove those that conflict with it. You should
+    /// keep the previous snapshot and the log that follows it, so that nothing is lost if the newest snapshot
+    /// becomes corrupt.
+    ///
+    /// Suppose that a newer snapshot is already published, but the reader failed to read it. You should then
+    /// drop that snapshot and accept this one. The server never used the newer snapshot, and it would stop if
+    /// you rejected this one.
     ///
     /// # Errors
-    /// - [`StorageError::BadSnapshot`]: no finished snapshot has this description, or a newer one is
-    ///   published. Nothing has changed.
-    /// - [`StorageError::Full`]: there is no space. The snapshot remains finished.
-    /// - Any other error: the snapshot may or may not be durable.
+    /// - [`StorageError::BadSnapshot`] means that no finished snapshot matches `snapshot`, or that a newer
+    ///   one is already published. Nothing was changed.
+    /// - [`StorageError::Full`] means that there isn't enough space. The snapshot remains finished but
+    ///   unpublished.
+    /// - After any other error, the snapshot may or may not be durable.
     fn publish(&mut self, snapshot: &SnapshotMeta) -> Result<(), StorageError>;
 
-    /// Permits the storage to remove log entries up to and including `through`, as far as a published
-    /// snapshot covers them. An implementation may keep more.
+    /// Allows the storage to remove log entries up to and including `through`.
+    ///
+    /// You may remove only entries that a published snapshot covers. You are free to keep more than you have
+    /// to.
     ///
     /// # Errors
-    /// [`StorageError::Full`] if there was no space for the removal itself; the server calls again later.
-    /// Otherwise the device refused.
+    /// Returns [`StorageError::Full`] if there isn't enough space for the removal itself, in which case the
+    /// server retries later. Any other error means that the device failed.
     fn compact(&mut self, through: Index) -> Result<(), StorageError>;
 
-    /// Returns whether there is space beyond the reserve. A storage without a reserve returns true.
+    /// Returns `true` if there is free space in addition to the storage's reserve.
     ///
-    /// Without that space the server takes no new data. Deletions, votes and other small writes use the
-    /// reserve.
+    /// The reserve is space that a backend keeps for deletions, votes and other small writes. While this
+    /// method returns `false`, the server accepts no new data. The default implementation returns `true`,
+    /// which is correct for a backend without a reserve.
     ///
-    /// The server calls this method after each write as long as it returns true, so the call should cost
-    /// almost nothing. It also calls it about once a second and after each [`StorageError::Full`]. An
-    /// implementation should refill its reserve during these calls.
+    /// This method should be very cheap, because the server calls it after every write for as long as it
+    /// returns `true`. The server also calls it about once a second, and after each [`StorageError::Full`].
+    /// You should use these calls to refill your reserve.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of space.
+    /// Returns an error if the device fails for a reason other than lack of space.
     #[doc(alias = "has_space")]
     fn has_room(&mut self) -> Result<bool, StorageError> {
         Ok(true)
     }
 
-    /// Returns the size of the stored data and the space of its volume. `None`, the default, if the storage
-    /// can't tell. The server calls this method about once a second.
+    /// Returns the size of the stored data and the space on its volume, or `None` if the storage can't
+    /// determine them.
+    ///
+    /// The server calls this method about once a second. The default implementation returns `None`.
     fn space(&mut self) -> Option<Space> {
         None
     }
 
-    /// Announces the size of the next snapshot. The log should leave that much space free, and
-    /// [`has_room`](Storage::has_room) should return false when it can't grow otherwise. Without space for a
-    /// snapshot, no deletion could ever shorten the log. The default does nothing.
+    /// Tells the storage how many bytes to keep free for the next snapshot.
+    ///
+    /// The log should leave that much space unused, and [`has_room`](Storage::has_room) should return `false`
+    /// once the log can't grow without using it. If there were no space for a snapshot, deleting data could
+    /// never shrink the log. The default implementation does nothing.
     fn keep_free(&mut self, _bytes: u64) {}
 
-    /// Announces a snapshot that covers the whole present log, and after which
-    /// [`reclaim`](Storage::reclaim) follows. A storage that removes whole files begins a new one. The stored
-    /// state does not change. The default does nothing.
+    /// Tells the storage that the server is about to take a snapshot of the entire current log, and then call
+    /// [`reclaim`](Storage::reclaim).
+    ///
+    /// A backend that removes its log one file at a time should start a new file now. This method must not
+    /// change the stored state. The default implementation does nothing.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of space.
+    /// Returns an error if the device fails for a reason other than lack of space.
     fn prepare_reclaim(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// Removes what is kept only as a precaution: older snapshots, spare files, and the log as far as
-    /// [`compact`](Storage::compact) has permitted. The server calls this method after the state has shrunk,
-    /// and when space is tight. The default does nothing.
+    /// Frees space by removing data that the storage keeps only as a precaution.
+    ///
+    /// This includes older snapshots, spare files, and the log entries that [`compact`](Storage::compact)
+    /// allowed you to remove. The server calls this method after its state has shrunk, and when it is low on
+    /// space. The default implementation does nothing.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of space.
+    /// Returns an error if the device fails for a reason other than lack of space.
     fn reclaim(&mut self) -> Result<(), StorageError> {
         Ok(())
     }
 
-    /// Makes the device complete a write, without a change of the stored state. Returns whether it did.
+    /// Tests the device by making it complete a write that doesn't change the stored state. Returns `true` if
+    /// a write was performed.
     ///
-    /// An idle server calls this every few seconds, so that it notices a slow or hanging disk before it needs
-    /// that disk. The default does nothing.
+    /// An idle server calls this method every few seconds, so that it notices a slow or hung disk before it
+    /// needs the disk. The default implementation does nothing and returns `false`.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of space.
+    /// Returns an error if the device fails for a reason other than lack of space.
     fn probe(&mut self) -> Result<bool, StorageError> {
         Ok(false)
     }
 
-    /// Describes a file that is missing or too short, or other corruption that the storage has met and has worked
-    /// around. The server then begins a repair.
+    /// Returns a description of any corruption that the storage has noticed, which causes the server to start
+    /// a repair.
     ///
-    /// The server calls this method about twice a second, so it should not read the stored data:
-    /// [`StorageReader::scrub`] does that. The default finds nothing.
+    /// Report a file that is missing or too short, or other corruption that you encountered and worked
+    /// around.
+    ///
+    /// The server calls this method about twice a second, so it shouldn't read the stored data. That is the
+    /// job of [`StorageReader::scrub`]. The default implementation returns `None`.
     #[doc(alias = "find_corruption")]
     fn find_damage(&mut self) -> Option<String> {
         None
     }
 
-    /// Begins the repair of corruption that a running server has found. The stored state does not change.
+    /// Starts repairing corruption that was found while the server is running.
     ///
-    /// The server then publishes a snapshot that covers the current log, permits its compaction, and calls
-    /// [`finish_repair`](Storage::finish_repair). So the storage only restores what a snapshot does not
-    /// replace, such as term and vote, and keeps later entries apart from the current ones. The call may be
-    /// repeated. The default calls [`prepare_reclaim`](Storage::prepare_reclaim).
+    /// After this call, the server publishes a snapshot that covers the current log, allows that log to be
+    /// compacted, and calls [`finish_repair`](Storage::finish_repair). Your implementation therefore has only
+    /// two jobs. It must rewrite whatever a snapshot doesn't replace, such as the term and vote, and it must
+    /// store future entries separately from the current ones.
+    ///
+    /// This method must not change the stored state, and the server may call it repeatedly. The default
+    /// implementation calls [`prepare_reclaim`](Storage::prepare_reclaim).
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of space.
+    /// Returns an error if the device fails for a reason other than lack of space.
     fn begin_repair(&mut self) -> Result<(), StorageError> {
         self.prepare_reclaim()
     }
 
-    /// Removes the snapshots and the log from before [`begin_repair`](Storage::begin_repair), and does not
-    /// reuse their space without a new allocation. Returns false if some of them must stay, for example for
-    /// lack of space. The server then repeats the whole repair later. The default calls
-    /// [`reclaim`](Storage::reclaim), and returns true.
+    /// Completes a repair by removing the snapshots and log entries that were stored before
+    /// [`begin_repair`](Storage::begin_repair).
+    ///
+    /// You must not reuse their space without allocating it again. Return `false` if you have to keep some of
+    /// the old data, for example because the disk is full. The server then repeats the whole repair later.
+    ///
+    /// The default implementation calls [`reclaim`](Storage::reclaim) and returns `true`.
     ///
     /// # Errors
-    /// If the device refused for another reason than lack of space.
+    /// Returns an error if the device fails for a reason other than lack of space.
     fn finish_repair(&mut self) -> Result<bool, StorageError> {
         self.reclaim().map(|()| true)
     }
 
-    /// Makes the storage empty, and keeps its earlier data where an operator can find it. A server that has
-    /// started from seeds calls this after an automatic removal, when it has dropped its writer and its reader.
-    /// [`recover`](Storage::recover) follows. After a crash, the storage has all of its data or none.
+    /// Empties the storage, and keeps its previous data somewhere that an operator can find it.
+    ///
+    /// A server that was started from seeds calls this method after it was automatically removed from the
+    /// cluster. The server drops its snapshot writer and its reader first, and calls
+    /// [`recover`](Storage::recover) afterward. If the machine crashes during the call, the storage must
+    /// contain either all of its data or none of it.
     ///
     /// # Errors
-    /// If the device refused. By default the call fails, and the server stops.
+    /// Returns an error if the device fails. The default implementation always returns an error, which stops
+    /// the server.
     fn set_aside(&mut self) -> Result<(), StorageError> {
         Err(StorageError::Unusable(
             "the leader has removed this member, and its storage can't set the data aside: start it with an empty one"
@@ -286,75 +359,97 @@ pub trait Storage: Send {
         ))
     }
 
-    /// Creates the object that writes snapshots on another thread. Only one exists at a time.
+    /// Creates the writer that the server uses to write snapshots on another thread. Only one writer exists
+    /// at a time.
     ///
     /// # Errors
-    /// If the device refused.
+    /// Returns an error if the device fails.
     fn snapshot_writer(&mut self) -> Result<Box<dyn SnapshotWriter>, StorageError>;
 
-    /// Creates the object that reads on another thread. Each of its calls sees at least what was durable when
-    /// the call began.
+    /// Creates the reader that the server uses to read stored data on another thread.
+    ///
+    /// Each call to the reader must see at least the data that was durable when that call started.
     ///
     /// # Errors
-    /// If the device refused.
+    /// Returns an error if the device fails.
     fn reader(&mut self) -> Result<Box<dyn StorageReader>, StorageError>;
 }
 
-/// Writes one snapshot at a time: `begin`, any number of `write`, then `finish`. [`Storage::publish`]
-/// follows.
+/// Writes snapshots for a [`Storage`], one at a time.
 ///
-/// One thread calls it, beside the storage thread. Neither thread waits for more than a single call of the
-/// other. `begin` may follow `finish` before the storage thread publishes. Then the finished snapshot is
-/// dropped, and publishing it fails. Unpublished snapshots do not survive a restart.
+/// To write a snapshot, the server calls `begin`, then `write` any number of times, and then `finish`. It
+/// makes the snapshot visible with [`Storage::publish`]. A snapshot that wasn't published doesn't survive a
+/// restart.
 ///
-/// [`StorageError::Full`] is not final: the unfinished snapshot is dropped, and `begin` may follow.
-/// [`StorageError::BadSnapshot`] is not final either. After any other error no method is called again.
+/// A single thread uses the writer, concurrently with the storage thread. Neither thread may have to wait for
+/// more than one call on the other thread.
+///
+/// The server may call `begin` again before the storage thread has published the finished snapshot. The
+/// finished snapshot is then dropped, and an attempt to publish it must fail.
+///
+/// The server can continue after [`StorageError::Full`], which drops the unfinished snapshot, and after
+/// [`StorageError::BadSnapshot`]. It may then call `begin` again. After any other error, it makes no more
+/// calls.
 pub trait SnapshotWriter: Send {
-    /// Begins a snapshot and drops an unfinished or unpublished earlier one. This call need not be durable.
+    /// Starts a snapshot that ends at the entry `last`, and drops any earlier snapshot that is unfinished or
+    /// unpublished.
+    ///
+    /// This call doesn't need to be durable.
     ///
     /// # Errors
-    /// If the device refused.
+    /// Returns an error if the device fails.
     fn begin(&mut self, last: EntryId) -> Result<(), StorageError>;
 
-    /// Appends any number of bytes. They need not be durable, but should be on their way to the device.
-    /// Otherwise `finish` would sync the whole snapshot at once, and delay the syncs of the log, for which
-    /// commits wait.
+    /// Appends any number of bytes to the current snapshot.
+    ///
+    /// The bytes don't need to be durable yet, but you should start writing them to the device. Otherwise,
+    /// `finish` would have to sync the whole snapshot in one step, which would delay log syncs and therefore
+    /// commits.
     ///
     /// # Errors
-    /// [`StorageError::BadSnapshot`] if `begin` was not called. Otherwise the device refused.
+    /// Returns [`StorageError::BadSnapshot`] if `begin` wasn't called first. Any other error comes from the
+    /// device.
     fn write(&mut self, data: &[u8]) -> Result<(), StorageError>;
 
-    /// Ends the snapshot. It is durable on return, but invisible until it is published. `meta.last` must be
-    /// the entry passed to `begin`; `meta.size` and `meta.checksum` must match the bytes written.
+    /// Completes the current snapshot and makes it durable. The snapshot remains invisible until it is
+    /// published.
+    ///
+    /// `meta.last` must be the entry that was passed to `begin`, and `meta.size` and `meta.checksum` must
+    /// match the bytes that were written.
     ///
     /// # Errors
-    /// [`StorageError::BadSnapshot`] if the description does not match. The written bytes are dropped.
+    /// Returns [`StorageError::BadSnapshot`] and discards the written bytes if `meta` doesn't match.
     fn finish(&mut self, meta: &SnapshotMeta) -> Result<(), StorageError>;
 
-    /// Last entry of the snapshot that is being written, if there is one.
+    /// Returns the last entry of the snapshot that is being written, or `None` if no snapshot is in progress.
     fn writing(&self) -> Option<EntryId>;
 
-    /// Number of bytes written since `begin`, and their CRC-32C.
+    /// Returns the number of bytes written since `begin`, and their CRC-32C checksum.
     fn written(&self) -> (u64, u32);
 }
 
-/// Reads durable data beside the storage thread.
+/// Reads durable data from a [`Storage`], concurrently with the storage thread.
 ///
-/// One thread calls it. A call may block, but does not delay the storage thread. All data that one call
-/// returns existed together at some moment during the call: consecutive entries of one log, or bytes of one
-/// snapshot. `None` means that the data is not there, or was removed during the call. That is a normal
-/// result; corruption is an error.
+/// A single thread uses the reader. Its methods may block, but they must not delay the storage thread.
 ///
-/// [`StorageError::Corrupt`] and [`StorageError::Failed`] are not final, because a read changes nothing. A
-/// running server replaces the unreadable data by a snapshot ([`Storage::begin_repair`]), and goes on
-/// reading. Every other error stops it.
+/// All of the data that one call returns must have existed together at some moment during that call. In other
+/// words, it must be consecutive entries of one log, or bytes of one snapshot. If the data doesn't exist or
+/// was removed during the call, return `None`, which is a normal result. If the data is corrupt, return an
+/// error.
+///
+/// Because a read changes nothing, the server can continue after [`StorageError::Corrupt`] and
+/// [`StorageError::Failed`]. A running server replaces the unreadable data with a snapshot (see
+/// [`Storage::begin_repair`]) and keeps using the reader. Any other error stops the server.
 pub trait StorageReader: Send {
-    /// Reads the entries `from..=through`, as many as fit in `bytes` of [`Entry::weight`], but at least one.
-    /// Returns `None` if `from` was compacted or does not exist. The leader then sends a snapshot instead.
+    /// Reads log entries in the range `from..=through`.
+    ///
+    /// Returns as many entries as fit in `bytes`, measured by [`Entry::weight`], but always at least one.
+    /// Returns `None` if the entry at `from` was compacted or doesn't exist, in which case the leader sends a
+    /// snapshot instead.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the entries are corrupt; corrupt entries are never returned. Otherwise
-    /// the device refused.
+    /// Returns [`StorageError::Corrupt`] if the entries are corrupt. You must never return corrupt entries.
+    /// Any other error means that the device failed.
     fn entries(
         &mut self,
         from: Index,
@@ -362,28 +457,34 @@ pub trait StorageReader: Send {
         bytes: u64,
     ) -> Result<Option<Vec<Entry>>, StorageError>;
 
-    /// Reads at most `bytes` of a published snapshot from `offset` on. The result is empty only at the
-    /// snapshot's end. Returns `None` if the snapshot is gone, or shorter than `offset`.
+    /// Reads up to `bytes` bytes, starting at `offset`, from the published snapshot that ends at the entry
+    /// `last`.
     ///
-    /// A snapshot that recovery returned or that was published since stays readable at least until a newer
-    /// one is published.
+    /// The result may be empty only at the end of the snapshot. Returns `None` if the snapshot no longer
+    /// exists or is shorter than `offset`.
+    ///
+    /// A snapshot that was returned by recovery, or published since then, must remain readable at least until
+    /// a newer one is published.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if the bytes are corrupt; corrupt bytes are never returned. Otherwise the
-    /// device refused.
+    /// Returns [`StorageError::Corrupt`] if the bytes are corrupt. You must never return corrupt bytes. Any
+    /// other error means that the device failed.
     fn snapshot(&mut self, last: EntryId, offset: u64, bytes: usize) -> Result<Option<Bytes>, StorageError>;
 
-    /// Verifies about `bytes` more of the data that a restart needs, and returns how many bytes it has read.
-    /// The data should come from the device, because a cache hides bad sectors.
+    /// Verifies roughly the next `bytes` bytes of the data that a restart would need, and returns the number
+    /// of bytes that it read.
     ///
-    /// Successive calls make one *pass* over all data. Zero means that the pass is complete. The call after
-    /// that, or after an error, begins the next pass.
+    /// You should read from the device itself, because a cache would hide bad sectors.
     ///
-    /// With `None`, the default, the server itself reads the newest snapshot and the log after it, through
-    /// the other two methods.
+    /// Successive calls work through all of the data. Return zero when this pass is complete. The next call
+    /// then starts a new pass, as does the next call after an error.
+    ///
+    /// The default implementation returns `None`. The server then scrubs the newest snapshot and the log that
+    /// follows it by calling the reader's other two methods.
     ///
     /// # Errors
-    /// [`StorageError::Corrupt`] if data is corrupt or missing. Otherwise the device refused.
+    /// Returns [`StorageError::Corrupt`] if data is corrupt or missing. Any other error means that the device
+    /// failed.
     fn scrub(&mut self, _bytes: u64) -> Result<Option<u64>, StorageError> {
         Ok(None)
     }

@@ -2,8 +2,11 @@
 
 use atomix_protocol::Entry;
 
-/// The result of [`StorageReader::entries`](crate::StorageReader::entries), built entry by entry. It holds as
-/// many entries as fit in the limit, but at least one.
+/// Collects log entries up to a size limit, to help you implement
+/// [`StorageReader::entries`](crate::StorageReader::entries).
+///
+/// The collection accepts as many entries as fit in the limit. It always accepts the first entry, however
+/// large.
 #[derive(Debug)]
 pub struct Taken {
     entries: Vec<Entry>,
@@ -12,13 +15,15 @@ pub struct Taken {
 }
 
 impl Taken {
-    /// Creates an empty collection with capacity for `bytes` of [`Entry::weight`].
+    /// Creates an empty collection with a limit of `bytes`, measured by [`Entry::weight`].
     #[must_use]
     pub fn new(bytes: u64) -> Self {
         Taken { entries: Vec::new(), room: bytes }
     }
 
-    /// Adds the next entry. Returns false if the entry does not fit; then no later entry may be added either.
+    /// Adds the next entry if it fits, and returns whether it was added.
+    ///
+    /// Once this method returns `false`, you must not add any more entries.
     pub fn take(&mut self, entry: Entry) -> bool {
         let weight = entry.weight();
         if weight > self.room && !self.entries.is_empty() {
@@ -29,13 +34,13 @@ impl Taken {
         true
     }
 
-    /// Returns how many bytes are still free.
+    /// Returns the number of bytes that remain before the limit is reached.
     #[must_use]
     pub fn room(&self) -> u64 {
         self.room
     }
 
-    /// Returns the entries, or `None` if there are none.
+    /// Returns the collected entries, or `None` if there are none.
     #[must_use]
     pub fn into_entries(self) -> Option<Vec<Entry>> {
         (!self.entries.is_empty()).then_some(self.entries)

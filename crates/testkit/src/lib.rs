@@ -1,12 +1,12 @@
-//! Tests of Atomix and its users: a simulator, conformance suites and a loop-back session.
+//! Tools for testing Atomix itself, as well as custom resources, storage backends and transports.
 //!
-//! All of them run the product's own code. This crate has no Raft, session or retry logic.
+//! All of these tools run Atomix's production code. This crate doesn't reimplement Raft, sessions or retries.
 //!
-//! | module | content |
+//! | Module | Purpose |
 //! |---|---|
-//! | [`conformance`] | suites for storages and transports |
-//! | [`loopback`] | a session without a cluster, for tests of resources and of their upgrades |
-//! | `sim` (feature) | whole clusters with clients, on a simulated clock, network and disk |
+//! | [`conformance`] | Test suites for storage backends and transports |
+//! | [`loopback`] | Sessions that work without a cluster, for testing resources and their upgrades |
+//! | `sim` (optional feature) | Whole clusters and clients on a simulated clock, network and disk |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]

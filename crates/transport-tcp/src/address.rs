@@ -7,8 +7,10 @@ use atomix_transport::TransportError;
 /// Maximum length of an address in bytes. A host name has at most 253.
 const ITEM_BYTES: usize = 512;
 
-/// Parses a list of addresses `host:port`. Each text may contain several, separated by commas, semicolons or
-/// spaces. Quotes around an address, empty items and repeated addresses are dropped.
+/// Parses a list of addresses of the form `host:port`.
+///
+/// Each string can contain several addresses, separated by commas, semicolons or whitespace. Quotes around an
+/// address, empty items and duplicate addresses are removed.
 ///
 /// ```
 /// use atomix_transport_tcp::addresses;
@@ -20,7 +22,8 @@ const ITEM_BYTES: usize = 512;
 /// ```
 ///
 /// # Errors
-/// [`TransportError::BadAddress`] names the first item that is not an address, and what to write instead.
+/// Returns [`TransportError::BadAddress`] if an item isn't a valid address. The message identifies the first
+/// such item and says what to write instead.
 pub fn addresses(written: &[impl AsRef<str>]) -> Result<Vec<String>, TransportError> {
     let mut addresses: Vec<String> = Vec::new();
     let separates = |c: char| c.is_whitespace() || c == ',' || c == ';';

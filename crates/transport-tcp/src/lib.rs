@@ -1,17 +1,23 @@
-//! Ordered frames of bytes over TCP. Each frame has a header with a magic number, its length and a checksum.
+//! The TCP transport for Atomix, which delivers frames of bytes in order.
 //!
-//! Not in here: Raft, sessions, and the meaning of frames. Memory use is bounded: the read buffer grows only
-//! with data that has arrived. Frames are slices of that buffer. An idle connection has no buffer.
+//! Use [`TcpTransport`] to connect and listen, and [`TcpOptions`] to configure it. The transport knows
+//! nothing about Raft, sessions or what the frames mean. Each frame has a header that contains a magic
+//! number, the frame's length and a checksum.
 //!
-//! | module | what it does |
+//! Memory use is bounded, because a connection's read buffer grows only as data actually arrives. Received
+//! frames are slices of that buffer, and an idle connection has no buffer at all.
+//!
+//! The source code is organized as follows:
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | `frame` | the layout of a frame, and the extraction of frames from received bytes |
-//! | `address` | lists of addresses as people write them: [`addresses`] |
-//! | `names` | name lookups that continue after a connection attempt was given up, and the order of a name's addresses |
-//! | `race` | connects to one of several addresses, of which some may be dead |
-//! | `transport` | connects and listens: [`TcpTransport`], [`TcpOptions`] |
-//! | `listener` | accepts connections, also after single ones have failed |
-//! | `sender`, `receiver` | the halves of a connection |
+//! | `frame` | Defines the frame format, and extracts frames from received bytes |
+//! | `address` | Parses lists of addresses that users enter: [`addresses`] |
+//! | `names` | Runs name lookups, which outlive a canceled connection attempt, and orders the results |
+//! | `race` | Connects to one of several addresses, some of which may be dead |
+//! | `transport` | Connects and listens: [`TcpTransport`], [`TcpOptions`] |
+//! | `listener` | Accepts connections, and continues after individual ones fail |
+//! | `sender`, `receiver` | Implement the two halves of a connection |
 
 #![forbid(unsafe_code)]
 

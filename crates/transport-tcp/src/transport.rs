@@ -20,14 +20,17 @@ use crate::sender::TcpSender;
 /// Connections that may wait to be accepted. The system may allow fewer.
 const BACKLOG: i32 = 4_096;
 
-/// Settings of a [`TcpTransport`].
+/// Settings for a [`TcpTransport`].
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct TcpOptions {
-    /// Maximum size of a frame that is sent or received; 4 MiB by default.
+    /// The maximum size in bytes of a frame that is sent or received. The default is 4 MiB.
     pub frame_bytes: usize,
-    /// Silence after which the system probes whether the other end is still there; 15 s by default. After the
-    /// same time again and three unanswered probes, the connection is closed. `None` disables the probes.
+    /// How long a connection can be idle before the operating system starts sending TCP keep-alive probes.
+    /// The default is 15 seconds, and `None` disables the probes.
+    ///
+    /// The system sends three probes over another period of the same length, and closes the connection if
+    /// none of them is answered.
     pub keepalive: Option<Duration>,
 }
 
@@ -37,11 +40,13 @@ impl Default for TcpOptions {
     }
 }
 
-/// Frames over TCP. Addresses are `host:port`. With port zero, the system chooses the port to listen at.
+/// A transport that sends frames over TCP.
 ///
-/// A host name may stand for several servers. Connections to it begin at its addresses in turn, so a caller
-/// that connects again gets another server. If an address refuses, or is silent for 100 ms, the next one is
-/// tried too.
+/// Addresses have the form `host:port`. If you listen on port 0, the operating system chooses a free port.
+///
+/// A host name can resolve to several servers. Successive connections to such a name rotate through its
+/// addresses, so a caller that reconnects reaches a different server. If an address rejects the connection or
+/// doesn't respond within 100 ms, the transport also tries the next address.
 ///
 /// ```
 /// use atomix_transport::Transport;
@@ -68,7 +73,7 @@ pub struct TcpTransport {
 }
 
 impl TcpTransport {
-    /// Creates a transport with these options.
+    /// Creates a TCP transport with the given options.
     #[must_use]
     pub fn new(options: TcpOptions) -> Self {
         TcpTransport { options, names: Arc::default() }

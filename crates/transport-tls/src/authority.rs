@@ -11,7 +11,7 @@ use crate::certificate::{Fields, Holder, SCHEME, check_name, host};
 use crate::credentials::Credentials;
 use crate::files::{Source, TlsError, TlsFiles};
 
-/// The period in which a certificate is valid, in whole seconds.
+/// The period during which a certificate is valid, with a precision of one second.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
     from: SystemTime,
@@ -19,14 +19,16 @@ pub struct Validity {
 }
 
 impl Validity {
-    /// Ends `days` from now. Begins an hour ago, because clocks differ.
+    /// Returns a period that ends the given number of days from now.
+    ///
+    /// The period starts one hour ago, to allow for differences between clocks.
     #[must_use]
     pub fn days(days: u32) -> Self {
         let now = SystemTime::now();
         Self::between(now - Duration::from_hours(1), now + Duration::from_hours(24) * days)
     }
 
-    /// Begins and ends at the given times, which may be in the past or the future.
+    /// Returns the period from `from` to `until`. Either time can be in the past or in the future.
     #[must_use]
     pub fn between(from: SystemTime, until: SystemTime) -> Self {
         Validity { from, until }
@@ -43,7 +45,7 @@ impl Validity {
     }
 }
 
-/// The certificate authority of one cluster.
+/// A certificate authority (CA) that issues the server and client certificates for one cluster.
 ///
 /// ```
 /// use atomix_transport_tls::{Authority, Validity};
@@ -63,10 +65,10 @@ pub struct Authority {
 }
 
 impl Authority {
-    /// Creates a CA with a new key.
+    /// Creates a CA with a new key for the cluster with the given name.
     ///
     /// # Errors
-    /// If the name or the validity is not allowed.
+    /// Returns an error if the cluster name or the validity period isn't allowed.
     pub fn new(cluster: &str, validity: Validity) -> Result<Self, TlsError> {
         check_name("cluster", cluster).map_err(TlsError::Invalid)?;
         let key = KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).map_err(invalid)?;
@@ -82,10 +84,13 @@ impl Authority {
         })
     }
 
-    /// Loads a CA that [`new`](Self::new) created. `certificate` may be a bundle that contains the CA.
+    /// Loads a CA that was created by [`new`](Self::new) from its certificate and key in PEM format.
+    ///
+    /// `certificate` can be a bundle that contains the CA's certificate among others.
     ///
     /// # Errors
-    /// If a text is not PEM, if the key does not match, or if another tool created the CA.
+    /// Returns an error if either argument isn't valid PEM, if the key doesn't match the certificate, or if
+    /// another tool created the CA.
     pub fn from_pem(certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Result<Self, TlsError> {
         let foreign = || {
             TlsError::Invalid(
@@ -115,38 +120,44 @@ impl Authority {
         Ok(authority)
     }
 
-    /// Returns the name of the cluster.
+    /// Returns the name of the cluster for which this CA issues certificates.
     #[must_use]
     pub fn cluster(&self) -> &str {
         &self.cluster
     }
 
-    /// Returns the content of the CA file for servers and clients.
+    /// Returns the CA's certificate in PEM format. Servers and clients use it as their CA file.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate
     }
 
-    /// Returns the secret key of the CA. Servers and clients don't need it.
+    /// Returns the CA's private key in PEM format. Keep the key secret; servers and clients don't need it.
     #[must_use]
     pub fn key_pem(&self) -> &str {
         &self.key
     }
 
-    /// Issues a server certificate. Each name is an advertised `host:port`, whose host becomes a DNS or IP
-    /// name, or a server id.
+    /// Issues a server certificate for the given names.
+    ///
+    /// Each name is either the server's advertised `host:port` or its server ID. The host of each advertised
+    /// address is added to the certificate as a DNS name or IP address.
     ///
     /// # Errors
-    /// If a name or the validity is not allowed, or if no name has a host.
+    /// Returns an error if a name or the validity period isn't allowed, or if none of the names contains a
+    /// host.
     pub fn server(&self, names: &[impl AsRef<str>], validity: Validity) -> Result<Issued, TlsError> {
         self.server_with_hosts(names, &[""; 0], validity)
     }
 
-    /// Issues a server certificate that is also valid for further DNS names or IP addresses, such as that of
-    /// a load balancer.
+    /// Issues a server certificate that is also valid for the additional DNS names or IP addresses in
+    /// `hosts`, such as that of a load balancer.
+    ///
+    /// See [`server`](Self::server) for the meaning of `names`.
     ///
     /// # Errors
-    /// As [`server`](Self::server).
+    /// Returns an error if a name, a host or the validity period isn't allowed, if `names` is empty, or if
+    /// neither list contains a host.
     pub fn server_with_hosts(
         &self,
         names: &[impl AsRef<str>],
@@ -172,10 +183,10 @@ impl Authority {
         self.issue(params, "server", &names, validity)
     }
 
-    /// Issues a client certificate.
+    /// Issues a certificate for the client called `name`.
     ///
     /// # Errors
-    /// If the name or the validity is not allowed.
+    /// Returns an error if the name or the validity period isn't allowed.
     pub fn client(&self, name: &str, validity: Validity) -> Result<Issued, TlsError> {
         check_name("client", name).map_err(TlsError::Invalid)?;
         self.issue(CertificateParams::default(), "client", &[name], validity)
@@ -231,7 +242,7 @@ impl fmt::Debug for Authority {
     }
 }
 
-/// A certificate from an [`Authority`], with its key.
+/// A certificate that an [`Authority`] issued, together with its private key.
 #[derive(Clone)]
 pub struct Issued {
     ca: String,
@@ -240,19 +251,19 @@ pub struct Issued {
 }
 
 impl Issued {
-    /// Returns the certificate.
+    /// Returns the certificate in PEM format.
     #[must_use]
     pub fn certificate_pem(&self) -> &str {
         &self.certificate
     }
 
-    /// Returns the secret key.
+    /// Returns the certificate's private key in PEM format.
     #[must_use]
     pub fn key_pem(&self) -> &str {
         &self.key
     }
 
-    /// Returns CA, certificate and key for use in this process.
+    /// Returns an in-memory [`TlsFiles`] that contains this certificate, its key and the CA's certificate.
     pub fn files(&self) -> TlsFiles {
         TlsFiles::from_pem(&self.ca).identity_pem(&self.certificate, &self.key)
     }

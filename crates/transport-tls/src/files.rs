@@ -16,24 +16,28 @@ use crate::provider::Provider;
 /// Maximum size of a file that is read.
 const FILE_BYTES: u64 = 4 << 20;
 
-/// Why certificates can't be used or issued. The message names the file, the cause and the remedy.
+/// An error from loading or issuing certificates. The message identifies the file and the cause, and says how
+/// to fix the problem.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum TlsError {
-    /// A file can't be read, or its content can't be used.
+    /// A file can't be read, or its contents can't be used.
     #[error("{file}: {reason}")]
     File {
-        /// Purpose and path of the file.
+        /// The purpose and path of the file.
         file: String,
-        /// Cause and remedy.
+        /// What is wrong with the file, and how to fix it.
         reason: String,
     },
-    /// A name, a validity or a replacement is not allowed.
+    /// A name, a validity period or a replacement certificate isn't allowed.
     #[error("{0}")]
     Invalid(String),
 }
 
-/// The trusted CAs, and the own certificate with its key. All are PEM, in files or in memory.
+/// The TLS configuration of a client or server: the CAs that it trusts and, optionally, its own certificate
+/// and key.
+///
+/// All of these are in PEM format, and can come either from files or from memory.
 ///
 /// ```
 /// use atomix_transport_tls::TlsFiles;
@@ -51,40 +55,47 @@ pub struct TlsFiles {
 }
 
 impl TlsFiles {
-    /// Trusts all CA certificates in the file `ca`.
+    /// Creates a configuration that trusts all CA certificates in the file at the path `ca`.
     pub fn new(ca: impl Into<PathBuf>) -> Self {
         TlsFiles { ca: Source::File(ca.into()), identity: None, cluster: None, provider: None }
     }
 
-    /// Trusts all CA certificates in the text `ca`.
+    /// Creates a configuration that trusts all CA certificates in the PEM data `ca`.
     pub fn from_pem(ca: impl AsRef<[u8]>) -> Self {
         TlsFiles { ca: Source::Memory(ca.as_ref().into()), identity: None, cluster: None, provider: None }
     }
 
-    /// Sets the files of the own certificate and its key, which may be the same file. Intermediate
-    /// certificates follow the own one.
+    /// Sets the paths of the certificate and private key with which this client or server identifies itself.
+    ///
+    /// The two paths can refer to the same file. Put any intermediate certificates after your own certificate
+    /// in its file.
     pub fn identity(mut self, certificate: impl Into<PathBuf>, key: impl Into<PathBuf>) -> Self {
         self.identity = Some((Source::File(certificate.into()), Source::File(key.into())));
         self
     }
 
-    /// Sets the own certificate and its key from texts.
+    /// Sets the certificate and private key with which this client or server identifies itself, from PEM data
+    /// in memory.
     pub fn identity_pem(mut self, certificate: impl AsRef<[u8]>, key: impl AsRef<[u8]>) -> Self {
         self.identity =
             Some((Source::Memory(certificate.as_ref().into()), Source::Memory(key.as_ref().into())));
         self
     }
 
-    /// Sets the expected cluster. The default is that of the own certificate. With neither, servers of any
-    /// cluster of the CA pass.
+    /// Sets the name of the cluster that the other end must belong to.
+    ///
+    /// The default is the cluster that your own certificate names. If you set neither a cluster name nor a
+    /// certificate, servers of any cluster are accepted as long as a trusted CA issued their certificates.
     pub fn cluster(mut self, name: impl Into<String>) -> Self {
         self.cluster = Some(name.into());
         self
     }
 
-    /// Sets the implementation of the cryptography. Without this call, it is the default provider of the
-    /// process, if one is installed when the transport is created. Otherwise it is aws-lc-rs. A replacement
-    /// of the files keeps the provider, unless it sets one.
+    /// Sets the cryptography provider.
+    ///
+    /// By default, the transport uses the process's default provider if one is installed when the transport
+    /// is created, and aws-lc-rs otherwise. If you later replace the transport's files, it keeps its provider
+    /// unless the new `TlsFiles` sets one.
     ///
     /// ```
     /// use atomix_transport_tls::TlsFiles;

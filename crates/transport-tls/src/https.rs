@@ -26,11 +26,14 @@ const EXPIRY: &str = "atomix_http_certificate_expiry_timestamp_seconds";
 /// Validity of the name of a caller without a certificate.
 const CENTURY: Duration = Duration::from_hours(100 * 365 * 24);
 
-/// The certificates of an HTTPS server. It speaks ordinary TLS 1.3 and 1.2, without the additions of the
-/// cluster's port.
+/// The certificates and TLS settings for an HTTPS server that runs alongside the cluster's own port.
 ///
-/// A caller may show a certificate of the cluster, which passes the same checks as at the cluster's port.
-/// Each handshake uses the current content of all files. Clones share their certificates.
+/// The server uses standard TLS 1.3 and 1.2, without the additions that the cluster's port uses. A caller can
+/// present a certificate of the cluster, which goes through the same checks as it would on the cluster's
+/// port.
+///
+/// Each handshake uses the current contents of the certificate files. All clones of this value share the same
+/// certificates.
 ///
 /// ```
 /// # #[cfg(feature = "issue")] {
@@ -56,10 +59,10 @@ pub struct Https {
 }
 
 impl Https {
-    /// Shows the server certificate of `cluster`.
+    /// Creates an HTTPS configuration that presents the same server certificate as `cluster`.
     ///
     /// # Errors
-    /// If `cluster` has no certificate of a server.
+    /// Returns an error if `cluster` doesn't have a server certificate.
     pub fn new(cluster: &TlsTransport) -> Result<Self, TlsError> {
         if cluster.server_names().is_empty() {
             let remedy = "give one with `Https::with_certificate`";
@@ -75,11 +78,13 @@ impl Https {
         })
     }
 
-    /// Shows another certificate, such as one of a public CA. Intermediate certificates follow it in its
-    /// file. Without `cluster`, callers can't show certificates.
+    /// Creates an HTTPS configuration that presents a separate certificate, such as one from a public CA.
+    ///
+    /// Put any intermediate certificates after the server's certificate in the same file. If `cluster` is
+    /// `None`, callers can't authenticate with client certificates.
     ///
     /// # Errors
-    /// If a file can't be read, or the key does not match.
+    /// Returns an error if a file can't be read, or if the key doesn't match the certificate.
     pub fn with_certificate(
         cluster: Option<&TlsTransport>,
         certificate: impl Into<PathBuf>,
@@ -94,21 +99,27 @@ impl Https {
         Ok(Https { cluster: cluster.cloned(), provider, separate, client_ca: None, default_client: None })
     }
 
-    /// Also accepts client certificates of the CAs in this file, without an atomix URI. Each counts as the client
-    /// that its common name names. A character that a name can't have becomes `_`.
+    /// Additionally accepts client certificates from the CAs in `file`, even though they have no `atomix://`
+    /// URI.
+    ///
+    /// The common name of such a certificate becomes the client's name. Any character that isn't allowed in a
+    /// client name is replaced with `_`.
     ///
     /// # Errors
-    /// If the file can't be used, or this has no certificate of a cluster.
+    /// Returns an error if the file can't be used, or if this configuration doesn't belong to a cluster that
+    /// uses TLS.
     pub fn client_ca(mut self, file: impl Into<PathBuf>) -> Result<Self, TlsError> {
         self.check_cluster()?;
         self.client_ca = Some(Arc::new(ClientCa::open(file.into(), self.provider.clone())?));
         Ok(self)
     }
 
-    /// Lets each caller without a certificate count as the client `name`, with all its rights.
+    /// Treats every caller that presents no certificate as the client `name`, with all of that client's
+    /// permissions.
     ///
     /// # Errors
-    /// If no client can have this name, or this has no certificate of a cluster.
+    /// Returns an error if `name` isn't a valid client name, or if this configuration doesn't belong to a
+    /// cluster that uses TLS.
     pub fn default_client(mut self, name: &str) -> Result<Self, TlsError> {
         self.check_cluster()?;
         foreign::check_client_name(name).map_err(TlsError::Invalid)?;
@@ -127,12 +138,15 @@ impl Https {
         Some(format!("{SCHEME}{}/client/{client}", credentials.verifier.cluster.as_ref()?))
     }
 
-    /// Uses other files than those of [`with_certificate`](Self::with_certificate). Files that change on disk
-    /// need no call.
+    /// Switches to different certificate and key files from those that you passed to
+    /// [`with_certificate`](Self::with_certificate).
+    ///
+    /// You don't need to call this method if only the contents of the files change, because those are
+    /// reloaded automatically.
     ///
     /// # Errors
-    /// As `with_certificate`, and if this was made by [`new`](Self::new). The previous certificate then stays
-    /// in use.
+    /// Returns an error if a file can't be read, if the key doesn't match the certificate, or if this
+    /// configuration was created with [`new`](Self::new). The previous certificate then remains in use.
     pub fn replace_certificate(
         &self,
         certificate: impl Into<PathBuf>,
@@ -148,10 +162,12 @@ impl Https {
         Ok(())
     }
 
-    /// Returns the settings for one handshake. It reads the files, so it blocks.
+    /// Returns the rustls configuration to use for one handshake.
+    ///
+    /// This method reads the certificate files, so it blocks.
     ///
     /// # Errors
-    /// If the provider of the cryptography can't do TLS 1.3.
+    /// Returns an error if the cryptography provider doesn't support TLS 1.3.
     pub fn server_config(&self) -> Result<Arc<ServerConfig>, rustls::Error> {
         let cluster = self.cluster.as_ref().map(|cluster| cluster.store.refresh());
         let key = match (&self.separate, cluster.as_ref().and_then(|cluster| cluster.own.as_ref())) {
@@ -182,8 +198,12 @@ impl Https {
         Ok(Arc::new(config))
     }
 
-    /// Returns the name in the caller's certificate as the cluster writes it, and the certificate's end.
-    /// `connection` must have finished a handshake with [`server_config`](Self::server_config).
+    /// Returns the caller's authenticated name, in the form that the cluster uses, and the time at which the
+    /// caller's certificate expires.
+    ///
+    /// `connection` must have completed a handshake that used [`server_config`](Self::server_config). For a
+    /// caller without a certificate, this method returns the [default client](Self::default_client), or
+    /// `None` if there isn't one.
     #[must_use]
     pub fn caller(&self, connection: &ServerConnection) -> Option<(String, SystemTime)> {
         if connection.is_handshaking() {
@@ -202,7 +222,10 @@ impl Https {
         }
     }
 
-    /// Logs and counts a refused certificate of the caller at `address`, as the cluster's port does.
+    /// Logs and counts a rejected certificate from the caller at `address`, in the same way as the cluster's
+    /// port does.
+    ///
+    /// Errors that aren't about an invalid certificate are ignored.
     pub fn note_failure(&self, address: &str, error: &rustls::Error) {
         if let (Some(cluster), rustls::Error::InvalidCertificate(_)) = (&self.cluster, error) {
             cluster.failures.record(address, &error.clone().into());

@@ -1,29 +1,34 @@
-//! TLS 1.3 with mutual certificates, as a transport that wraps another one. `docs/operations/tls.md` is the
-//! operator's manual.
+//! A transport for Atomix that wraps another transport in TLS 1.3 with mutual authentication.
 //!
-//! A certificate names its holder with URIs among its subject alternative names:
+//! Use [`TlsTransport`] to connect and listen, and [`TlsFiles`] to tell it where the certificates are. To set
+//! up TLS as an operator, see `docs/operations/tls.md` in the manual.
+//!
+//! A certificate identifies its holder through URIs in its subject alternative names. These have the form
 //! `atomix://CLUSTER/server/NAME` or `atomix://CLUSTER/client/NAME`.
-//! [`Connection::peer`](atomix_transport::Connection::peer) contains the URIs of the other end, joined by one
-//! blank. For a client without a certificate it is `atomix://CLUSTER/anonymous`.
+//! [`Connection::peer`](atomix_transport::Connection::peer) contains the other end's URIs, separated by
+//! single spaces. For a client without a certificate, it contains `atomix://CLUSTER/anonymous`.
 //!
-//! Not in here: permissions, and the check of a server's NAME against its id. The engine decides both.
+//! This crate doesn't check permissions, or whether a server's `NAME` matches its ID. The server's engine
+//! does both.
 //!
-//! | module | what it does |
+//! The source code is organized as follows:
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | `transport` | connects and listens: [`TlsTransport`] |
-//! | `files` | reads PEM from files or memory: [`TlsFiles`], [`TlsError`] |
-//! | `credentials` | checks the own certificate, and takes replacements |
-//! | `provider` | chooses the implementation of the cryptography |
-//! | `certificate` | names and validity of a certificate |
-//! | `expiry` | the earliest end in the chain of the own certificate |
-//! | `verifier` | decides whether the other end's certificate is accepted |
-//! | `handshake`, `failure` | the handshake, and the causes of its failure |
-//! | `listener` | runs a bounded number of handshakes at once |
-//! | `dials` | limits the handshakes that a transport dials at once |
-//! | `workers` | computes handshakes on other threads |
-//! | `records` | the halves of an established connection |
-//! | `https` | the certificates of an HTTPS server: [`Https`] |
-//! | `authority` | issues certificates: `Authority`, with the feature `issue` |
+//! | `transport` | Connects and listens: [`TlsTransport`] |
+//! | `files` | Reads PEM data from files or memory: [`TlsFiles`], [`TlsError`] |
+//! | `credentials` | Validates the local certificate, and loads replacements |
+//! | `provider` | Chooses the cryptography provider |
+//! | `certificate` | Extracts the names and validity period from a certificate |
+//! | `expiry` | Finds the earliest expiration time in the local certificate's chain |
+//! | `verifier` | Decides whether to accept the other end's certificate |
+//! | `handshake`, `failure` | Perform the handshake, and explain why it failed |
+//! | `listener` | Limits the number of concurrent incoming handshakes |
+//! | `dials` | Limits the number of concurrent outgoing handshakes |
+//! | `workers` | Runs handshake computations on other threads |
+//! | `records` | Implements the two halves of an established connection |
+//! | `https` | Manages the certificates of an HTTPS server: [`Https`] |
+//! | `authority` | Issues certificates: `Authority`, which requires the `issue` feature |
 
 #![forbid(unsafe_code)]
 #![cfg_attr(docsrs, feature(doc_cfg))]
@@ -53,6 +58,6 @@ mod workers;
 pub use authority::{Authority, Issued, Validity};
 pub use files::{TlsError, TlsFiles};
 pub use https::Https;
-/// The version of rustls whose providers [`TlsFiles::provider`] takes.
+/// A re-export of the rustls version whose cryptography providers [`TlsFiles::provider`] accepts.
 pub use rustls;
 pub use transport::TlsTransport;

@@ -20,16 +20,14 @@ use crate::listener::{BACKLOG_WAIT, TlsListener};
 use crate::verifier::Endpoint;
 use crate::workers::Workers;
 
-/// TLS 1.3 inside the frames of another transport. Frames have up to 4 MiB. The inner transport must carry
-/// frames of 64 KiB.
+/// A transport that encrypts and authenticates the connections of another transport with TLS 1.3.
 ///
-/// Each new connection uses the current content of the files. If that can't be used, the previous content
-/// stays in use. An established connection goes on until the other end's certificate expires. Clones share
-/// their certificates.
+/// Frames can be up to 4 MiB in size. The inner transport must support frames of 64 KiB.
 ///
-/// All transports on one runtime together dial at most 64 handshakes to one address at once, not counting slow
-/// ones that later ones have overtaken. Further dials wait. If an overloaded listener refuses a dial, the
-/// transport retries twice, after random pauses.
+/// Each new connection uses the current contents of the certificate files, so you can renew certificates
+/// without a restart. If the new contents can't be used, the transport keeps using the previous ones. An
+/// established connection remains open until the other end's certificate expires. All clones of a transport
+/// share the same certificates.
 ///
 /// ```
 /// # #[cfg(feature = "issue")]
@@ -56,6 +54,14 @@ use crate::workers::Workers;
 /// # })?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+///
+/// # Concurrent handshakes
+/// The transports on one runtime share a limit of 64 concurrent outgoing handshakes per address, and
+/// additional connection attempts wait. A slow handshake stops counting toward the limit once later
+/// handshakes have overtaken it.
+///
+/// If an overloaded listener rejects a connection attempt, the transport retries twice, each time after a
+/// random delay.
 #[derive(Clone)]
 pub struct TlsTransport {
     inner: Arc<dyn Transport>,
@@ -68,11 +74,11 @@ pub struct TlsTransport {
 }
 
 impl TlsTransport {
-    /// Reads and checks `files`, and wraps `inner`.
+    /// Creates a TLS transport that wraps `inner`, after reading and validating `files`.
     ///
     /// # Errors
-    /// If a file can't be read, if the key does not match, or if another end with these CAs would refuse the
-    /// certificate.
+    /// Returns an error if a file can't be read, if the key doesn't match the certificate, or if a peer that
+    /// trusts the same CAs would reject the certificate.
     pub fn new(inner: Arc<dyn Transport>, files: TlsFiles) -> Result<Self, TlsError> {
         let store = Arc::new(Store::open(files)?);
         FailureLog::register();
@@ -86,42 +92,58 @@ impl TlsTransport {
         })
     }
 
-    /// Returns a transport that trusts the same CA, also after a renewal, but dials without a certificate.
-    /// Its connections have only the rights of a token that is shown on them.
+    /// Returns a transport that connects without presenting a certificate.
+    ///
+    /// The new transport trusts the same CAs as this one, even after they are renewed. Its connections have
+    /// only the permissions of the access token that is presented on them.
     #[must_use]
     pub fn anonymous(&self) -> Self {
         TlsTransport { is_anonymous: true, ..self.clone() }
     }
 
-    /// Uses `files` for new connections. Files that change on disk need no call.
+    /// Switches to `files` for all new connections.
+    ///
+    /// You don't need to call this method if only the contents of the current files change, because those are
+    /// reloaded automatically.
     ///
     /// # Errors
-    /// As [`new`](Self::new), and if the cluster, the role or all of a server's addresses would change. The
-    /// previous certificates then stay in use.
+    /// Fails for the same reasons as [`new`](Self::new). Also fails if the new files would change the
+    /// cluster, the role (client or server) or all of a server's addresses. The previous certificates then
+    /// remain in use.
     pub fn replace(&self, files: TlsFiles) -> Result<(), TlsError> {
         self.store.replace(files)
     }
 
-    /// Returns the end of the own certificate that is in use, if there is one. Reads no file.
+    /// Returns the time at which this transport's current certificate expires, or `None` if it has no
+    /// certificate.
+    ///
+    /// This method doesn't read any files.
     #[must_use]
     pub fn expires_at(&self) -> Option<SystemTime> {
         self.store.current().holder().map(|holder| holder.expires_at)
     }
 
-    /// Returns the earliest end among the own certificate, its intermediates and its trusted CA. Certificates
-    /// that the chain does not need don't count. Reads no file.
+    /// Returns the earliest expiration time among this transport's certificate, its intermediate certificates
+    /// and its trusted CA.
+    ///
+    /// Certificates that the chain doesn't need are ignored. This method doesn't read any files.
     #[must_use]
     pub fn chain_expires_at(&self) -> Option<SystemTime> {
         self.store.current().chain_end
     }
 
-    /// Returns the NAMEs of the own server certificate. Empty for a client.
+    /// Returns the `NAME` part of each `atomix://CLUSTER/server/NAME` URI in this transport's certificate.
+    ///
+    /// The list is empty for a client.
     #[must_use]
     pub fn server_names(&self) -> Vec<String> {
         self.store.current().holder().map(|holder| holder.server_names.clone()).unwrap_or_default()
     }
 
-    /// Returns the CLUSTER of the own certificate, or else the expected one.
+    /// Returns the name of the cluster in this transport's certificate.
+    ///
+    /// If the transport has no certificate, this method returns the name that was set with
+    /// [`TlsFiles::cluster`], if any.
     #[must_use]
     pub fn cluster(&self) -> Option<String> {
         self.store.current().verifier.cluster.clone()

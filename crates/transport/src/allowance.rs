@@ -12,8 +12,9 @@ use crate::{Connection, TransportError};
 /// connections.
 const FREE: usize = 16 << 10;
 
-/// The share of one connection in the memory for its client's incomplete frames. See
-/// [`FrameReceiver::limit`](crate::FrameReceiver::limit).
+/// One connection's share of the memory that its client may use for partially received frames.
+///
+/// See [`FrameReceiver::limit`](crate::FrameReceiver::limit).
 pub struct Allowance {
     /// Bytes that all connections of the client hold.
     total: Arc<AtomicUsize>,
@@ -24,7 +25,8 @@ pub struct Allowance {
 }
 
 impl Allowance {
-    /// Returns a second share of the same total, for a receiver that wraps another one.
+    /// Returns another allowance that counts toward the same limit. A receiver that wraps another receiver
+    /// can pass it to the inner one.
     #[must_use]
     pub fn share(&self) -> Self {
         let total = self.total.clone();
@@ -33,10 +35,11 @@ impl Allowance {
         Allowance { total, own: 0, limit: self.limit, inbox, refusals }
     }
 
-    /// Reports how many bytes of an incomplete frame the receiver holds now.
+    /// Reports how many bytes of a partially received frame the receiver is currently holding.
     ///
     /// # Errors
-    /// If the client has exceeded its limit. The receiver returns the error, which ends the connection.
+    /// Returns an error if the client exceeded its limit. Your receiver must return that error, which closes
+    /// the connection.
     pub fn hold(&mut self, bytes: usize) -> Result<(), TransportError> {
         let own = if bytes <= FREE || self.inbox.is_exempt() { 0 } else { bytes };
         let before = std::mem::replace(&mut self.own, own);

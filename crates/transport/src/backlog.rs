@@ -11,17 +11,19 @@ tokio::task_local! {
     static CURRENT: AcceptBacklog;
 }
 
-/// Measures the time in which at least one incoming connection waits for a server.
+/// Measures the time during which at least one incoming connection is waiting for a server.
 ///
-/// After an election, all clients connect at once. The new leader postpones the expiry of sessions only as far
-/// as this backlog explains their silence. A server measures its own queues. A [`Listener`](crate::Listener)
-/// with expensive handshakes must add their time, as that of TLS does.
+/// After an election, all clients connect to the new leader at the same time, and some of them have to wait.
+/// The leader postpones the expiration of their sessions, but only by as much as this backlog accounts for.
+///
+/// A server measures its own queues. If your [`Listener`](crate::Listener) performs expensive handshakes, it
+/// must add their time to the backlog, as the TLS listener does.
 ///
 /// ```
 /// # use atomix_transport::AcceptBacklog;
 /// # async fn verify_signature() {}
 /// # async fn accept() {
-/// // Within `Listener::accept`:
+/// // Inside your implementation of `Listener::accept`:
 /// let waiting = AcceptBacklog::current().enter();
 /// verify_signature().await;
 /// drop(waiting);
@@ -40,33 +42,38 @@ struct State {
     waited: Duration,
 }
 
-/// A connection in an [`AcceptBacklog`]. Its wait ends when this is dropped.
+/// A guard that represents one waiting connection in an [`AcceptBacklog`]. Dropping the guard ends the wait.
 #[derive(Debug)]
 #[must_use = "the wait ends when the entry is dropped"]
 pub struct BacklogEntry(AcceptBacklog);
 
 impl AcceptBacklog {
     /// Returns the backlog of the server whose task is calling [`Listener::accept`](crate::Listener::accept).
-    /// Other tasks may use a clone. Outside of such a call, it returns a backlog that no server reads.
+    ///
+    /// To use the backlog from another task, give that task a clone. If you call this function outside of
+    /// `accept`, it returns a backlog that no server reads.
     #[must_use]
     pub fn current() -> Self {
         CURRENT.try_with(Clone::clone).unwrap_or_default()
     }
 
-    /// Notes that a connection waits for work of this server. Leave out the time in which the server only
-    /// waits for the dialer: otherwise distant or silent clients would look like an overload.
+    /// Records that a connection is waiting for this server, until the returned guard is dropped.
+    ///
+    /// You should not hold the guard while the server is only waiting for the other end. Otherwise, distant
+    /// or unresponsive clients would make the server look overloaded.
     pub fn enter(&self) -> BacklogEntry {
         self.begin_wait().entries += 1;
         BacklogEntry(self.clone())
     }
 
-    /// Notes that a connection was refused for lack of room. Its dialer waits for `pause` before the retry.
+    /// Records that a connection was rejected because the server had no capacity for it, and that the other
+    /// end will retry after `pause`.
     pub fn refuse(&self, pause: Duration) {
         let mut state = self.begin_wait();
         state.last_retry = state.last_retry.max(Instant::now().checked_add(pause));
     }
 
-    /// Returns the time in which connections have waited since the last call.
+    /// Returns how long connections have been waiting since the previous call, and resets the measurement.
     #[doc(hidden)]
     #[must_use]
     pub fn take(&self) -> Duration {

@@ -13,14 +13,17 @@ tokio::task_local! {
     static BUSY_UNTIL: watch::Sender<Option<Instant>>;
 }
 
-/// Reports from within [`Transport::connect`](crate::Transport::connect) that the server is alive, but that this
-/// connection must `wait` for its turn. The timeout of the attempt begins again after that wait.
+/// Reports that the server is alive but busy, so the current connection attempt has to wait for `wait`.
 ///
-/// Call it only with fresh evidence, such as an answer of the server, and not without end: meanwhile, the
-/// client tries no other server. The call has no effect unless [`Links::dial`](crate::Links::dial) connects.
+/// Call this function from your implementation of [`Transport::connect`](crate::Transport::connect). The
+/// attempt's timeout restarts after the wait. The function has an effect only if the attempt was started by
+/// [`Links::dial`](crate::Links::dial).
+///
+/// The client doesn't try any other server while it waits. You should therefore call this function only when
+/// you have fresh evidence that the server is alive, such as a response, and only a limited number of times.
 ///
 /// ```
-/// // The server has asked for a retry in half a second.
+/// // The server asked us to retry in half a second.
 /// atomix_transport::report_busy(std::time::Duration::from_millis(500));
 /// ```
 pub fn report_busy(wait: Duration) {

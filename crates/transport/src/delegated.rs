@@ -8,8 +8,11 @@ use tokio::sync::{mpsc, oneshot};
 use crate::inbox::Notice;
 use crate::link::{Attempt, Write};
 
-/// Writes that [`Links::delegate_writes`](crate::Links::delegate_writes) hands out. Call [`DelegatedWrites::run`]
-/// on any thread. If this value is dropped instead, the links close.
+/// A batch of writes that [`Links::delegate_writes`](crate::Links::delegate_writes) offloads to another
+/// thread.
+///
+/// You must call [`DelegatedWrites::run`], which you can do on any thread. If you drop the batch instead, its
+/// connections are closed.
 #[must_use]
 pub struct DelegatedWrites {
     links: Vec<u64>,
@@ -34,8 +37,9 @@ impl DelegatedWrites {
         self.links.is_empty()
     }
 
-    /// Writes to each connection as much as it takes at once. Never waits for a slow one: a task finishes
-    /// that write.
+    /// Writes as much data to each connection as that connection accepts immediately.
+    ///
+    /// This method never waits for a slow connection. A background task finishes any write that would block.
     pub fn run(mut self) {
         // A transport may use timers and tasks.
         let _entered = self.runtime.enter();

@@ -2,34 +2,34 @@
 
 use thiserror::Error;
 
-/// Why a transport failed.
+/// An error from a transport or one of its connections.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum TransportError {
-    /// No server answers at that address.
+    /// The transport couldn't connect to a server at the address.
     #[error("can't connect to {address}: {reason}")]
     Unreachable {
-        /// The address.
+        /// The address that the transport tried to connect to.
         address: String,
-        /// The error of the operating system.
+        /// The cause, such as the operating system's error message.
         reason: String,
     },
-    /// The transport can't listen at the address.
+    /// The transport couldn't listen at the address.
     #[error("can't listen at {address}: {reason}")]
     CannotListen {
-        /// The address.
+        /// The address at which the transport tried to listen.
         address: String,
-        /// The error of the operating system.
+        /// The cause, such as the operating system's error message.
         reason: String,
     },
-    /// The text is not an address of this transport. The message contains what to write instead.
+    /// A string isn't a valid address for this transport. The message says what to write instead.
     #[error("{0}")]
     BadAddress(String),
-    /// The connection broke.
+    /// The connection was lost.
     #[error("connection lost: {0}")]
     Lost(String),
-    /// The other end sent bytes that are not a frame, or a frame above the limit. The connection can't be
-    /// used any more.
+    /// The other end sent an invalid frame, or a frame that exceeds the size limit. The connection can no
+    /// longer be used.
     #[error("bad frame: {0}")]
     BadFrame(String),
 }

@@ -1,17 +1,18 @@
-//! Ordered frames of bytes between addresses: the traits through which Atomix sends, a network within one
-//! process, and a driver for many connections.
+//! The traits through which Atomix clients and servers exchange data.
 //!
-//! Not in here: Raft, sessions and encodings. A transport moves whole byte strings, in order, until the
-//! connection ends. To check an implementation of your own, run the conformance suite of `atomix-testkit`
-//! against it.
+//! A transport delivers *frames*, which are complete byte strings, in order until the connection closes. It
+//! knows nothing about Raft, sessions or how messages are encoded. This crate also provides an in-process
+//! network and a manager for many connections.
 //!
-//! | item | what it is |
+//! If you implement a custom transport, you should run the conformance suite in `atomix-testkit` against it.
+//!
+//! | Item | Purpose |
 //! |---|---|
-//! | [`Transport`], [`Listener`] | connect, and accept connections |
-//! | [`Connection`], [`FrameSender`], [`FrameReceiver`] | one connection and its two halves |
-//! | [`report_busy`], [`AcceptBacklog`] | tell client and server that handshakes must wait |
-//! | [`MemoryNetwork`] | a network within one process |
-//! | [`Links`] | many connections by number, with one flush per connection and batch |
+//! | [`Transport`], [`Listener`] | Open and accept connections |
+//! | [`Connection`], [`FrameSender`], [`FrameReceiver`] | One connection and its two halves |
+//! | [`report_busy`], [`AcceptBacklog`] | Tell the client and the server that handshakes are being delayed |
+//! | [`MemoryNetwork`] | A network within one process |
+//! | [`Links`] | Manage many numbered connections, with one flush per connection for each batch of frames |
 
 #![forbid(unsafe_code)]
 

@@ -37,16 +37,18 @@ const ALL_DELEGATED_BYTES: usize = 16 << 20;
 /// wait for a thread to wake up.
 const OWN_FRAMES: usize = 4;
 
-/// Limits of [`Links`].
+/// Limits and timeouts for the connections that [`Links`] manages.
 #[derive(Clone, Debug)]
 pub struct LinkLimits {
-    /// Timeout of a connection attempt. It begins again with each [`report_busy`](crate::report_busy).
+    /// The timeout for a connection attempt. It restarts after each wait that the transport reports with
+    /// [`report_busy`](crate::report_busy).
     pub connect_timeout: Duration,
-    /// How long a closed link may still take to deliver its last frames.
+    /// How long a connection may take to deliver its remaining frames after you close it.
     pub linger: Duration,
-    /// Maximum bytes that wait because the other end does not read. A link with more is closed.
+    /// The maximum number of bytes that may be queued for a connection whose other end isn't reading. A
+    /// connection that exceeds this limit is closed.
     pub queued_bytes: usize,
-    /// Maximum number of links. Further incoming connections are dropped.
+    /// The maximum number of connections. Additional incoming connections are dropped.
     pub links: usize,
 }
 
@@ -61,21 +63,27 @@ impl Default for LinkLimits {
     }
 }
 
-/// An event of a link. The events of one link arrive in order.
+/// An event on one of the connections that [`Links`] manages. The events of each connection arrive in order.
 #[derive(Debug)]
 pub enum LinkEvent {
-    /// A link opened by [`Links::dial`] is connected.
+    /// A connection attempt that was started by [`Links::dial`] succeeded.
     Dialed(u64),
-    /// A connection came in. Give it a number with [`Links::adopt`], or drop it.
+    /// The listener accepted a connection. Pass the connection to [`Links::adopt`] to give it a number, or
+    /// drop it.
     Accepted(Connection),
-    /// Frames arrived, at least one. Unless the link is preferred, they are at most 256, and busy links take
-    /// turns.
+    /// One or more frames arrived on a connection.
+    ///
+    /// Unless the connection is [preferred](Links::prefer), an event contains at most 256 frames, and busy
+    /// connections take turns.
     Frames(u64, Vec<Bytes>),
-    /// The link could not connect, or ended without a call of [`Links::close`]. No event follows.
+    /// A connection attempt failed, or a connection ended without a call to [`Links::close`]. This is the
+    /// connection's last event.
     Closed(u64, TransportError),
 }
 
-/// Manages many connections by number. One task owns it, within a tokio runtime with time enabled.
+/// Manages many connections, each identified by a number, for the event loop of a client or server.
+///
+/// A single task owns this value. That task must run on a tokio runtime that has the time driver enabled.
 ///
 /// ```
 /// use std::sync::Arc;
@@ -128,7 +136,7 @@ struct Counters {
 }
 
 impl Links {
-    /// Creates an instance without links.
+    /// Creates a connection manager that uses `transport` and has no connections yet.
     #[must_use]
     pub fn new(transport: Arc<dyn Transport>, limits: LinkLimits) -> Self {
         Links {
@@ -151,39 +159,51 @@ impl Links {
         }
     }
 
-    /// Limits the total of bytes that wait because other ends do not read. A write in progress counts in full.
+    /// Limits the total number of bytes that are waiting to be sent because the other ends aren't reading.
     ///
-    /// After 5 s above the limit, or at four times the limit, the links with most waiting bytes are closed.
-    /// A link is also closed if one write takes 60 s.
-    /// Preferred links are neither counted nor closed; only [`LinkLimits::queued_bytes`] applies to them.
+    /// A write in progress counts in full. If the total exceeds the limit for 5 seconds, or exceeds four
+    /// times the limit, the connections with the most waiting bytes are closed. Once this limit is set, a
+    /// connection is also closed if a single write takes 60 seconds.
+    ///
+    /// Preferred connections aren't counted or closed under this limit. Only [`LinkLimits::queued_bytes`]
+    /// applies to them.
     pub fn limit_waiting(&mut self, bytes: usize) {
         self.waiting.limit = Some(bytes);
     }
 
-    /// Limits the bytes of incomplete frames on all accepted connections with one name and host. The link
-    /// that exceeds the limit is closed. Preferred links don't count.
+    /// Limits the number of bytes that each client may have in partially received frames.
+    ///
+    /// Accepted connections share one limit if they have the same authenticated name and come from the same
+    /// host. The connection that exceeds the limit is closed. Preferred connections aren't counted.
     pub fn limit_incomplete(&mut self, bytes: usize) {
         self.allowances.limit = Some(bytes);
     }
 
-    /// Lets other threads write if one flush has more than 64 links. They also write the frames that were
-    /// flushed meanwhile. `delegate` must not block.
+    /// Offloads writes to other threads when a single flush covers more than 64 connections.
     ///
-    /// Preferred links and long writes are never delegated. The frames of each link stay in order.
+    /// The `delegate` function receives the writes and passes them to another thread. It must not block.
+    /// Frames that are flushed while a delegated write is pending are delegated too.
+    ///
+    /// Large writes and writes to preferred connections are never delegated. Each connection's frames remain
+    /// in order.
     pub fn delegate_writes(&mut self, delegate: impl FnMut(DelegatedWrites) + Send + 'static) {
         self.delegate = Some(Box::new(delegate));
     }
 
-    /// Leaves the accepted connections to another runtime, on which the listener was created. Its tasks accept and
-    /// read them. They also write, except to preferred links and for a flush of a few frames.
+    /// Moves the work for accepted connections to `runtime`, which must be the runtime on which the listener
+    /// was created.
+    ///
+    /// Tasks on that runtime accept connections and read from them. They also perform the writes, except for
+    /// writes to preferred connections and flushes of only a few frames.
     #[doc(hidden)]
     pub fn serve_on(&mut self, runtime: Handle) {
         self.serving = Some(runtime.clone());
         self.delegate_writes(move |writes| drop(runtime.spawn(async { writes.run() })));
     }
 
-    /// Returns the names and values of counters. Bytes are the lengths of frames, without the transport's
-    /// overhead.
+    /// Returns the name and current value of each connection metric.
+    ///
+    /// Byte counts are the lengths of the frames, and don't include the transport's overhead.
     pub fn counters(&self) -> impl Iterator<Item = (&'static str, u64)> + use<> {
         let expiry = self.certificate_expiry.as_ref().map(|end| end.borrow().duration_since(UNIX_EPOCH));
         [
@@ -197,28 +217,31 @@ impl Links {
         .chain(expiry.map(|since| ("certificate_expiry_seconds", since.unwrap_or_default().as_secs())))
     }
 
-    /// Returns whether the listener's certificate or its trusted CAs were replaced since the last call.
+    /// Returns `true` if the listener's certificate or its trusted CAs were replaced since the previous call.
     #[doc(hidden)]
     pub fn has_new_credentials(&mut self) -> bool {
         self.certificate_expiry.as_mut().is_some_and(|end| end.borrow_and_update().has_changed())
     }
 
-    /// Accepts connections from `listener` from now on.
+    /// Starts accepting connections from `listener`. Each one is reported as a [`LinkEvent::Accepted`].
     pub fn serve(&mut self, listener: Box<dyn Listener>) {
         self.certificate_expiry = listener.certificate_expiry();
         let accepting = accept_all(listener, self.ordinary.notifier.clone(), self.limits.links);
         self.listening = Some(Task::spawn_on(self.serving.as_ref(), self.backlog.scope(accepting)));
     }
 
-    /// Returns the backlog of the listener and of the accepted connections.
+    /// Returns the backlog that measures how long incoming connections wait, both in the listener and after
+    /// they are accepted.
     #[doc(hidden)]
     #[must_use]
     pub fn backlog(&self) -> &AcceptBacklog {
         &self.backlog
     }
 
-    /// Connects to `address`. The result is [`LinkEvent::Dialed`] or [`LinkEvent::Closed`]. The number must
-    /// be new.
+    /// Starts connecting to `address`, and assigns the number `link` to the connection.
+    ///
+    /// The outcome is reported as [`LinkEvent::Dialed`] or [`LinkEvent::Closed`]. You must use a new number
+    /// for each connection.
     pub fn dial(&mut self, link: u64, address: &str) {
         let inbox = Inbox::new(link, &self.ordinary);
         let transport = self.transport.clone();
@@ -237,8 +260,11 @@ impl Links {
         self.links.insert(link, Link::new(None, inbox, Outgoing::Dialing(busy_until), task));
     }
 
-    /// Returns the dials for which the transport has called [`report_busy`](crate::report_busy) since the last
-    /// call, each with the rest of its wait. A report wakes no task, so a dial that has just failed counts too.
+    /// Returns the connection attempts for which the transport called [`report_busy`](crate::report_busy)
+    /// since the previous call, each with its remaining wait.
+    ///
+    /// A report doesn't wake any task, so the attempt may already have failed by the time you call this
+    /// method. The most recent such attempt is included too.
     #[doc(hidden)]
     pub fn busy_dials(&mut self) -> impl Iterator<Item = (u64, Duration)> {
         let waiting = self.links.iter_mut().filter_map(|(link, entry)| {
@@ -250,7 +276,8 @@ impl Links {
         waiting.chain(self.failed_busy_dial.take().map(|link| (link, Duration::ZERO)))
     }
 
-    /// Gives an accepted connection its number. The number must be new.
+    /// Starts managing an accepted connection under the number `link`. You must use a new number for each
+    /// connection.
     pub fn adopt(&mut self, link: u64, mut connection: Connection) {
         let inbox = Inbox::new(link, &self.ordinary);
         self.allowances.give(&mut connection, &inbox);
@@ -261,15 +288,19 @@ impl Links {
         self.links.insert(link, Link { reader, ..entry });
     }
 
-    /// Returns the authenticated name of the other end: [`Connection::peer`] of a link that is connected.
+    /// Returns the authenticated name of a connection's other end, as found in [`Connection::peer`].
+    ///
+    /// Returns `None` if the connection isn't established, or if the transport doesn't authenticate.
     #[must_use]
     pub fn peer(&self, link: u64) -> Option<&str> {
         self.links.get(&link)?.peer.as_deref()
     }
 
-    /// Puts the events and writes of a link before those of other links. Its own events stay in order.
+    /// Marks a connection as preferred, so that its events and writes are handled before those of other
+    /// connections.
     ///
-    /// A server prefers its links to other servers. Does nothing if the link does not exist.
+    /// The connection's own events remain in order. A server uses this method for its connections to other
+    /// servers. Does nothing if the connection doesn't exist.
     pub fn prefer(&mut self, link: u64) {
         let Some(entry) = self.links.get_mut(&link).filter(|entry| !entry.preferred) else { return };
         entry.preferred = true;
@@ -278,7 +309,8 @@ impl Links {
         self.waiting.set(link, entry, 0);
     }
 
-    /// Reads the preferred links on this thread, because their tasks may be waiting behind those of other links.
+    /// Reads from the preferred connections on the current thread, because their own tasks may be queued
+    /// behind the tasks of other connections.
     #[doc(hidden)]
     pub fn read_preferred(&self) {
         for entry in self.preferred_links.iter().filter_map(|link| self.links.get(link)) {
@@ -286,15 +318,18 @@ impl Links {
         }
     }
 
-    /// Exempts a link from [`Links::limit_incomplete`], because its other end applies that limit to each of
-    /// its own clients. Does nothing if the link does not exist.
+    /// Exempts a connection from [`Links::limit_incomplete`].
+    ///
+    /// Use this method when the other end already applies that limit to each of its own clients. Does nothing
+    /// if the connection doesn't exist.
     pub fn exempt(&mut self, link: u64) {
         if let Some(entry) = self.links.get(&link) {
             entry.inbox.exempt();
         }
     }
 
-    /// Queues a frame, which the next [`Links::flush`] writes. Does nothing if the link does not exist.
+    /// Queues a frame to be written by the next [`Links::flush`]. Does nothing if the connection doesn't
+    /// exist.
     pub fn send(&mut self, link: u64, frame: Bytes) {
         let Some(entry) = self.links.get_mut(&link) else { return };
         if !mem::replace(&mut entry.unflushed, true) {
@@ -304,7 +339,7 @@ impl Links {
         entry.queue.push(frame);
     }
 
-    /// Writes all queued frames, with one flush per connection. Preferred links come first.
+    /// Writes all queued frames, with one flush per connection. Preferred connections are written first.
     pub fn flush(&mut self) {
         let mut unflushed = mem::take(&mut self.unflushed);
         unflushed.retain(|link| {
@@ -324,14 +359,15 @@ impl Links {
         }
     }
 
-    /// Closes a link after its queued frames were sent. No further event names it.
+    /// Closes a connection in the background after sending its queued frames. No more events are reported for
+    /// the connection.
     pub fn close(&mut self, link: u64) {
         if let Some(finish) = self.finish(link) {
             tokio::spawn(finish);
         }
     }
 
-    /// Closes all links after their queued frames were sent, and stops listening.
+    /// Stops listening, and closes all connections after sending their queued frames.
     pub async fn close_all(&mut self) {
         self.listening = None;
         let links: Vec<u64> = self.links.keys().copied().collect();
@@ -341,7 +377,9 @@ impl Links {
         }
     }
 
-    /// Waits for the next event. Preferred links come first. Cancel-safe.
+    /// Waits for the next event. Events from preferred connections are returned first.
+    ///
+    /// This method is cancel safe.
     pub async fn next(&mut self) -> LinkEvent {
         poll_fn(|context| {
             for preferred in [true, false] {
@@ -359,12 +397,14 @@ impl Links {
         .await
     }
 
-    /// Returns the next event if one is ready. Preferred links come first.
+    /// Returns the next event without waiting, or `None` if no event is ready. Events from preferred
+    /// connections are returned first.
     pub fn try_next(&mut self) -> Option<LinkEvent> {
         self.try_next_preferred().or_else(|| self.next_of(false, |queue| queue.notices.try_recv().ok()))
     }
 
-    /// Returns the next event of a preferred link if one is ready.
+    /// Returns the next event from a preferred connection without waiting, or `None` if no such event is
+    /// ready.
     pub fn try_next_preferred(&mut self) -> Option<LinkEvent> {
         self.next_of(true, |queue| queue.notices.try_recv().ok())
     }

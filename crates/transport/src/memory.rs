@@ -14,14 +14,16 @@ const QUEUE_BATCHES: usize = 256;
 /// Connections that may wait to be accepted.
 const BACKLOG: usize = 128;
 
-/// A network within one process. Any text can be an address. Clones belong to the same network.
+/// A [`Transport`] that connects clients and servers within one process, without using sockets.
+///
+/// Any string is a valid address. All clones of a `MemoryNetwork` belong to the same network.
 #[derive(Clone, Debug, Default)]
 pub struct MemoryNetwork {
     listeners: Arc<Mutex<BTreeMap<String, mpsc::Sender<Connection>>>>,
 }
 
 impl MemoryNetwork {
-    /// Creates a network without listeners.
+    /// Creates a network that has no listeners yet.
     #[must_use]
     pub fn new() -> Self {
         Self::default()

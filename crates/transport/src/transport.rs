@@ -9,117 +9,145 @@ use tokio::sync::watch;
 
 use crate::{Allowance, TransportError};
 
-/// Connects and listens. All tasks of a process share one instance.
+/// A way to open and accept connections, such as TCP or TLS.
+///
+/// All tasks in a process share one instance of the transport.
 #[async_trait]
 pub trait Transport: Send + Sync + 'static {
-    /// Connects to `address`. To limit the wait, drop the future.
+    /// Opens a connection to `address`.
+    ///
+    /// To limit how long you wait, drop the future when your timeout elapses.
     ///
     /// # Errors
-    /// If no server answers at the address.
+    /// Returns an error if no server responds at the address.
     async fn connect(&self, address: &str) -> Result<Connection, TransportError>;
 
-    /// Listens at `address`. Connections that arrive before the first [`Listener::accept`] wait.
+    /// Starts listening for connections at `address`.
+    ///
+    /// Connections that arrive before the first call to [`Listener::accept`] wait until they are accepted.
     ///
     /// # Errors
-    /// If the address is in use or can't be used.
+    /// Returns an error if the address is already in use or can't be used.
     async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError>;
 
-    /// Parses a list of addresses that a person wrote. An implementation may repair mistakes whose meaning is
-    /// clear, and refuses other ones. The default takes each text as an address.
+    /// Parses and validates a list of addresses that a user entered.
+    ///
+    /// An implementation may correct mistakes whose intent is clear, and should reject any others. The
+    /// default implementation treats each string as one address.
     ///
     /// # Errors
-    /// [`TransportError::BadAddress`] if a text can't be an address.
+    /// Returns [`TransportError::BadAddress`] if a string isn't a valid address.
     fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
         Ok(written.to_vec())
     }
 
-    /// Returns whether an address stands for several servers, as a host name can. The default is `false`,
-    /// also if that is unknown.
+    /// Returns `true` if the address refers to several servers, as a host name can.
     ///
-    /// One answer from such an address says nothing about the other servers behind it.
+    /// A response from one server at such an address says nothing about the other servers behind it. If you
+    /// can't tell whether an address is shared, return `false`, as the default implementation does.
     async fn is_shared(&self, _address: &str) -> bool {
         false
     }
 
-    /// Looks up the servers that an address stands for now, and returns an address for each. A server that has
-    /// started from seeds calls this every few seconds. By default an address stands for one server.
+    /// Looks up the servers that `address` currently refers to, and returns one address for each.
     ///
-    /// A transport that wraps another one should pass on that one's answer.
+    /// A server that was started from seeds calls this method every few seconds. The default implementation
+    /// returns `address` itself. A transport that wraps another transport should forward this call to the
+    /// inner one.
     ///
     /// # Errors
-    /// [`TransportError::Unreachable`] if the lookup fails.
+    /// Returns [`TransportError::Unreachable`] if the lookup fails.
     async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
         Ok(vec![address.into()])
     }
 
-    /// Returns the maximum size of a frame that the connections carry; 4 MiB by default. A server sends
-    /// no longer reply.
+    /// Returns the maximum size in bytes of a frame on this transport's connections.
+    ///
+    /// A server never sends a response that is larger than this. The default implementation returns 4 MiB.
     fn frame_bytes(&self) -> usize {
         4 << 20
     }
 
-    /// Returns whether [`Transport::connect`] and [`Transport::listen`] work on any tokio runtime, and in real
-    /// time. A server then runs on threads of its own, where nothing that the program does on its runtime
-    /// delays it. By default `false`: the server runs on the runtime that starts it.
+    /// Returns `true` if [`Transport::connect`] and [`Transport::listen`] work on any tokio runtime, and in
+    /// real time.
     ///
-    /// A transport that wraps another one should pass on that one's answer.
+    /// If they do, a server runs on dedicated threads, where work on the application's runtime can't delay
+    /// it. Otherwise, the server runs on the runtime that started it.
+    ///
+    /// The default implementation returns `false`. A transport that wraps another transport should forward
+    /// this call to the inner one.
     fn suits_any_runtime(&self) -> bool {
         false
     }
 
-    /// Returns the transport for direct connections between clients (the message bus), if it differs from
-    /// this one.
+    /// Returns the transport to use for the message bus, whose connections go directly from client to client.
+    ///
+    /// The default implementation returns `None`, which means that the message bus uses this transport.
     fn between_clients(&self) -> Option<Arc<dyn Transport>> {
         None
     }
 }
 
-/// Accepts connections. One task owns it.
+/// A source of incoming connections, created by [`Transport::listen`]. A single task owns the listener.
 #[async_trait]
 pub trait Listener: Send {
-    /// Waits for the next connection. Cancel-safe. Failures of single connections are not reported.
+    /// Waits for the next incoming connection.
     ///
-    /// A listener with expensive handshakes adds their time to the [`AcceptBacklog`](crate::AcceptBacklog).
+    /// This method must be cancel safe, and it doesn't report failures that affect only one connection. If
+    /// your listener performs expensive handshakes, you must add their time to the
+    /// [`AcceptBacklog`](crate::AcceptBacklog).
     ///
     /// # Errors
-    /// If no more connections can arrive.
+    /// Returns an error if no more connections can arrive.
     async fn accept(&mut self) -> Result<Connection, TransportError>;
 
-    /// Address at which it listens. If port zero was requested, this is the port that the system chose.
+    /// Returns the address at which this listener accepts connections.
+    ///
+    /// If port 0 was requested, the address contains the port that the operating system chose.
     fn address(&self) -> String;
 
-    /// Whether other machines can connect without authentication. `None`, the default, if that is unknown.
+    /// Returns whether other machines can connect to this listener without authenticating, or `None` if that
+    /// is unknown.
+    ///
+    /// The default implementation returns `None`.
     fn is_exposed(&self) -> Option<bool> {
         None
     }
 
-    /// Authenticated name of this end, as other ends find it in [`Connection::peer`]. `None`, the default, if
-    /// it has none.
+    /// Returns this listener's own authenticated name, which the other end of a connection sees in
+    /// [`Connection::peer`].
+    ///
+    /// The default implementation returns `None`, which means that the listener has no such name.
     fn authenticated_name(&self) -> Option<String> {
         None
     }
 
-    /// Earliest end in the chain of this end's certificate. It is sent again whenever the certificate or the
-    /// trusted CAs are replaced. `None`, the default, if there is no certificate.
+    /// Returns a channel that holds the earliest expiration time in this listener's certificate chain.
+    ///
+    /// The listener must send the time again whenever its certificate or its trusted CAs are replaced. The
+    /// default implementation returns `None`, which means that the listener has no certificate.
     fn certificate_expiry(&self) -> Option<watch::Receiver<SystemTime>> {
         None
     }
 }
 
-/// One connection. Two tasks may use its two halves.
+/// An established connection, split into a sending half and a receiving half that separate tasks can use.
 ///
-/// Dropping the sender ends the connection in order: the other end receives all frames, then the end.
-/// Dropping both halves releases the connection. Frames that were sent last may then be lost if the other end
-/// was still sending. To make sure that a last frame arrives, keep receiving for a moment. The other end may
-/// not notice that only the receiver was dropped.
+/// How the connection closes depends on what you drop:
+///
+/// - Dropping the sender closes the connection gracefully. The other end receives all frames, followed by the
+///   end of the stream.
+/// - Dropping both halves releases the connection. If the other end was still sending, the last frames that
+///   you sent may be lost. To make sure that they arrive, keep receiving for a moment.
+/// - Dropping only the receiver may go unnoticed by the other end.
 pub struct Connection {
-    /// Authenticated name of the other end, if the transport authenticates.
+    /// The authenticated name of the other end, or `None` if the transport doesn't authenticate.
     pub peer: Option<String>,
-    /// Address of the other end, for logs.
+    /// The address of the other end, for use in log messages.
     pub remote: String,
-    /// Sends to the other end.
+    /// The half that sends frames to the other end.
     pub sender: Box<dyn FrameSender>,
-    /// Receives from the other end.
+    /// The half that receives frames from the other end.
     pub receiver: Box<dyn FrameReceiver>,
 }
 
@@ -135,30 +163,36 @@ impl std::fmt::Debug for Connection {
 /// The sending half of a connection.
 #[async_trait]
 pub trait FrameSender: Send {
-    /// Sends `frames` in order with one flush, and leaves the vector empty. A frame may be empty, and as long
-    /// as the transport's limit.
+    /// Sends `frames` in order with a single flush, and leaves the vector empty.
     ///
-    /// Returns when the frames are on their way, which does not mean that they arrive. Waits while the other
-    /// end does not read. Not cancel-safe: a dropped call may have sent part of a frame, so the connection
-    /// must be dropped too.
+    /// A frame can have any length from zero up to the transport's limit. This method waits while the other
+    /// end isn't reading. It returns once the frames are sent, which doesn't guarantee that they will arrive.
+    ///
+    /// This method isn't cancel safe. A canceled call may have sent part of a frame, so you must drop the
+    /// connection afterward.
     ///
     /// # Errors
-    /// If the connection is lost. Also if a frame is above the transport's limit; then nothing was sent.
+    /// Returns an error if the connection is lost. Also returns an error if a frame exceeds the transport's
+    /// limit, in which case nothing is sent.
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError>;
 }
 
 /// The receiving half of a connection.
 #[async_trait]
 pub trait FrameReceiver: Send {
-    /// Waits for at least one frame, and appends all frames that have arrived completely. Returns `false`,
-    /// without appending, when the other end has closed. Cancel-safe.
+    /// Waits until at least one frame is available, and appends all completely received frames to `frames`.
+    ///
+    /// Returns `true` if it appended frames. Returns `false`, without appending anything, if the other end
+    /// closed the connection. This method must be cancel safe.
     ///
     /// # Errors
-    /// If the connection is lost, or carries bytes that are not a frame. Complete frames that arrived earlier
-    /// are returned first.
+    /// Returns an error if the connection is lost or the other end sent an invalid frame. Any complete frames
+    /// that arrived earlier are returned before the error.
     async fn receive(&mut self, frames: &mut Vec<Bytes>) -> Result<bool, TransportError>;
 
-    /// Bounds the memory for incomplete frames. From now on, the receiver calls [`Allowance::hold`] before it
-    /// waits for more bytes. The default ignores the bound.
+    /// Limits the memory that this receiver may use for partially received frames.
+    ///
+    /// After this call, your receiver should call [`Allowance::hold`] each time before it waits for more
+    /// bytes. The default implementation ignores the limit.
     fn limit(&mut self, _allowance: Allowance) {}
 }

@@ -1,4 +1,5 @@
-//! Owners and permissions of files, for the other crates of Atomix. Not an interface for programs.
+//! Helpers for file ownership and permissions. This module is for the other Atomix crates, and applications
+//! shouldn't use it.
 
 #[cfg(unix)]
 mod obstacle;
@@ -22,23 +23,26 @@ const LOCK: &str = "lock";
 /// Words in each text of [`obstacle()`].
 const RUNS_AS: &str = "this process runs as";
 
-/// What a process wants to do at a path.
+/// The type of access that a process needs to a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Need {
     /// Read a file.
     Read,
-    /// Write into an existing file or pipe.
+    /// Write to an existing file or pipe.
     Write,
-    /// Create a file, or rename another one to its name.
+    /// Create a file at the path, or rename another file to it.
     Replace,
     /// Read a data directory and its files.
     ReadDirectory,
-    /// Create a data directory, or change its files.
+    /// Create a data directory, or modify its files.
     WriteDirectory,
 }
 
-/// Returns the file or directory whose owner or mode is in the way, and a text with cause and remedy.
+/// Finds the file or directory whose owner or mode prevents this process from accessing `path`.
+///
+/// Returns the path of that file or directory, and a message that explains the cause and how to fix it.
+/// Returns `None` if no obstacle is found.
 #[must_use]
 pub fn obstacle(path: &Path, need: Need) -> Option<(PathBuf, String)> {
     #[cfg(unix)]
@@ -50,8 +54,10 @@ pub fn obstacle(path: &Path, need: Need) -> Option<(PathBuf, String)> {
     }
 }
 
-/// Returns cause and remedy, if the text of `error` reports a lack of permissions and there is an
-/// [obstacle()].
+/// Returns a message that explains the cause of a permission error and how to fix it.
+///
+/// Returns `None` if the message of `error` doesn't report a permission error, or if [obstacle()] finds no
+/// cause.
 #[must_use]
 pub fn explain(error: &dyn Display, path: &Path, need: Need) -> Option<String> {
     // `EPERM` and `EACCES` have these numbers on every Unix.
@@ -61,29 +67,33 @@ pub fn explain(error: &dyn Display, path: &Path, need: Need) -> Option<String> {
     if is_denied { obstacle(path, need).map(|(_, text)| text) } else { None }
 }
 
-/// Returns the text of `error`, followed by that of [`explain`] if there is one.
+/// Returns the message of `error`, followed by the explanation from [`explain`] if there is one.
 #[must_use]
 pub fn explained(error: &dyn Display, path: &Path, need: Need) -> String {
     explain(error, path, need).map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
 }
 
-/// Returns whether a message contains a text of [`explain`], and so needs no other remedy.
+/// Returns `true` if `message` already contains an explanation from [`explain`], and so needs no additional
+/// advice.
 #[must_use]
 pub fn is_explained(message: &str) -> bool {
     message.contains(RUNS_AS)
 }
 
-/// Returns whether a server or a restore has used a directory.
+/// Returns `true` if a server or a restore has used `path` as its data directory.
 #[must_use]
 pub fn is_data_directory(path: &Path) -> bool {
     path.join(LOCK).is_file()
 }
 
-/// Returns the absolute path to which symbolic links lead, even if no file is there. A rename to that path
-/// leaves the links as they are.
+/// Follows the symbolic links at `path` and returns the absolute path of their target, even if the target
+/// doesn't exist.
+///
+/// Renaming a file to the returned path leaves the links intact.
 ///
 /// # Errors
-/// If the links form a loop, or another user has put one into a directory such as `/tmp`.
+/// Returns an error if the links form a loop, or if another user placed one of them in a world-writable
+/// directory such as `/tmp`.
 pub fn follow_links(path: &Path) -> io::Result<PathBuf> {
     let mut path = std::path::absolute(path)?;
     for _ in 0..LINKS {
@@ -100,14 +110,16 @@ pub fn follow_links(path: &Path) -> io::Result<PathBuf> {
     Err(io::Error::other("its symbolic links form a loop"))
 }
 
-/// Gives a new file the owner, group, mode and access control list of the regular file at `old`, if there is
-/// one.
+/// Copies the owner, group, mode and access control list of the regular file at `old` to the file `new`.
 ///
-/// Only root can give a file away. If a user or a group loses its access for that reason, the result is a
-/// text with cause and remedy. No other group gains access then.
+/// Does nothing if there is no regular file at `old`.
+///
+/// Only root can change a file's owner. If a user or group loses access because the ownership couldn't be
+/// copied, this function returns a message that explains the cause and how to fix it. No other group gains
+/// access in that case.
 ///
 /// # Errors
-/// Other errors of the operating system.
+/// Returns any other error that the operating system reports.
 pub fn inherit(new: &File, old: &Path) -> io::Result<Option<String>> {
     #[cfg(unix)]
     return replacing::inherit(new, old);

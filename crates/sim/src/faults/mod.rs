@@ -22,71 +22,93 @@ const MAX_DURATIONS: [u64; 4] = [100 * MILLISECOND, 2 * SECOND, 12 * SECOND, 12 
 /// Maximum time for which a drawn fault waits for the end of a session.
 const EXPIRY: u64 = 12 * SECOND;
 
-/// What can happen to a machine, for a time.
+/// A failure or disruption that the simulator can inject on a machine.
+///
+/// Use [`World::inject`] to inject a specific fault, or [`World::run_with_faults`] to let the seed choose
+/// faults at random. Most faults last for a duration, after which the machine recovers or restarts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Fault {
-    /// The process stands still and its clock goes on, as after `SIGSTOP`.
+    /// Pauses the process while its clock keeps running, as `SIGSTOP` does.
     Pause,
-    /// The process is paused between a check and its effect. An effect is a call of a
-    /// [`Service`](crate::Service), or a write to a [`Stream`](crate::Stream) that it has dialled. If the
-    /// fault names the machine that is called, it hits the next caller.
+    /// Pauses the process just before a side effect, after it has already done any checks that precede the
+    /// effect.
+    ///
+    /// A side effect is a call to a [`Service`](crate::Service), or a write to a [`Stream`](crate::Stream)
+    /// that the process opened. If you inject this fault on the machine that receives the calls, it pauses
+    /// the next caller.
     PauseAtCall,
-    /// The process and its clock stand still, as in a paused virtual machine. Guards don't protect against
-    /// this; fencing does.
+    /// Pauses both the process and its clock, as when a virtual machine is paused.
+    ///
+    /// A guard can't protect against this fault, because the process doesn't see that time has passed.
+    /// Fencing tokens do protect against it.
     PauseVm,
-    /// The process is killed. Its machine closes its connections and keeps its writes.
+    /// Kills the process. The machine keeps running, so it closes the process's connections and keeps
+    /// everything that the process wrote to disk.
     Crash,
-    /// The machine loses power, if possible during a write. Writes that were not synced are lost or torn.
-    /// Other machines learn nothing.
+    /// Cuts the power to the machine, during a disk write if possible.
+    ///
+    /// Writes that weren't synced are lost or torn. The other machines aren't notified.
     PowerCut,
-    /// The machine and all servers lose power within 300 ms, each during a write if possible.
+    /// Cuts the power to the machine and to all servers within 300 ms, each during a disk write if possible.
     Blackout,
-    /// The machine is cut off from all others. Its packets wait. After half of the drawn partitions, the
-    /// connections break instead.
+    /// Cuts the machine off from all other machines.
+    ///
+    /// Packets are normally delayed until the fault ends. When the seed chooses this fault, there is a 50%
+    /// chance that the connections break instead.
     Isolate,
-    /// The machine is cut off from some others, perhaps in one direction only.
+    /// Cuts the machine off from some of the other machines, possibly in one direction only.
     Partition,
-    /// All connections of the machine break at once. Bytes on their way are lost.
+    /// Breaks all of the machine's connections simultaneously. Bytes in flight are lost.
     ResetConnections,
-    /// The clock runs 5 % fast or slow, which is the maximum that guards allow.
+    /// Makes the machine's clock run 5% too fast or too slow, which is the most that guards tolerate.
     Drift,
-    /// Each job of a server's disk takes up to a second.
+    /// Makes each job on a server's disk take up to a second.
     SlowDisk,
-    /// A server's disk has no space for new files.
+    /// Fills a server's disk, so that there is no space for new files.
     FullDisk,
-    /// The machine is cut off from the servers until one of its sessions has expired. It still reaches all
-    /// other machines.
+    /// Cuts the machine off from the servers until one of its sessions expires or the fault's duration is
+    /// over. The machine can still reach all other machines.
     EndSession,
-    /// An operator asks the leader to hand over: to the server on this machine, or else to any other.
+    /// Requests a leadership transfer, as an operator would.
+    ///
+    /// If the machine runs a server that isn't the leader, that server is asked to take over. Otherwise, any
+    /// other server may take over.
     ChangeLeader,
-    /// The spawned tasks of the process and all its tokio timers stand still, and the program's main future
-    /// goes on. So it is under `#[tokio::main]` while other tasks block all worker threads. The client sends
-    /// no keep-alives meanwhile. Services, streams and
-    /// [`Process::blocking_job`](crate::Process::blocking_job) still wake the main future.
+    /// Stalls the process's spawned tasks and all of its tokio timers, while its main future keeps running.
+    ///
+    /// This happens under `#[tokio::main]` when tasks block all of the worker threads. The client sends no
+    /// keep-alives during the stall. Services, streams and
+    /// [`Process::blocking_job`](crate::Process::blocking_job) can still wake the main future.
     StallTasks,
-    /// The program's main future stands still, as if it blocked its thread, and the spawned tasks go on. So
-    /// the client keeps its session and its grants.
+    /// Stalls the program's main future, as if it were blocking its thread, while spawned tasks keep running.
+    ///
+    /// The client therefore keeps its session, along with any locks and permits that it holds.
     StallMain,
-    /// Some commands, queries and timers of resources take up to three seconds at a server. Its heartbeats and
-    /// keep-alives go on.
+    /// Makes some resource commands, queries and timers take up to three seconds on a server. The server
+    /// continues to handle heartbeats and keep-alives.
     SlowResources,
-    /// One more [instance](World::instances) starts. After the time, the instance that the fault names is asked to
-    /// stop for good. That is one step of a deployment.
+    /// Replaces an [instance](World::instances), like one step of a rolling deployment.
+    ///
+    /// A new instance starts immediately. After the fault's duration, the named instance is asked to stop
+    /// permanently.
     ReplaceInstance,
-    /// Up to three more instances start. After the time, all of them are asked to stop for good at once.
+    /// Starts up to three additional instances. After the fault's duration, all of the new instances are
+    /// simultaneously asked to stop permanently.
     ScaleOut,
-    /// An instance is asked to stop, and starts again after the time.
+    /// Asks an instance to stop, and starts it again after the fault's duration.
     Restart,
-    /// An instance dies for good, and a new one starts after the time.
+    /// Destroys an instance permanently, and starts a new instance after the fault's duration.
     LoseInstance,
-    /// An instance crashes, and starts again with an empty disk.
+    /// Crashes an instance, and restarts it with an empty disk after the fault's duration.
     LoseDisk,
 }
 
 impl Fault {
-    /// All faults under which guards keep their promises, and which need no [instances](World::instances): all but
-    /// [`Fault::PauseVm`] and [`Fault::OF_INSTANCES`].
+    /// The faults under which guards keep their guarantees, and which don't require
+    /// [instances](World::instances).
+    ///
+    /// This list contains every fault except [`Fault::PauseVm`] and those in [`Fault::OF_INSTANCES`].
     pub const USUAL: &[Fault] = &[
         Fault::Pause,
         Fault::PauseAtCall,
@@ -106,8 +128,10 @@ impl Fault {
         Fault::SlowResources,
     ];
 
-    /// The faults that add, stop and destroy [instances](World::instances). A drawn fault destroys the data of an
-    /// instance only if the cluster can survive that.
+    /// The faults that add, stop and destroy [instances](World::instances).
+    ///
+    /// When the seed chooses one of these faults, it destroys an instance's data only if the cluster can
+    /// survive the loss.
     pub const OF_INSTANCES: &[Fault] =
         &[Fault::ReplaceInstance, Fault::ScaleOut, Fault::Restart, Fault::LoseInstance, Fault::LoseDisk];
 
@@ -125,21 +149,29 @@ impl Fault {
 }
 
 impl World {
-    /// Lets this much time pass under the [usual faults](Fault::USUAL), and [those of
-    /// instances](Fault::OF_INSTANCES) if there are any. The seed draws one every 2.5 seconds on average. Afterwards
-    /// all faults are over, but the cluster may still need time to recover.
+    /// Runs the simulation for a duration of `time` while injecting random faults.
     ///
-    /// Meanwhile all machines are busy: their timers fire up to a [tick](crate::Simulation::tick) late.
+    /// The seed chooses a fault every 2.5 seconds on average. It chooses from [`Fault::USUAL`], and also from
+    /// [`Fault::OF_INSTANCES`] if the world has instances. All of these faults are over when this method
+    /// returns, but the cluster may still need time to recover.
+    ///
+    /// During the call, every machine behaves as if it were busy: its timers fire up to one
+    /// [tick](crate::Simulation::tick) late.
+    ///
+    /// # Panics
+    /// Panics if the world has no machine that a fault could apply to.
     #[track_caller]
     pub fn run_with_faults(&mut self, time: Duration) {
         self.run_with(&[Fault::USUAL, Fault::OF_INSTANCES].concat(), time);
     }
 
-    /// As [`World::run_with_faults`], with these kinds of faults. A kind that is listed twice is drawn more
-    /// often.
+    /// Runs the simulation for a duration of `time` while injecting random faults from the list `kinds`.
+    ///
+    /// To make a fault more likely, list it more than once. In all other respects, this method behaves like
+    /// [`World::run_with_faults`].
     ///
     /// # Panics
-    /// If none of them can hit a machine.
+    /// Panics if none of the listed faults applies to any machine.
     #[track_caller]
     pub fn run_with(&mut self, kinds: &[Fault], time: Duration) {
         let end = state().now + micros(time);

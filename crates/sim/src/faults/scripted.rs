@@ -13,7 +13,10 @@ use crate::world::Kind;
 const WAIT_TIMEOUT: Duration = Duration::from_secs(600);
 
 impl World {
-    /// Begins a fault that lasts for this time. No time passes. Faults that are over at once ignore the time.
+    /// Injects `fault` on the named machine, for a duration of `time`.
+    ///
+    /// This method doesn't advance virtual time. Instantaneous faults, such as [`Fault::ResetConnections`],
+    /// ignore `time`.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -28,7 +31,8 @@ impl World {
     /// ```
     ///
     /// # Panics
-    /// If no machine has this name, or the fault can't hit that machine.
+    /// Panics if there is no machine with this name, or if the fault doesn't apply to that machine. For
+    /// example, a disk fault applies only to a machine that runs a server.
     #[track_caller]
     pub fn inject(&mut self, machine: &str, fault: Fault, time: Duration) {
         let name = machine;
@@ -54,16 +58,24 @@ impl World {
         self.begin(Injection { fault, machine, until, detail, drawn_until: None });
     }
 
-    /// Separates two groups of machines for this time, in both directions. No time passes.
+    /// Partitions the network between two groups of machines, in both directions, for a duration of `time`.
+    ///
+    /// This method doesn't advance virtual time.
     ///
     /// # Panics
-    /// If no machine has one of the names.
+    /// Panics if one of the names isn't the name of a machine.
     #[track_caller]
     pub fn partition(&mut self, these: &[&str], those: &[&str], time: Duration) {
         self.cut_between(these, those, true, time);
     }
 
-    /// As [`World::partition`], in one direction: packets of `senders` don't reach `receivers`.
+    /// Blocks packets from `senders` to `receivers` for a duration of `time`.
+    ///
+    /// Unlike with [`World::partition`], packets in the opposite direction still arrive. This method doesn't
+    /// advance virtual time.
+    ///
+    /// # Panics
+    /// Panics if one of the names isn't the name of a machine.
     #[track_caller]
     pub fn partition_one_way(&mut self, senders: &[&str], receivers: &[&str], time: Duration) {
         self.cut_between(senders, receivers, false, time);
@@ -84,11 +96,13 @@ impl World {
         }
     }
 
-    /// Lets time pass until a server leads, and returns the name of its machine. A leader that is paused or
-    /// cut off counts until another one is elected.
+    /// Runs the simulation until the cluster has a leader, and returns the name of the leader's machine.
+    ///
+    /// A leader that is paused or partitioned still counts as the leader until it steps down or another
+    /// server is elected.
     ///
     /// # Panics
-    /// If no server leads within ten minutes.
+    /// Panics if there is no leader within ten minutes of virtual time.
     #[track_caller]
     pub fn leader(&mut self) -> String {
         self.run_while(WAIT_TIMEOUT, |_| state().leader.is_none());
@@ -98,11 +112,13 @@ impl World {
         name.expect("no server leads: start a cluster, and end the faults that keep a majority apart")
     }
 
-    /// Lets the leader hand over, and lets time pass until another server leads. Returns the name of its
-    /// machine.
+    /// Transfers leadership to another server, and returns the name of the new leader's machine.
+    ///
+    /// This method runs the simulation until the new leader is elected.
     ///
     /// # Panics
-    /// If no other server leads within ten minutes.
+    /// Panics if the cluster has fewer than two servers, or if no other server becomes the leader within ten
+    /// minutes of virtual time.
     #[track_caller]
     pub fn change_leader(&mut self) -> String {
         assert!(state().servers.len() > 1, "a change of the leader needs a cluster of several servers");
@@ -120,10 +136,12 @@ impl World {
         panic!("`{old}` does not hand over: end the faults that keep the other servers away")
     }
 
-    /// Cuts a machine off from the servers, and lets time pass until one of its sessions has expired.
+    /// Cuts a machine off from the servers and runs the simulation until one of the machine's sessions
+    /// expires.
     ///
     /// # Panics
-    /// If no session of the machine expires within ten minutes.
+    /// Panics if there is no machine with this name, or if none of its sessions expires within ten minutes of
+    /// virtual time.
     #[track_caller]
     pub fn end_session(&mut self, machine: &str) {
         let number = self.machine(machine);

@@ -11,8 +11,9 @@ use super::socket::{End, Port};
 use crate::Process;
 
 impl Process {
-    /// Listens for [streams](Stream) at an address of this machine, such as `0.0.0.0:80`. Port zero stands
-    /// for a free one.
+    /// Listens for [streams](Stream) at an address on this machine, such as `0.0.0.0:80`.
+    ///
+    /// Use port 0 to have the simulator choose a free port.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -33,35 +34,39 @@ impl Process {
     /// ```
     ///
     /// # Errors
-    /// If the address is malformed, belongs to another machine, or is in use.
+    /// Returns an error if the address is malformed, belongs to another machine or is already in use.
     pub fn bind(&self, address: &str) -> io::Result<Listener> {
         Port::bind(self.pid, address).map(Listener)
     }
 
-    /// Connects to a [`Listener`]. The address is the name of its machine, a colon and its port.
+    /// Opens a connection to a [`Listener`] at an address of the form `machine:port`.
+    ///
+    /// If a partition separates the two machines, this method waits.
     ///
     /// # Errors
-    /// If the address is malformed, or no process listens there. During a partition the call waits.
+    /// Returns an error if the address is malformed, or if no process is listening at it.
     pub async fn dial(&self, address: &str) -> io::Result<Stream> {
         End::connect(self.pid, address).await.map(Stream)
     }
 }
 
-/// Takes the place of tokio's `TcpListener`. See [`Process::bind`]. With the feature `axum`, `axum::serve`
-/// accepts it.
+/// A simulated replacement for tokio's `TcpListener`, created by [`Process::bind`].
+///
+/// If you enable the `axum` feature, you can pass this listener to `axum::serve`.
 #[derive(Debug)]
 pub struct Listener(Port);
 
 impl Listener {
-    /// Waits for a connection, and returns it with the name of the other machine. The future may be dropped
-    /// at any time.
+    /// Waits for a connection, and returns it together with the name of the connecting machine.
+    ///
+    /// This method is cancel safe.
     pub async fn accept(&mut self) -> (Stream, String) {
         let end = self.0.accept().await;
         let remote = end.remote();
         (Stream(end), remote)
     }
 
-    /// Returns the address at which other machines reach this listener.
+    /// Returns the address at which other machines can reach this listener.
     #[must_use]
     pub fn address(&self) -> String {
         self.0.address()
@@ -83,8 +88,9 @@ impl axum::serve::Listener for Listener {
     }
 }
 
-/// Takes the place of tokio's `TcpStream`. It obeys all faults, and a write waits while the other end has
-/// 256 KiB to read.
+/// A simulated replacement for tokio's `TcpStream`, which is subject to all injected faults.
+///
+/// A write waits while the other end has 256 KiB of unread data.
 #[derive(Debug)]
 pub struct Stream(End);
 

@@ -17,11 +17,12 @@ use crate::{Run, Summary, World};
 /// Maximum number of seeds of one simulation. They would take days.
 const MAX_SEEDS: usize = 10_000_000;
 
-/// A test that runs one scenario with many seeds.
+/// A test that runs one scenario many times, each time with a different random seed.
 ///
-/// Each seed runs in a new process of the test's executable, which calls the test function again. So code
-/// before the simulation runs once for each seed, and the scenario can't change variables of the test
-/// function.
+/// The scenario is a closure that sets up a [`World`] and runs it. For each seed, the simulator starts the
+/// test executable again in a new process, which calls the test function from the top. Any code that precedes
+/// the simulation therefore runs once per seed, and the scenario can't change the variables of the original
+/// test function.
 ///
 /// ```
 /// use std::time::Duration;
@@ -59,8 +60,9 @@ pub(crate) struct Settings {
 }
 
 impl Simulation {
-    /// Returns a simulation with one run for each seed. It takes the first ten million, so the range may be
-    /// endless.
+    /// Creates a simulation that does one run for each of the given seeds.
+    ///
+    /// Only the first ten million seeds are used, so you can pass an unbounded range.
     pub fn seeds(seeds: impl IntoIterator<Item = u64>) -> Self {
         let settings = Settings {
             tick: Duration::from_millis(10),
@@ -73,52 +75,62 @@ impl Simulation {
         Simulation { seeds, marks: Vec::new(), settings }
     }
 
-    /// Lets [`Simulation::check`] fail unless some seed reaches each of these [marks](crate::mark).
+    /// Makes [`Simulation::check`] fail unless each of the given [marks](crate::mark) is reached by at least
+    /// one seed.
     pub fn must_reach(mut self, marks: impl IntoIterator<Item: AsRef<str>>) -> Self {
         self.marks.extend(marks.into_iter().map(|mark| mark.as_ref().into()));
         self
     }
 
-    /// Sets how late a timer may fire under drawn faults, and in the servers of [`World::cluster`]. The
-    /// default is 10 ms. At other times, the timers of programs are exact to a millisecond. A shorter tick is
-    /// slower.
+    /// Sets the tick, which is how late a timer may fire on a busy machine. The default is 10 ms.
+    ///
+    /// The tick applies to all machines while random faults are being injected, and always applies to the
+    /// servers of [`World::cluster`]. Otherwise, a program's timers are accurate to a millisecond, unless you
+    /// call [`World::coarse_timers`]. A shorter tick makes the simulation slower.
     pub fn tick(mut self, tick: Duration) -> Self {
         self.settings.tick = tick;
         self
     }
 
-    /// Sets the timeout, in real time, after which a task that spins or blocks fails the run. The default is
-    /// 20 seconds.
+    /// Sets how long, in real time, a task may spin or block before the run fails. The default is 20 seconds.
     #[doc(alias = "timeout")]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.settings.stall_timeout = patience;
         self
     }
 
-    /// Sets the most verbose level of the program's `tracing` events that the timeline has. The default is
-    /// `INFO`.
+    /// Sets the most verbose level at which your program's `tracing` events are recorded in the timeline. The
+    /// default is `INFO`.
     pub fn level(mut self, level: Level) -> Self {
         self.settings.level = level;
         self
     }
 
-    /// Lets programs start threads, which otherwise fails the run. Such threads have the real clock and real
-    /// random numbers, and virtual time does not wait for them. So the run may not replay.
+    /// Allows programs to start threads. By default, starting a thread fails the run.
+    ///
+    /// These threads use the real clock and real random numbers, and virtual time doesn't wait for them. A
+    /// run that uses threads may therefore not be reproducible.
     pub fn allow_threads(mut self) -> Self {
         self.settings.allows_threads = true;
         self
     }
 
-    /// Runs the seeds until one fails, on all cores. Every 16th seed runs twice, to check that the program
-    /// replays. That check needs the feature `libc`, and Linux with glibc.
+    /// Runs the scenario with each seed, using all cores, and fails the test if any seed fails.
     ///
-    /// The variable `ATOMIX_SEEDS=1000..2000` replaces the seeds. `ATOMIX_SEED=17` runs one seed, and prints
-    /// its whole timeline.
+    /// The search stops at the first failure. To check that your program is deterministic, every 16th seed
+    /// runs twice. That check works only on Linux with glibc, and requires the `libc` feature.
+    ///
+    /// Two environment variables override the seeds:
+    ///
+    /// - `ATOMIX_SEEDS=1000..2000` runs that range of seeds instead.
+    /// - `ATOMIX_SEED=17` runs only that seed, and prints its whole timeline.
     ///
     /// # Panics
-    /// If a seed fails: with the fewest faults that the simulator finds for it, its timeline, and the command
-    /// that replays it. Also if two runs of a seed differ, or no seed reaches a mark of
-    /// [`Simulation::must_reach`].
+    /// Panics if a seed fails. The message shows the smallest set of faults with which the simulator could
+    /// reproduce the failure, the timeline, and a command that replays the run.
+    ///
+    /// Also panics if two runs with the same seed differ, if no seed reaches a mark that you passed to
+    /// [`Simulation::must_reach`], or if there are no seeds.
     #[track_caller]
     pub fn check(self, scenario: impl FnOnce(&mut World) + Send) -> Summary {
         let outcome = child::outcome(&self.settings, scenario, |runner| match self.search(runner) {
@@ -154,11 +166,13 @@ impl Simulation {
         }
     }
 
-    /// Runs all seeds, also after one has failed, and returns their runs in order. Variables of the
-    /// environment don't change the seeds.
+    /// Runs the scenario with every seed, and returns the results in the order of the seeds.
+    ///
+    /// Unlike [`Simulation::check`], this method continues after a seed fails and doesn't fail the test, so
+    /// you must inspect the results yourself. Environment variables don't override the seeds.
     ///
     /// # Panics
-    /// If the test's executable can't run the simulation.
+    /// Panics if the test executable can't run the simulation.
     #[must_use = "a run that has failed does not fail the test: look at the runs, or use `check`"]
     #[track_caller]
     pub fn run(self, scenario: impl FnOnce(&mut World) + Send) -> Vec<Run> {

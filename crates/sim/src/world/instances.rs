@@ -22,11 +22,15 @@ pub(crate) enum AfterStop {
 }
 
 impl World {
-    /// Starts a service whose instances embed the servers, on the machines `instance-1`, `instance-2` and so on.
-    /// The program should [start](atomix::ReplicaBuilder::start) its replica from [`Process::seeds`], and end
-    /// after [`Process::stopping`]. Otherwise as [`World::processes`].
+    /// Starts `count` instances of an application in which every instance embeds a server.
     ///
-    /// [`World::run_with_faults`] then also adds, restarts, replaces and destroys instances.
+    /// The instances run `program` on machines called `instance-1`, `instance-2` and so on. Your program
+    /// should [start](atomix::ReplicaBuilder::start) its replica with [`Process::seeds`], and should shut
+    /// down and return once [`Process::stopping`] completes. See [`World::processes`] for what happens when a
+    /// program returns, fails or crashes.
+    ///
+    /// Once the world has instances, [`World::run_with_faults`] also adds, restarts, replaces and destroys
+    /// them.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -44,6 +48,9 @@ impl World {
     /// assert_ne!(world.leader(), leader);
     /// # });
     /// ```
+    ///
+    /// # Panics
+    /// Panics if the world already has a cluster, or if `count` is zero.
     #[track_caller]
     pub fn instances(&mut self, count: usize, program: impl AsyncFn(Process) -> Result + 'static) {
         let program = boxed(program);
@@ -51,7 +58,9 @@ impl World {
         self.service = Some((program, count));
     }
 
-    /// Returns the names of the instances that are neither gone nor stopping for good, the oldest first.
+    /// Returns the names of the current instances, oldest first.
+    ///
+    /// Instances that were removed or were asked to stop permanently aren't included.
     #[must_use]
     pub fn instance_names(&self) -> Vec<String> {
         let state = state();
@@ -59,10 +68,12 @@ impl World {
         staying.map(|machine| state.machines[*machine].name.clone()).collect()
     }
 
-    /// Starts one more instance, with a new address and an empty disk. Returns its name. No time passes.
+    /// Starts an additional instance with a new address and an empty disk, and returns its name.
+    ///
+    /// This method doesn't advance virtual time.
     ///
     /// # Panics
-    /// Before [`World::instances`].
+    /// Panics if you haven't called [`World::instances`] yet.
     #[track_caller]
     pub fn add_instance(&mut self) -> String {
         let (program, count) =
@@ -76,21 +87,25 @@ impl World {
         name
     }
 
-    /// Asks an instance to stop for good, as `SIGTERM` does, and kills it if it still runs after 30 seconds. Its
-    /// disk goes with it. No time passes.
+    /// Asks an instance to stop permanently, as an orchestrator does with `SIGTERM`.
+    ///
+    /// If the instance is still running after 30 seconds, the simulator kills it. The instance's disk is
+    /// removed along with it. This method doesn't advance virtual time.
     ///
     /// # Panics
-    /// If no instance has this name.
+    /// Panics if there is no instance with this name.
     #[track_caller]
     pub fn stop_instance(&mut self, name: &str) {
         let machine = self.instance(name);
         self.ask_to_stop(machine, AfterStop::Removal);
     }
 
-    /// Ends an instance for good and without a warning, together with its disk. No time passes.
+    /// Destroys an instance and its disk permanently, without giving it a chance to shut down.
+    ///
+    /// This method doesn't advance virtual time.
     ///
     /// # Panics
-    /// If no instance has this name.
+    /// Panics if there is no instance with this name.
     #[track_caller]
     pub fn kill_instance(&mut self, name: &str) {
         let machine = self.instance(name);
@@ -201,14 +216,15 @@ impl State {
 }
 
 impl Process {
-    /// Returns a name that stands for all servers, as a DNS name of a service does. It is the seed of
-    /// [instances](World::instances).
+    /// Returns an address that resolves to all of the cluster's servers, like the DNS name of a service.
+    ///
+    /// [Instances](World::instances) should use this address as the seed from which they start their servers.
     #[must_use]
     pub fn seeds(&self) -> String {
         crate::network::SEEDS.into()
     }
 
-    /// Waits until this process is asked to stop, as by `SIGTERM`.
+    /// Waits until this process is asked to stop. This is the simulated equivalent of waiting for `SIGTERM`.
     pub async fn stopping(&self) {
         let mut signal = state().machines[self.pid.machine].stop.subscribe();
         if signal.wait_for(|is_asked| *is_asked).await.is_err() {

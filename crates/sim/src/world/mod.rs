@@ -25,9 +25,13 @@ use crate::{Process, Result, Service};
 
 type Program = Rc<dyn Fn(Process) -> Main>;
 
-/// Machines, their network, and the time. Time passes only in the methods that say so.
+/// The simulated environment of one run: its machines, the network between them, and virtual time.
 ///
-/// Each machine runs one program, and has a name. Faults and addresses refer to it by that name.
+/// A scenario uses the world to start servers and programs, inject faults and advance time. A *program* is an
+/// async function that plays the role of your application's `main`. Each machine runs one program and has a
+/// name, which you use to refer to the machine in faults and addresses.
+///
+/// Virtual time advances only inside the methods that run the simulation, such as [`World::run_for`].
 pub struct World {
     /// One for each machine.
     pub(crate) slots: Vec<Slot>,
@@ -95,13 +99,23 @@ impl World {
         (!state.journal.has_faults).then(|| state.machines[machine].name.clone())
     }
 
-    /// Starts a cluster on the machines `server-1`, `server-2` and so on.
+    /// Starts a cluster with the given number of servers, on machines called `server-1`, `server-2` and so
+    /// on.
+    ///
+    /// # Panics
+    /// Panics if the world already has a cluster, or if `servers` is zero.
     #[track_caller]
     pub fn cluster(&mut self, servers: usize) {
         self.cluster_with(servers, |replica| replica);
     }
 
-    /// As [`World::cluster`], with other settings or further kinds of resources.
+    /// Starts a cluster whose servers are configured by `set`, which can change settings or register custom
+    /// resource types.
+    ///
+    /// The machines have the same names as with [`World::cluster`].
+    ///
+    /// # Panics
+    /// Panics if the world already has a cluster, or if `servers` is zero.
     #[track_caller]
     pub fn cluster_with(&mut self, servers: usize, set: impl Fn(ReplicaBuilder) -> ReplicaBuilder + 'static) {
         let program = boxed(async move |process| {
@@ -112,8 +126,11 @@ impl World {
         self.add_servers((1..=servers).map(|number| format!("server-{number}")), Kind::Server, &program);
     }
 
-    /// Prefer this method to [`World::instances`] only for servers with fixed roles. It starts a program that
-    /// embeds a server on each of these machines, which form the cluster. Otherwise as [`World::processes`].
+    /// Starts a program that embeds a server on each of the named machines. Together, these servers form the
+    /// cluster.
+    ///
+    /// Use this method only for servers with fixed roles, and [`World::instances`] otherwise. See
+    /// [`World::processes`] for what happens when a program returns, fails or crashes.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -126,6 +143,9 @@ impl World {
     /// world.run_with_faults(Duration::from_secs(5));
     /// # });
     /// ```
+    ///
+    /// # Panics
+    /// Panics if the world already has a cluster, or if `names` is empty.
     #[track_caller]
     pub fn replicas(
         &mut self,
@@ -148,11 +168,20 @@ impl World {
         assert!(!state().servers.is_empty(), "a cluster needs a server");
     }
 
-    /// Starts a program on each of these machines.
+    /// Adds a machine for each name, and starts `program` on each of them.
     ///
-    /// The program starts again after a crash, and a second after it has returned an error. An error before
-    /// the first fault fails the run, because nothing excuses it. So does a panic in any task. After `Ok`,
-    /// the process ends with all its tasks, as `main` would.
+    /// What happens next depends on how the program ends:
+    ///
+    /// - If it returns `Ok`, the process exits along with all of its tasks, as when `main` returns.
+    /// - If a fault crashes it, the simulator restarts it.
+    /// - If it returns an error after the first fault, the simulator restarts it one second later.
+    /// - If it returns an error before the first fault, the run fails, because no fault can explain the
+    ///   error.
+    /// - If any of its tasks panics, the run fails.
+    ///
+    /// # Panics
+    /// Panics if a name is already in use, is empty, or contains anything other than letters, digits, `-`,
+    /// `_` and `.`.
     #[track_caller]
     pub fn processes(
         &mut self,
@@ -165,8 +194,10 @@ impl World {
         }
     }
 
-    /// Runs a program once, on a new machine, and returns its result. Time passes until then. Use it to
-    /// prepare or check the cluster.
+    /// Runs a program once on a new machine, and returns the program's result.
+    ///
+    /// The simulation runs until the program finishes. Use this method to set up the cluster's data before a
+    /// test, or to check the data afterward.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -180,7 +211,7 @@ impl World {
     /// ```
     ///
     /// # Panics
-    /// If the program returns an error, or does not end within the limit.
+    /// Panics if the program returns an error, or if it doesn't finish within `limit`.
     #[track_caller]
     pub fn complete<T: 'static>(
         &mut self,
@@ -221,7 +252,8 @@ impl World {
         }
     }
 
-    /// Puts a value on a machine of its own.
+    /// Adds a machine that hosts `value` as a [`Service`], which simulates an external system such as a
+    /// database.
     #[track_caller]
     pub fn service<T>(&mut self, name: &str, value: T) -> Service<T> {
         Service::new(self.add(name, Kind::Service, None), value)
@@ -251,15 +283,15 @@ impl World {
         }
     }
 
-    /// Lets this much time pass.
+    /// Runs the simulation until virtual time has advanced by `time`.
     pub fn run_for(&mut self, time: Duration) {
         self.run_while(time, |_| true);
     }
 
-    /// Lets time pass until a condition holds.
+    /// Runs the simulation until `condition` returns `true`.
     ///
     /// # Panics
-    /// If the condition does not hold within the limit.
+    /// Panics if the condition isn't met within `limit` of virtual time.
     #[track_caller]
     pub fn run_until(&mut self, limit: Duration, mut condition: impl FnMut() -> bool) {
         assert!(self.run_while(limit, |_| !condition()), "the condition did not hold within {limit:?}");
@@ -282,24 +314,29 @@ impl World {
         self.case.seed
     }
 
-    /// Draws a number that the seed decides.
+    /// Returns a random number in `range`. The run's seed determines the result, so a replay gets the same
+    /// number.
     ///
     /// # Panics
-    /// If the range is empty.
+    /// Panics if the range is empty.
     #[track_caller]
     pub fn random(&mut self, range: Range<u64>) -> u64 {
         assert!(!range.is_empty(), "the range {range:?} is empty");
         self.test.random_range(range)
     }
 
-    /// Lets the timers of programs fire up to a [tick](crate::Simulation::tick) late from now on, as under
-    /// drawn faults. A scenario in which programs mostly wait then runs several times faster.
+    /// Speeds up the rest of the run by allowing the programs' timers to fire up to one
+    /// [tick](crate::Simulation::tick) late.
+    ///
+    /// By default, these timers are late only while random faults are being injected. A scenario whose
+    /// programs spend most of their time waiting runs several times faster with coarse timers.
     pub fn coarse_timers(&mut self) {
         self.has_coarse_timers = true;
     }
 
-    /// Lets panics whose message contains this text unwind as usual, instead of failing the run. It is for
-    /// handlers that panic on purpose.
+    /// Allows panics whose message contains `text` to unwind normally instead of failing the run.
+    ///
+    /// Use this method to test handlers that panic on purpose.
     pub fn tolerate_panics(&mut self, text: &str) {
         state().journal.tolerated.push(text.into());
     }

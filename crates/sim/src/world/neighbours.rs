@@ -5,11 +5,18 @@ use crate::shared::{State, state};
 use crate::{Process, Result, Source};
 
 impl World {
-    /// Starts a server of a second cluster on a new machine. With `copy_of`, its disk is a snapshot of that machine's
-    /// disk. No time passes.
+    /// Adds a machine that runs a server of a second, neighboring cluster.
     ///
-    /// For a neighbour, [`Process::seeds`] names all neighbours. Its Atomix servers and clients dial only
-    /// neighbours, but answer every machine. Drawn faults spare it, and [`World::leader`] never names it.
+    /// Use a neighbor to test what happens when your servers encounter another cluster. If `copy_of` names a
+    /// machine, the neighbor starts with a copy of that machine's disk. This method doesn't advance virtual
+    /// time.
+    ///
+    /// A neighbor differs from other machines in these ways:
+    ///
+    /// - [`Process::seeds`] resolves to the addresses of all neighbors.
+    /// - Its Atomix servers and clients connect only to neighbors, although they respond to any machine.
+    /// - The faults that the seed chooses are never injected on it.
+    /// - [`World::leader`] never returns its name.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -27,7 +34,7 @@ impl World {
     /// ```
     ///
     /// # Panics
-    /// If a machine has this name already, or none has the name in `copy_of`.
+    /// Panics if a machine called `name` already exists, or if `copy_of` names a machine that doesn't exist.
     #[track_caller]
     pub fn add_neighbour(
         &mut self,
@@ -45,8 +52,10 @@ impl World {
         }
     }
 
-    /// Starts a [neighbour](World::add_neighbour) on a snapshot of a machine's disk. Unlike other neighbours, it may
-    /// dial every machine, as a clone in the network of its original does.
+    /// Adds a [neighbor](World::add_neighbour) that starts with a copy of the disk of the machine `original`.
+    ///
+    /// Unlike other neighbors, the clone can connect to every machine. This simulates a cloned machine that
+    /// is started in the same network as the original.
     ///
     /// ```
     /// # use std::time::Duration;
@@ -63,7 +72,7 @@ impl World {
     /// ```
     ///
     /// # Panics
-    /// As [`World::add_neighbour`].
+    /// Panics if a machine called `name` already exists, or if there is no machine called `original`.
     #[track_caller]
     pub fn add_clone(
         &mut self,
@@ -76,11 +85,13 @@ impl World {
         state().clones.push(machine);
     }
 
-    /// Lets the [seeds](Process::seeds) of the service also name these machines, as outdated DNS records do. They
-    /// replace those of the last call. [`World::add_neighbour`] has an example.
+    /// Adds the named machines to the addresses that [`Process::seeds`] resolves to, to simulate outdated DNS
+    /// records.
+    ///
+    /// Each call replaces the machines from the previous call. See [`World::add_neighbour`] for an example.
     ///
     /// # Panics
-    /// If no machine has one of the names.
+    /// Panics if one of the names isn't the name of a machine.
     #[track_caller]
     pub fn set_stale_seeds(&mut self, names: impl IntoIterator<Item: AsRef<str>>) {
         let machines: Vec<usize> = names.into_iter().map(|name| self.machine(name.as_ref())).collect();

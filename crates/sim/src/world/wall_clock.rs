@@ -7,13 +7,16 @@ use crate::Source;
 use crate::shared::{Offset, micros, state};
 
 impl World {
-    /// Sets the wall clock of a machine this far ahead of the virtual time. No time passes.
+    /// Sets a machine's wall clock ahead of virtual time by `time`.
     ///
-    /// The offset replaces an earlier one, so `SystemTime::now()` jumps, and zero sets the clock right again.
-    /// `Instant`, timers and sessions are not affected. The offset survives restarts and power cuts. It needs
-    /// Linux with glibc, and the feature `libc`.
+    /// The new offset replaces any previous one, so `SystemTime::now()` jumps on that machine. Pass zero to
+    /// correct the clock again. The offset survives restarts and power cuts, and it doesn't affect `Instant`,
+    /// timers or sessions. This method doesn't advance virtual time.
     ///
-    /// The machine may be added later. If the scenario ends without a machine of this name, the run fails.
+    /// You can call this method before you add the machine. If no machine with this name exists by the end of
+    /// the scenario, the run fails.
+    ///
+    /// Wall clock offsets work only on Linux with glibc, and require the `libc` feature.
     ///
     /// ```
     /// # use std::time::{Duration, SystemTime};
@@ -28,7 +31,10 @@ impl World {
         self.set_wall_clock(machine, micros(time).cast_signed(), "ahead");
     }
 
-    /// As [`World::set_wall_clock_ahead`], behind the virtual time. The clock never shows a time before 1970.
+    /// Sets a machine's wall clock behind virtual time by `time`.
+    ///
+    /// The clock never shows a time before 1970. See [`World::set_wall_clock_ahead`] for how offsets behave
+    /// and which platforms support them.
     ///
     /// ```
     /// # use std::time::{Duration, SystemTime};

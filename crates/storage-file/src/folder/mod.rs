@@ -37,7 +37,8 @@ const CHECK_INTERVAL: Duration = Duration::from_millis(20);
 /// Maximum number of buffers of one system call (`IOV_MAX`).
 const PARTS: usize = 1024;
 
-/// A real directory, which one process at a time can use.
+/// A [`Disk`] that is backed by a real directory. Only one process at a time can open the directory for
+/// writing.
 #[derive(Debug)]
 pub struct FolderDisk {
     folder: Arc<Folder>,
@@ -67,15 +68,19 @@ struct Folder {
 }
 
 impl FolderDisk {
-    /// Opens a directory, creates it and its parents if necessary, and locks it. The lock ends when this
-    /// value and all its forks are dropped, or when the process ends.
+    /// Opens and locks a directory, creating it and its parents if necessary.
     ///
-    /// Access is restricted to the owner of the directory, unless it contains files that do not belong to a
-    /// server.
+    /// The lock is released when this value and all handles forked from it are dropped, or when the process
+    /// exits.
+    ///
+    /// This method also restricts the directory's permissions to its owner, unless the directory contains
+    /// files that don't belong to a server.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] if another process uses it, [`StorageError::Unusable`] if it can't be created
-    /// or written. [`StorageError::Foreign`] if it is new, and a directory in it has a restored state.
+    /// - Returns [`StorageError::InUse`] if another process is using the directory.
+    /// - Returns [`StorageError::Unusable`] if the directory can't be created or written to.
+    /// - Returns [`StorageError::Foreign`] if the directory has no data yet, but one of its subdirectories
+    ///   contains restored data.
     pub fn open(path: impl AsRef<Path>) -> Result<FolderDisk, StorageError> {
         // The process may change its working directory later.
         let path = std::path::absolute(path);
@@ -113,14 +118,17 @@ impl FolderDisk {
         Ok(disk)
     }
 
-    /// Opens a directory only for reading. It changes nothing, and needs no permission to write.
+    /// Opens a directory for reading only.
     ///
-    /// As long as this value or a fork exists, no server can start in the directory, but other readers can
-    /// open it. If there is no lock file, none is created.
+    /// This method doesn't need write permission and changes nothing. It doesn't even create a missing lock
+    /// file.
+    ///
+    /// As long as this value or a handle forked from it exists, no server can start in the directory. Other
+    /// readers can still open it.
     ///
     /// # Errors
-    /// [`StorageError::InUse`] if another process uses it, [`StorageError::Unusable`] if it can't be read or
-    /// is not a directory.
+    /// - Returns [`StorageError::InUse`] if another process has the directory open for writing.
+    /// - Returns [`StorageError::Unusable`] if the path can't be read or isn't a directory.
     pub fn open_read_only(path: impl AsRef<Path>) -> Result<FolderDisk, StorageError> {
         let path = path.as_ref();
         let unusable = |what, error| unusable(path, what, error);

@@ -15,11 +15,14 @@ use crate::{Disk, FileOptions, FileStorage};
 /// A directory in which file servers show earlier states of a volume.
 const VOLUME_SNAPSHOTS: &str = ".snapshot";
 
-/// A data directory that a restore fills. No server starts in it before [`UnfinishedDirectory::finish`], even
-/// after a crash. Dropping it before that removes what was written.
+/// A data directory that a restore is still writing to.
 ///
-/// The directory is filled in place, because a mount point can't be replaced by a rename. A marker file keeps
-/// servers out. It is durable before the first other file, and is removed after the last.
+/// No server can start in the directory until you call [`UnfinishedDirectory::finish`], even if the restore
+/// crashes. If you drop this value without finishing it, the files that were written are removed.
+///
+/// The restore writes directly into the directory, because a rename couldn't replace a directory that is a
+/// mount point. A marker file keeps servers out. The marker is made durable before any data is written, and
+/// is removed after all of the data is complete.
 #[derive(Debug)]
 pub struct UnfinishedDirectory {
     disk: FolderDisk,
@@ -31,11 +34,13 @@ pub struct UnfinishedDirectory {
 }
 
 impl UnfinishedDirectory {
-    /// Returns the name of something in the directory that keeps a restore out. There is none in a directory
-    /// that is missing, empty, or left by an interrupted restore.
+    /// Returns the name of a file or subdirectory that prevents a restore into `path`.
+    ///
+    /// Returns `None` if the directory doesn't exist, is empty, or contains only the remains of an
+    /// interrupted restore.
     ///
     /// # Errors
-    /// [`StorageError::Unusable`] if the directory can't be read.
+    /// Returns [`StorageError::Unusable`] if the directory can't be read.
     pub fn obstacle(path: &Path) -> Result<Option<String>, StorageError> {
         let found = match names_in(path) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
@@ -49,12 +54,14 @@ impl UnfinishedDirectory {
         Ok(found.into_iter().filter(|name| !is_harmless(name)).min())
     }
 
-    /// Creates the directory if necessary, locks it, and marks it. Removes the files of an interrupted
-    /// restore.
+    /// Prepares a directory for a restore.
+    ///
+    /// This method creates the directory if necessary, locks it, marks it as unfinished, and removes any
+    /// files that an interrupted restore left behind.
     ///
     /// # Errors
-    /// [`StorageError::Foreign`] if there is an [obstacle](UnfinishedDirectory::obstacle). Otherwise those of
-    /// [`FolderDisk::open`].
+    /// Returns [`StorageError::Foreign`] if the directory contains an
+    /// [obstacle](UnfinishedDirectory::obstacle). Also returns the errors of [`FolderDisk::open`].
     pub fn create(path: &Path) -> Result<UnfinishedDirectory, StorageError> {
         let failed = |error| unusable(path, "can't write in the data directory", error);
         let path = &std::path::absolute(path).map_err(failed)?;
@@ -78,20 +85,24 @@ impl UnfinishedDirectory {
         Ok(directory)
     }
 
-    /// Returns the storage that writes the files. Drop it before this value ends.
+    /// Returns a storage through which you can write the restored data.
+    ///
+    /// You must drop the storage before you finish or drop this directory.
     ///
     /// # Errors
-    /// Those of [`FileStorage::open`].
+    /// Returns the same errors as [`FileStorage::open`].
     pub fn storage(&self) -> Result<FileStorage, StorageError> {
         let mut disk = FolderDisk::new(self.disk.folder.clone(), false);
         disk.hides_marker = true;
         FileStorage::open(Box::new(disk), FileOptions::default())
     }
 
-    /// Gives the files to the owner of the directory, and lets servers start in it.
+    /// Completes the restore, so that a server can start in the directory.
+    ///
+    /// The directory's owner becomes the owner of the restored files.
     ///
     /// # Errors
-    /// [`StorageError::Unusable`] if the operating system refused.
+    /// Returns [`StorageError::Unusable`] if the operating system reports an error.
     pub fn finish(mut self) -> Result<(), StorageError> {
         let path = self.disk.folder.path.clone();
         let mut finish = || {

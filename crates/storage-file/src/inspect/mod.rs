@@ -1,8 +1,8 @@
-//! Reports what a data directory contains, what is corrupt, and what the next start will do. It changes
-//! nothing.
+//! Read-only inspection of a data directory.
 //!
-//! Not in here: repairs and decisions. The server makes both when it starts. This module runs the same code
-//! to predict them.
+//! An [`Inspection`] reports what the directory contains, what is corrupt, and what a server would do if it
+//! started there. It predicts the server's decisions by running the same code as the server, but it never
+//! repairs or changes anything.
 //!
 //! ```
 //! use atomix_protocol::{Identity, Incarnation, Index, WriteBatch};
@@ -50,7 +50,8 @@ use crate::recovery::Survey;
 pub use crate::recovery::{Finding, Verdict};
 use crate::{Disk, FolderDisk};
 
-/// A data directory under inspection. As long as this value exists, no server can start in the directory.
+/// A data directory that is open for inspection. No server can start in the directory while this value
+/// exists.
 pub struct Inspection {
     disk: Box<dyn Disk>,
     survey: Survey,
@@ -65,24 +66,28 @@ impl fmt::Debug for Inspection {
 }
 
 impl Inspection {
-    /// Reads a data directory. Needs no permission to write, and creates no file.
+    /// Opens and scans the data directory at `path`.
+    ///
+    /// This method doesn't need write permission, and doesn't create any files.
     ///
     /// # Errors
-    /// - [`StorageError::InUse`]: a server uses the directory.
-    /// - [`StorageError::Unusable`]: the directory does not exist or can't be read.
-    /// - [`StorageError::Foreign`]: it contains no file of a server, or a file that looks like one but is
-    ///   not.
-    /// - [`StorageError::OtherVersion`]: this version does not know the kind of an entry.
-    /// - [`StorageError::Failed`]: the operating system refused a read.
+    /// - Returns [`StorageError::InUse`] if a server is using the directory.
+    /// - Returns [`StorageError::Unusable`] if the directory doesn't exist or can't be read.
+    /// - Returns [`StorageError::Foreign`] if the directory contains no server files, or contains a file that
+    ///   looks like a server file but isn't one.
+    /// - Returns [`StorageError::OtherVersion`] if the log contains a type of entry that this version doesn't
+    ///   know.
+    /// - Returns [`StorageError::Failed`] if a read fails.
     pub fn of_directory(path: impl AsRef<Path>) -> Result<Inspection, StorageError> {
         Inspection::of(Box::new(FolderDisk::open_used(path.as_ref())?))
     }
 
-    /// Like [`Inspection::of_directory`], for another kind of disk. Only [`Disk::list`] and [`Disk::read_at`]
-    /// are called.
+    /// Scans the data directory on any implementation of [`Disk`].
+    ///
+    /// The inspection calls only [`Disk::list`] and [`Disk::read_at`].
     ///
     /// # Errors
-    /// Those of [`Inspection::of_directory`].
+    /// See [`Inspection::of_directory`] for the possible errors.
     pub fn of(mut disk: Box<dyn Disk>) -> Result<Inspection, StorageError> {
         let mut survey = Survey::without_entries(&mut *disk)?;
         let (mut holds, lowest) = records::summary(&mut *disk, &survey)?;
@@ -95,20 +100,23 @@ impl Inspection {
         Ok(Inspection { disk, survey, holds })
     }
 
-    /// Returns the report. Reads all snapshots.
+    /// Returns a report on the directory's contents and condition. This method reads and verifies every
+    /// snapshot.
     ///
     /// # Errors
-    /// [`StorageError::Failed`] if the operating system refused a read.
+    /// Returns [`StorageError::Failed`] if a read fails.
     pub fn report(&mut self) -> Result<Report, StorageError> {
         Report::new(&mut *self.disk, &self.survey, &self.holds)
     }
 
-    /// Passes all records with an index in `from..=through` to `each`, segment by segment in the order of
-    /// their offsets. [`Record::standing`] tells which of them are served. Only one record is in memory at a
-    /// time, with the bytes around it.
+    /// Calls `each` for every record whose log index is in the range `from..=through`.
+    ///
+    /// Records are visited one segment at a time, in the order of their offsets. They include records that
+    /// are no longer part of the log, which you can recognize by [`Record::standing`]. Only one record and
+    /// the bytes around it are held in memory at a time.
     ///
     /// # Errors
-    /// [`StorageError::Failed`] if the operating system refused a read.
+    /// Returns [`StorageError::Failed`] if a read fails.
     pub fn records(
         &mut self,
         from: Index,

@@ -16,49 +16,50 @@ use crate::recovery::{Segment, Survey, Verdict};
 use crate::window::Window;
 use crate::{Disk, names};
 
-/// A record with a valid header.
+/// A record in a log segment file. The record's header is valid, but its payload may be corrupt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Record {
-    /// Name of the segment's file.
+    /// The name of the segment file that contains the record.
     pub file: Arc<str>,
-    /// Offset at which the record starts.
+    /// The offset in the file at which the record starts.
     pub offset: u64,
-    /// Number of the record's batch.
+    /// The number of the batch that the record belongs to.
     pub batch: u64,
-    /// Kind of the record.
+    /// The type of the record.
     pub kind: RecordKind,
-    /// Id of the entry. In a truncation and a trailer, the last entry of the log at that time.
+    /// The ID of the log entry. For a truncation or a trailer, this is the ID of the log's last entry at that
+    /// point.
     pub id: EntryId,
-    /// Cluster time of the entry.
+    /// The cluster time of the log entry.
     pub time: ClusterTime,
-    /// Length of the payload.
+    /// The length of the payload in bytes.
     pub length: u32,
-    /// The payload; `None` if its checksum does not match.
+    /// The payload, or `None` if its checksum doesn't match.
     pub payload: Option<Bytes>,
     /// Whether the record is part of the log.
     pub standing: RecordState,
 }
 
 impl Record {
-    /// Returns the offset of the next record.
+    /// Returns the offset at which this record ends and the next one starts.
     #[must_use]
     pub fn end(&self) -> u64 {
         self.offset + record_bytes(self.length.into())
     }
 }
 
-/// Kind of a record.
+/// The type of a [`Record`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RecordKind {
-    /// An entry.
+    /// A log entry of the given type.
     Entry(EntryKind),
-    /// An entry of a kind that this version does not know, with the number of the kind.
+    /// A log entry of a type that this version doesn't know. The value is the type's number.
     UnknownEntry(u8),
-    /// A truncation: the log ends with the entry that the record names.
+    /// A truncation, after which the log ends at the entry in [`Record::id`].
     TruncateAfter,
-    /// The end of a batch.
+    /// A marker for the end of a batch.
     Trailer,
 }
 
@@ -75,18 +76,18 @@ impl fmt::Display for RecordKind {
     }
 }
 
-/// Whether a record is part of the log.
+/// Whether a [`Record`] is part of the log, and if not, why not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RecordState {
     /// The record is part of the log.
     Served,
-    /// A later truncation removed the entry, or a snapshot of the leader replaced it.
+    /// A later truncation removed the entry, or a snapshot from the leader replaced it.
     Replaced,
-    /// A crash interrupted its batch. The next start removes it.
+    /// A crash interrupted the record's batch. The server will remove the record when it next starts.
     Torn,
-    /// The record is behind corruption or in a segment that is no longer part of the log, or no server can start
-    /// here.
+    /// A server wouldn't use the record. Either the record comes after corruption, its segment is no longer
+    /// part of the log, or no server can start in this directory.
     NotServed,
 }
 

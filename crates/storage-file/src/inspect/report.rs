@@ -13,59 +13,62 @@ use crate::manifest::Copy;
 use crate::recovery::{Finding, Segment, Survey, Verdict};
 use crate::{Disk, names, verifying};
 
-/// The report about a data directory.
+/// A report on the contents and condition of a data directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Report {
-    /// What a server does when it starts with the directory.
+    /// What a server would do if it started in this directory.
     pub verdict: Verdict,
-    /// Name of the matching row in the decision table of `docs/internals/storage-format.md`.
+    /// The name of the matching row in the decision table in `docs/internals/storage-format.md`.
     pub row: &'static str,
-    /// Why that row matches, in plain words.
+    /// A human-readable explanation of why [`row`](Self::row) matches.
     pub reason: String,
-    /// What a server does when it starts with the directory, in plain words.
+    /// A human-readable description of what a server would do if it started in this directory.
     pub next_start: String,
-    /// Group of all files. This version can read only one group.
+    /// The Raft group that the files belong to. This version can read only one group.
     pub group: GroupId,
-    /// `None` if the directory is new, or if the identity is lost.
+    /// The server's identity, or `None` if the directory is new or the identity is lost.
     pub identity: Option<Identity>,
-    /// Id of the server, if the configuration contains it.
+    /// The server's ID, or `None` if the stored configuration doesn't list this server.
     pub server: Option<ServerId>,
-    /// Term and vote.
+    /// The stored term and vote.
     pub hard_state: HardState,
-    /// The newest configuration in the manifest.
+    /// The newest cluster configuration in the manifest.
     pub configuration: Option<Configuration>,
-    /// Index that the log must reach before the server may vote, as stored in the manifest.
+    /// The index that the log must reach before the server may vote, as currently stored in the manifest.
     pub abstention: Option<Index>,
-    /// Index that the log must reach before the server may vote, once it has started.
+    /// The index that the log will have to reach before the server may vote, once the server has started.
+    /// Unlike [`abstention`](Self::abstention), this accounts for corruption that the next start will find.
     pub abstains_until: Option<Index>,
-    /// State of `manifest-0` and `manifest-1`.
+    /// The condition of the manifest's two copies, `manifest-0` and `manifest-1`.
     pub manifests: [ManifestCopy; 2],
-    /// Last entry before the log. A snapshot covers it and all earlier entries.
+    /// The entry that immediately precedes the log. A snapshot covers this entry and all earlier ones.
     pub log_base: EntryId,
-    /// Last entry of the log that is served; [`Report::log_base`] if there is none.
+    /// The last log entry that a server would use. If there is none, this equals [`Report::log_base`].
     pub log_last: EntryId,
-    /// Position up to which the log is known to have been synced.
+    /// The position up to which the log is known to have been synced.
     pub mark: Option<Mark>,
-    /// All segment files by number, then the spare segment and the reserve.
+    /// All segment files in order of their numbers, followed by the spare segment and the reserve.
     pub segments: Vec<SegmentFile>,
-    /// All published snapshots, the oldest first.
+    /// All published snapshots, oldest first.
     pub snapshots: Vec<SnapshotFile>,
-    /// Start of a batch that a crash interrupted. The next start removes it. This is not corruption.
+    /// The start of a batch that was interrupted by a crash, if there is one.
+    ///
+    /// Such a batch isn't corruption. The server will remove it when it next starts.
     pub torn: Option<Place>,
-    /// What is wrong; empty if nothing is.
+    /// The problems that the inspection found. The list is empty if nothing is wrong.
     pub findings: Vec<Finding>,
-    /// Facts that are worth knowing but not wrong.
+    /// Observations that are worth knowing about but aren't problems.
     pub notes: Vec<String>,
 }
 
-/// A place in a file.
+/// A position in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Place {
-    /// Name of the file.
+    /// The name of the file.
     pub file: String,
-    /// Offset in the file.
+    /// The offset in the file, in bytes.
     pub offset: u64,
 }
 
@@ -75,18 +78,19 @@ impl fmt::Display for Place {
     }
 }
 
-/// State of a copy of the manifest.
+/// The condition of one copy of the manifest, which is the file that stores the server's identity, term, vote
+/// and configuration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ManifestCopy {
     /// The file does not exist.
     Missing,
-    /// Its checksums do not match.
+    /// The copy is corrupt, because its checksums don't match.
     #[doc(alias = "Corrupt")]
     Damaged,
-    /// It belongs to another version of the format, or to another group.
+    /// The copy belongs to another version of the format, or to another Raft group.
     Foreign,
-    /// It is valid, and has this generation. The generation increases with each change.
+    /// The copy is valid. The value is its generation number, which increases with each change.
     Whole(u64),
 }
 
@@ -101,49 +105,53 @@ impl fmt::Display for ManifestCopy {
     }
 }
 
-/// A segment file.
+/// Information about one log segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SegmentFile {
-    /// Name of the file.
+    /// The name of the file.
     pub file: String,
-    /// Number of the segment; `None` for the spare segment and the reserve.
+    /// The segment's number, or `None` for the spare segment and the reserve.
     pub number: Option<u64>,
-    /// Length of the file.
+    /// The length of the file in bytes.
     pub bytes: u64,
-    /// Offset at which its last record ends.
+    /// The offset at which the segment's last record ends.
     pub end: u64,
-    /// Purpose of the file.
+    /// The role that the file plays in the data directory.
     pub part: Part,
-    /// Number of the previous segment, and the offset at which the log leaves it. `None` if the log starts
-    /// here, or if the header is corrupt.
+    /// The number of the previous segment, and the offset in that segment at which the log moves on to this
+    /// one.
+    ///
+    /// This is `None` if the log starts in this segment, or if the segment's header is corrupt.
     pub follows: Option<(u64, u64)>,
-    /// First and last batch in it.
+    /// The numbers of the first and last batches in the segment, if it has any.
     pub batches: Option<(u64, u64)>,
-    /// First and last entry in it, in the order of their offsets.
+    /// The IDs of the first and last entries in the segment, by offset, if it has any.
     pub entries: Option<(EntryId, EntryId)>,
 }
 
-/// Purpose of a segment file.
+/// The role that a segment file plays in a data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Part {
-    /// It is part of the log.
+    /// The segment is part of the log.
     Log,
-    /// It was part of the log, but the log is corrupt before it.
+    /// The segment was part of the log, but an earlier part of the log is corrupt.
     #[doc(alias = "BehindCorruption")]
     BehindDamage,
-    /// It is no longer part of the log. It was corrupted, or entries before it are missing.
+    /// The segment is no longer part of the log, because it was corrupted or entries that precede it are
+    /// missing.
     GivenUp,
-    /// It has lost its header.
+    /// The segment has lost its header.
     Headless,
-    /// It was created for later batches. It may contain the remains of a batch that a crash interrupted.
+    /// The segment was created for future batches. It may contain the remains of a batch that was interrupted
+    /// by a crash.
     Prepared,
-    /// It belongs to another version of the format, or to another group.
+    /// The segment belongs to another version of the format, or to another Raft group.
     Foreign,
-    /// The log no longer needs it. It will become the next segment.
+    /// The log no longer needs the file, which will be reused as the next segment.
     Spare,
-    /// It is reserved for a full disk.
+    /// The file reserves space for when the disk is full.
     Reserve,
 }
 
@@ -162,30 +170,30 @@ impl fmt::Display for Part {
     }
 }
 
-/// A published snapshot.
+/// Information about one published snapshot file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct SnapshotFile {
-    /// Name of the file.
+    /// The name of the file.
     pub file: String,
-    /// Last entry that the snapshot contains.
+    /// The last log entry that the snapshot covers.
     pub last: EntryId,
-    /// Length of the file.
+    /// The length of the file in bytes.
     pub bytes: u64,
-    /// State of the file.
+    /// The result of verifying the file.
     pub state: SnapshotState,
 }
 
-/// State of a snapshot.
+/// The condition of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum SnapshotState {
-    /// Its checksums match.
+    /// The snapshot is intact, and its checksums match.
     Whole,
-    /// Its checksums do not match.
+    /// The snapshot is corrupt, because its checksums don't match.
     #[doc(alias = "Corrupt")]
     Damaged,
-    /// It belongs to another version of the format, or to another group.
+    /// The snapshot belongs to another version of the format, or to another Raft group.
     Foreign,
 }
 

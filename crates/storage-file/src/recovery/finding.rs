@@ -20,17 +20,17 @@ pub(super) const LOST: &str = "\
 /// Description of a valid file that this version can't read.
 pub(crate) const FOREIGN: &str = "was written by another version, in a format that this one does not read";
 
-/// What is wrong, where, and what follows from it.
+/// A problem in a data directory, with its location and its consequences.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Finding {
-    /// The file, if a single one is affected.
+    /// The name of the affected file, if the problem is limited to one file.
     pub file: Option<String>,
-    /// Offset in the file.
+    /// The offset of the problem in that file, if it has a specific position.
     pub offset: Option<u64>,
-    /// What is wrong.
+    /// A description of the problem.
     pub what: String,
-    /// What follows from it.
+    /// A description of the problem's consequences.
     pub follows: String,
 }
 

@@ -72,21 +72,24 @@ pub(crate) struct Facts {
     pub(crate) fit: Fit,
 }
 
-/// What a server does when it starts with a directory.
+/// What a server does when it starts in a given data directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Verdict {
-    /// It refuses to start, because this version can't read the directory.
+    /// The server doesn't start, because this version can't read the directory.
     Foreign,
-    /// It starts as a new server, because nothing was ever acknowledged here.
+    /// The server starts as a new server, because it never acknowledged anything from this directory.
     Fresh,
-    /// It refuses to start. Identity, term and vote are lost, so the server could vote twice in a term.
+    /// The server doesn't start, because its identity, term and vote are lost. Without them, it could vote
+    /// twice in one term.
     Lost,
-    /// It serves everything. Nothing is wrong.
+    /// The server starts normally and uses all of its data.
     Serve,
-    /// It removes the remains of a torn batch, and serves the rest.
+    /// The server removes the remains of a batch that was interrupted by a crash, and uses the rest of its
+    /// data.
     Truncate,
-    /// It serves what is valid. It does not vote until a leader has sent the missing entries again.
+    /// The server uses the data that is still valid, but doesn't vote until a leader has sent it the missing
+    /// entries again.
     Abstain,
 }
 

@@ -1,4 +1,4 @@
-//! Conformance suites for implementations of storages and transports.
+//! Test suites that check whether a storage backend or transport meets the requirements of its trait.
 
 pub mod storage;
 #[cfg(feature = "transport")]

@@ -1,4 +1,4 @@
-//! Conformance suite for transports.
+//! The conformance test suite for transports.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -12,11 +12,15 @@ use tokio::time::timeout;
 /// Time limit of the suite. Only a transport that hangs needs longer.
 const PATIENCE: Duration = Duration::from_secs(20);
 
-/// Runs the suite within a tokio runtime that has time enabled. The suite listens at `address` several times
-/// in a row. No process may listen at the address `nobody`.
+/// Runs the conformance tests against `transport`.
+///
+/// The tests listen at `address` several times in a row. They also need an address at which nothing is
+/// listening, which you must pass as `nobody`. You must call this function on a tokio runtime that has the
+/// time driver enabled.
 ///
 /// # Panics
-/// If the transport breaks the contract. The message names the property.
+/// Panics if the transport violates the contract of [`Transport`]. The message identifies the requirement
+/// that it failed.
 pub async fn suite(transport: Arc<dyn Transport>, address: &str, nobody: &str) {
     let suite = async {
         unreachable_is_said(&*transport, nobody).await;

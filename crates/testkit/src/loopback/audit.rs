@@ -26,13 +26,16 @@ pub(super) struct Audit {
 }
 
 impl Loopback {
-    /// Checks after each log entry that each state of this kind equals the state that its snapshot restores.
-    /// The check compares their `Debug` output. So it finds an index or a counter that a command has not kept
-    /// up to date, although the snapshot leaves it out. Such a mistake makes a restarted server differ from
-    /// the others. If a snapshot may lose a field, leave that field out of `Debug`.
+    /// Enables a check that every resource of type `R` is unchanged by taking a snapshot and restoring it.
     ///
-    /// The call that causes a difference panics. In a long history or a large state, the check runs less
-    /// often, so that the time of a test does not grow with the square of its size.
+    /// After each log entry, the loopback restores a snapshot and compares the `Debug` output of the restored
+    /// resources with that of the live ones. This catches derived data, such as an index or a counter, that
+    /// isn't stored in the snapshot and that a command forgot to update. Such a bug would make a restarted
+    /// server diverge from the others. If a snapshot is allowed to lose a field, you should omit that field
+    /// from the `Debug` output.
+    ///
+    /// When the check finds a difference, the call that caused it panics. Once the log is long or the state
+    /// is large, the check runs less often, so that a test's running time doesn't grow quadratically.
     ///
     /// ```
     /// use atomix_resource::Registry;
@@ -45,7 +48,7 @@ impl Loopback {
     /// ```
     ///
     /// # Panics
-    /// If the state machine is no `Registry` with this kind.
+    /// Panics if the state machine isn't a `Registry` that contains the resource type `R`.
     #[must_use]
     pub fn audit<R: Resource + Debug>(self) -> Self {
         let mut world = self.world.lock();
@@ -56,12 +59,14 @@ impl Loopback {
         self
     }
 
-    /// Closes all sessions, and checks that nothing is left: no timer, and no resource that is larger than at
-    /// its creation. Call it at the end of a test that has removed its data. See [`Loopback::audit`] for an
-    /// example.
+    /// Closes all sessions and asserts that they left nothing behind.
+    ///
+    /// No timer may remain, and no resource may be larger than it was when it was created. Call this method
+    /// at the end of a test, after the test has removed its own data. See [`Loopback::audit`] for an example.
     ///
     /// # Panics
-    /// If something is left, or if the test has not begun with [`Loopback::audit`].
+    /// Panics if anything was left behind, or if you didn't call [`Loopback::audit`] at the start of the
+    /// test.
     #[track_caller]
     pub fn assert_undone(&self) {
         let sessions = Vec::from_iter(self.world.lock().clients.keys().copied());

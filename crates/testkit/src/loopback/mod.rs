@@ -1,10 +1,12 @@
-//! A session without a cluster, for tests of resources in one thread.
+//! Sessions that work without a cluster, for testing resources on a single thread.
 //!
-//! A [`Loopback`] has the real session table and one state machine. Each command becomes one log entry and is
-//! applied before the call returns, so its future is ready when it is first polled. Several sessions share
-//! the state machine. Only [`Loopback::advance`] and [`Loopback::expire`] advance the time. Timers and
-//! session timeouts then work exactly as in a cluster. A session that is expelled by an operator's command
-//! falls silent, and expires after its timeout.
+//! A [`Loopback`] combines the real session table with one state machine, which all of its sessions share.
+//! Each command becomes one log entry and is applied before the call returns, so the command's future is
+//! ready the first time it is polled. You can use [`ready`] to get its result without an async runtime.
+//!
+//! Time advances only when you call [`Loopback::advance`] or [`Loopback::expire`]. Timers and session
+//! timeouts then behave exactly as they do in a cluster. If an operator's command expels a session, that
+//! session stops sending keep-alives and expires after its timeout.
 //!
 //! ```
 //! use atomix_testkit::loopback::{Loopback, ready};
@@ -23,7 +25,7 @@
 //! # }
 //! # impl From<Echo> for Box<dyn StateMachine> { fn from(echo: Echo) -> Self { Box::new(echo) } }
 //! # fn main() {
-//! // `Echo` is a state machine that replies with the command.
+//! // `Echo` is a state machine that responds with the command that it receives.
 //! let session = Loopback::new(Echo).session();
 //! let completion = session.submit(Bytes::from_static(b"hello"), &mut |_| ());
 //! assert_eq!(ready(completion).unwrap().body, "hello");
@@ -82,7 +84,9 @@ const MAX_UNACKNOWLEDGED: u64 = 64;
 /// The same in bytes, as a leader has it.
 const MAX_UNACKNOWLEDGED_BYTES: u64 = limits::OUTBOX_BYTES / 4;
 
-/// A state machine with sessions and a clock, without a cluster. Clones share the state.
+/// A stand-in for a cluster in tests, which consists of one state machine, its sessions and a manual clock.
+///
+/// All clones of a `Loopback` share the same state.
 #[derive(Clone)]
 pub struct Loopback {
     world: Arc<Mutex<World>>,
@@ -104,7 +108,7 @@ struct World {
 }
 
 impl Loopback {
-    /// Creates a loop-back with this state machine: a `Registry`, or any boxed one.
+    /// Creates a loopback that runs `machine`, which can be a `Registry` or any boxed state machine.
     pub fn new(machine: impl Into<Box<dyn StateMachine>>) -> Self {
         let machine = machine.into();
         let table = empty_table(&*machine);
@@ -122,29 +126,32 @@ impl Loopback {
         Loopback { world: Arc::new(Mutex::new(world)) }
     }
 
-    /// Opens a session with the default timeout.
+    /// Opens a session with the default session timeout.
     #[must_use]
     pub fn session(&self) -> Arc<dyn Session> {
         self.session_with_timeout(limits::SESSION_TIMEOUT)
     }
 
-    /// Opens a session.
+    /// Opens a session with the given session timeout.
     #[must_use]
     pub fn session_with_timeout(&self, timeout: Duration) -> Arc<dyn Session> {
         let id = self.world.lock().open(timeout);
         Arc::new(LoopbackSession { id, world: self.world.clone(), locals: Locals::default() })
     }
 
-    /// Creates a client that recovers. Its next session opens when the test calls [`Loopback::recover`].
+    /// Creates a client that supports session recovery, and opens its first session.
+    ///
+    /// After that session ends, the client gets a new one only when your test calls [`Loopback::recover`].
     #[must_use]
     pub fn recovering(&self) -> Arc<RecoveringSession> {
         RecoveringSession::new(self.session())
     }
 
-    /// Opens the next session of a client.
+    /// Opens a new session for a recovering client whose previous session has ended.
     ///
     /// # Panics
-    /// If the last session has not ended, or if the program still holds a guard of it.
+    /// Panics if the previous session hasn't ended, or if the application still holds a guard from that
+    /// session.
     pub fn recover(&self, client: &RecoveringSession) {
         assert!(client.state().is_final(), "the session goes on");
         let guards = *client.guards().borrow();
@@ -152,11 +159,13 @@ impl Loopback {
         ready(client.follow(self.session()));
     }
 
-    /// Advances the time. Timers fire in order, and sessions stay alive. All clean-up of ended sessions is
-    /// complete when this returns.
+    /// Advances the clock by `duration`, firing timers in order.
+    ///
+    /// Open sessions don't time out during this call. When the method returns, the cleanup of all sessions
+    /// that have ended is complete.
     ///
     /// # Panics
-    /// If a timer sets itself again without end.
+    /// Panics if a timer keeps rescheduling itself without letting time advance.
     pub fn advance(&self, duration: Duration) {
         let mut world = self.world.lock();
         let target = world.now() + duration;
@@ -164,7 +173,8 @@ impl Loopback {
         world.settle();
     }
 
-    /// Applies the first entry of a new leader. Only Atomix's own kinds notice that.
+    /// Simulates a leader change by applying the first log entry of a new leader. Only built-in resource
+    /// types can observe this.
     #[doc(hidden)]
     pub fn change_leader(&self) {
         let mut world = self.world.lock();
@@ -172,56 +182,62 @@ impl Loopback {
         world.deliver_all(effects);
     }
 
-    /// Lets a session expire: its client falls silent, and the time advances until the leader ends the
-    /// session. Later entries clean up what the session owned. [`Loopback::settle`] completes that at once.
+    /// Makes a session expire, as if its client had become unresponsive.
+    ///
+    /// The clock advances until the session times out. Whatever the session owned is cleaned up by subsequent
+    /// log entries. To complete that cleanup immediately, call [`Loopback::settle`].
     ///
     /// # Panics
-    /// If the session is not open.
+    /// Panics if the session isn't open.
     pub fn expire(&self, session: SessionId) {
         self.world.lock().expire(session);
     }
 
-    /// Stops the delivery of events to a session, as if its client were too slow. The session stays alive,
-    /// and its commands still work. [`Loopback::unmute`] delivers the events.
+    /// Stops delivering events to a session, as if its client were too slow to receive them.
+    ///
+    /// The session remains open, and its commands still work. Call [`Loopback::unmute`] to deliver the events
+    /// that accumulate.
     ///
     /// # Panics
-    /// If the session is not open.
+    /// Panics if the session isn't open.
     pub fn mute(&self, session: SessionId) {
         self.world.lock().client(session).expect("only an open session can be muted").is_muted = true;
     }
 
-    /// Delivers all waiting events to a session, and continues the delivery.
+    /// Delivers all pending events to a muted session, and resumes normal delivery.
     ///
     /// # Panics
-    /// If the session is not open.
+    /// Panics if the session isn't open.
     pub fn unmute(&self, session: SessionId) {
         let mut world = self.world.lock();
         world.client(session).expect("only an open session can be muted").is_muted = false;
         world.deliver_all(vec![Effect::Published { session, atomic: false }]);
     }
 
-    /// Closes a session. Its resources are cleaned up as after [`Loopback::expire`].
+    /// Closes a session.
+    ///
+    /// Whatever the session owned is cleaned up in the same way as after [`Loopback::expire`].
     ///
     /// # Panics
-    /// If the session is not open.
+    /// Panics if the session isn't open.
     pub fn close(&self, session: SessionId) {
         let mut world = self.world.lock();
         world.append(&SessionEntry::Close(Close { session }));
         world.ended(session, SessionState::Closed);
     }
 
-    /// Completes the clean-up of ended sessions.
+    /// Completes the cleanup of all sessions that have expired or were closed.
     pub fn settle(&self) {
         self.world.lock().settle();
     }
 
-    /// Whether ended sessions are still being cleaned up.
+    /// Returns `true` if the cleanup of an expired or closed session is still in progress.
     #[must_use]
     pub fn is_cleaning(&self) -> bool {
         self.world.lock().table.is_cleaning()
     }
 
-    /// The last index applied, and its cluster time.
+    /// Returns the index and cluster time of the last log entry that was applied.
     #[must_use]
     pub fn applied(&self) -> (Index, ClusterTime) {
         self.world.lock().table.applied()
@@ -233,11 +249,14 @@ impl Loopback {
         self.world.lock().snapshot()
     }
 
-    /// Takes a snapshot and restores it into the state machine `fresh`, as a new server does. Returns the
+    /// Takes a snapshot and restores it into the state machine `fresh`, as a new server would. Returns the
     /// snapshot.
     ///
+    /// The loopback uses `fresh` as its state machine from then on.
+    ///
     /// # Panics
-    /// If the snapshot can't be read, or if the restored state writes another snapshot.
+    /// Panics if the snapshot can't be read, or if a snapshot of the restored state differs from the original
+    /// snapshot. Also panics if called from a [`check_upgrade`] scenario.
     pub fn snapshot_and_restore(&self, fresh: impl Into<Box<dyn StateMachine>>) -> Bytes {
         let mut world = self.world.lock();
         assert!(world.beside.is_none(), "`check_upgrade` exchanges snapshots by itself");
@@ -253,11 +272,13 @@ impl Loopback {
     }
 }
 
-/// Returns the output of a future that is ready when it is first polled. Over loop-back sessions, all futures
-/// are, unless they sleep. Needs no runtime.
+/// Polls a future once and returns its output, without needing an async runtime.
+///
+/// Every call on a loopback session is ready the first time it is polled, unless it has to wait, for example
+/// for a timer.
 ///
 /// # Panics
-/// If the future is not ready.
+/// Panics if the future isn't ready.
 pub fn ready<F: Future>(future: F) -> F::Output {
     match pin!(future).poll(&mut task::Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,

@@ -12,19 +12,27 @@ use bytes::Bytes;
 
 use super::{Loopback, World, empty_table, snapshot_of};
 
-/// Checks that servers of two releases can work side by side. Returns the cluster after the upgrade, and the
-/// result of `scenario`.
+/// Checks that servers with the old and new versions of your resources can run side by side during a rolling
+/// upgrade.
 ///
-/// While `scenario` runs, a server of each release applies every entry, at the revisions and with the
-/// operations of the old release. Both must give the same replies, answers, events and timers. After each
-/// entry, each reads the other's snapshot, and must then have the state that it has built itself.
+/// While `scenario` runs, one server of each version applies every log entry. Both servers are limited to the
+/// old version's operations and code revisions, as they would be until the upgrade is finished. This function
+/// checks two things:
 ///
-/// The returned cluster has the new release only, with its revisions and operations. Sessions and handles
-/// stay valid. `docs/guide/changing-a-resource.md` has an example.
+/// - Both servers produce the same responses, events and timers.
+/// - After each entry, each server can read the other's snapshot, and gets the same state from it as it built
+///   itself.
+///
+/// Returns the upgraded cluster and the result of `scenario`. That cluster runs only the new version, with
+/// the new operations and code revisions enabled. Existing sessions and handles remain valid. See
+/// `docs/guide/changing-a-resource.md` for an example.
 ///
 /// # Panics
-/// If the releases differ. The message names the operation and the remedy. Also if `scenario` has left out an
-/// operation of one of the old release's own kinds, because a change of it would go unnoticed.
+/// Panics if the two versions behave differently. The message identifies the operation and says how to fix
+/// the problem.
+///
+/// Also panics if `scenario` doesn't call every operation of the old version's custom resource types, because
+/// a change to an operation that isn't called would go unnoticed.
 #[track_caller]
 pub fn check_upgrade<T>(
     old: Registry,

@@ -6,32 +6,39 @@ use atomix_storage::{Recovered, SnapshotWriter, Storage};
 use super::model::Model;
 use super::server::{Place, configuration, entries, finish_snapshot, id, identity, whole_batch};
 
-/// Data on a device that is recorded, so that a crash can be simulated at any operation.
+/// A server's data on a device that records its operations, so that a test can simulate a crash at any of
+/// them.
 pub trait Recorded {
-    /// Opens the data, as a process does that starts.
+    /// Opens the data, as a starting server would.
     fn open(&mut self) -> Box<dyn Storage>;
 
-    /// Starts the recording. All earlier operations are durable.
+    /// Starts recording. All earlier operations are considered durable.
     fn watch(&mut self);
 
-    /// Calls `state` for every state, or very many, in which a crash since [`Recorded::watch`] may have left
-    /// the device. A crash can happen at each operation. Unsynced writes are kept, lost or torn.
+    /// Calls `state` for each state in which a crash at the moment `at` could have left the device.
+    ///
+    /// A crash can happen at any operation since [`Recorded::watch`], and each unsynced write can be kept,
+    /// lost or torn. If there are too many possible states, you may pass a large sample of them.
     fn crashes(&mut self, at: Moment, state: &mut dyn FnMut(Place));
 }
 
-/// When a crash happens.
+/// The point in time at which a simulated crash happens.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
-    /// At any time since the watch began.
+    /// At any time since [`Recorded::watch`] was called.
     During,
-    /// Now: everything asked for has returned.
+    /// Now, after all calls to the storage have returned.
     After,
 }
 
-/// Runs the crash tests. `fresh` yields empty data. Returns the number of simulated crashes.
+/// Runs the tests that check how a storage backend recovers from crashes, and returns the number of crashes
+/// that were simulated.
+///
+/// Each call to `fresh` must return a device that contains no data yet.
 ///
 /// # Panics
-/// If the storage breaks the contract. The message names the property.
+/// Panics if the backend violates the contract of [`Storage`]. The message identifies the requirement that it
+/// failed.
 pub fn crashes(fresh: &mut dyn FnMut() -> Box<dyn Recorded>) -> u64 {
     let mut played = 0;
     for (name, before, change) in cases() {

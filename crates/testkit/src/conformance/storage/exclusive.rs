@@ -5,13 +5,18 @@ use atomix_storage::{Storage, StorageError};
 
 use super::server::{entries, identity};
 
-/// Data that may be in use. Each call tries to open the data, while earlier results still exist.
+/// A function that tries to open the same server's data each time it is called.
+///
+/// The tests call it even while a storage from an earlier call still exists, so the data may be in use.
 pub type Door = Box<dyn FnMut() -> Result<Box<dyn Storage>, StorageError>>;
 
-/// Runs the tests for storages that another process could open too. `fresh` yields empty data.
+/// Runs the tests that check that only one process at a time can use a storage backend's data.
+///
+/// Each call to `fresh` must return a [`Door`] to a location that contains no data yet.
 ///
 /// # Panics
-/// If the storage breaks the contract. The message names the property.
+/// Panics if the backend violates the contract of [`Storage`]. The message identifies the requirement that it
+/// failed.
 pub fn exclusive(fresh: &mut dyn FnMut() -> Door) {
     let mut door = fresh();
     let mut first = opened(&mut door).expect("nobody uses it");

@@ -1,5 +1,8 @@
-//! Conformance suite for storages. [`suite`] is for all storages. [`exclusive`] is for storages that another
-//! process could open too. [`crashes`] is for storages whose device can be recorded.
+//! The conformance test suites for storage backends.
+//!
+//! - Run [`suite`] for every backend.
+//! - Also run [`exclusive`] if another process could open the same data.
+//! - Also run [`crashes`] if you can record the operations on your backend's device.
 
 mod crash;
 mod exclusive;
@@ -18,10 +21,13 @@ use server::Server;
 /// A property in words, and the function that checks it on empty data.
 type Case = (&'static str, fn(Server));
 
-/// Runs the suite. `fresh` yields empty data.
+/// Runs the conformance tests that every storage backend must pass.
+///
+/// Each call to `fresh` must return a [`Place`] that contains no data yet.
 ///
 /// # Panics
-/// If the storage breaks the contract. The message names the property.
+/// Panics if the backend violates the contract of the `Storage` trait. The message identifies the requirement
+/// that it failed.
 pub fn suite(fresh: &mut dyn FnMut() -> Place) {
     let cases: &[Case] = &[
         ("a fresh place holds nothing", log::fresh_place_holds_nothing),

@@ -7,8 +7,9 @@ use atomix_protocol::{
 };
 use atomix_storage::{Recovered, SnapshotWriter, Storage, StorageError, StorageReader};
 
-/// Data of one server. Each call opens the data, as a process does that starts. The caller has dropped the
-/// storage of the last call, with its readers and writers.
+/// A function that opens the same server's data each time it is called, as a restarting server would.
+///
+/// Before each call, the tests drop the storage from the previous call, along with its readers and writers.
 pub type Place = Box<dyn FnMut() -> Box<dyn Storage>>;
 
 /// The storage of one server, and what its last start has found.
