@@ -279,7 +279,7 @@ impl Writer<'_> {
         let mut docs: Vec<_> =
             self.definition.block.attrs.iter().filter(is_doc).map(ToTokens::to_token_stream).collect();
         if docs.is_empty() {
-            let text = format!("A resource of the kind `{}`, as a client sees it.", arguments.kind.value());
+            let text = format!("A handle to a resource of type `{}`.", arguments.kind.value());
             docs.push(quote!(#[doc = #text]));
         }
         let methods = self.definition.operations.iter().map(|operation| self.method(operation));
@@ -454,7 +454,7 @@ impl Writer<'_> {
         let has_docs = attributes.iter().any(|attribute| attribute.path().is_ident("doc"));
         let docs = (!has_docs).then(|| {
             let role = if operation.is_command { "command" } else { "query" };
-            let text = format!("Submits the {role} `{}`.", name.unraw());
+            let text = format!("Sends the `{}` {role} and returns its result.", name.unraw());
             quote!(#[doc = #text])
         });
         let parameters = operation.parameters();

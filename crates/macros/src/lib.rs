@@ -37,8 +37,8 @@ use crate::definition::Definition;
 ///
 /// | Argument | Meaning |
 /// |---|---|
-/// | `kind = "theatre/hall"` | The name of the resource type. It must be unique in the cluster, and you must never change it. |
-/// | `handle = DistributedHall` | The name of the handle type to generate. You can put a visibility such as `pub(crate)` before the name. |
+/// | `kind = "theatre/hall"` | The name of the resource type. It must be unique in the cluster and can't start with `std/`. You must never change it. |
+/// | `handle = DistributedHall` | The name of the handle type to generate. The type is `pub` unless you put another visibility, such as `pub(crate)`, before the name. |
 /// | `event = Expired` | The type of the events that the resource publishes. Leave this out if there are none. |
 /// | `revision = 2` | The code revision, which is 1 by default. Increase it when you put a change behind `cx.revision()`, or when you fix the cause of a panic. |
 /// | `right = Own` | The permission that a client needs to create the resource and to send it commands. The default is `Write`. |

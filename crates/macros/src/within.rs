@@ -22,7 +22,7 @@ impl Writer<'_> {
         let handle = &self.definition.arguments.handle;
         // A released program may have a type of any plain name.
         let scope = format_ident!("__{}Within", handle.unraw());
-        let docs = format!("A `{}` as a part of a transaction.", handle.unraw());
+        let docs = format!("Adds the operations of a `{}` to a transaction.", handle.unraw());
         let methods = self.definition.operations.iter().map(|operation| match operation.is_command {
             true => self.effect(operation),
             false => {
@@ -77,7 +77,7 @@ impl Writer<'_> {
                 (
                     value,
                     quote!(try_effect(#label, &__command, #explain)),
-                    " An `Err` refuses the transaction.",
+                    " If it returns an `Err`, the whole transaction is rejected.",
                 )
             }
             None => {
@@ -90,7 +90,7 @@ impl Writer<'_> {
                 (reply, quote!(any_effect(#label, &__command, #explain)), "")
             }
         };
-        let docs = format!("Adds the command `{label}` as an effect.{refusal}");
+        let docs = format!("Adds the `{label}` command to the transaction.{refusal}");
         let is_bool = list::text(quote!(#reply)) == "bool";
         let must_use = is_bool.then(|| quote!(#[must_use = #FALSE_COMMITS]));
         quote! {
@@ -113,7 +113,8 @@ impl Writer<'_> {
         let label = name.unraw().to_string();
         let parameters = query.parameters();
         let encoded = self.encoded(query);
-        let docs = format!("Reads with the query `{label}`. The commit checks that its reply is unchanged.");
+        let docs =
+            format!("Runs the `{label}` query. The transaction commits only if the result is unchanged.");
         let result = quote!(::core::result::Result);
         let output = quote!(#result<#reply, #atomix::TransactionError>);
         quote! {
@@ -141,7 +142,7 @@ impl Writer<'_> {
         let encoded = self.encoded(query);
         // An argument of the query may have the same name.
         let expected = Ident::new("expected", Span::mixed_site());
-        let docs = format!("Requires that the query `{}` has this reply at the commit.", query.name.unraw());
+        let docs = format!("Adds the condition that the `{}` query returns `expected`.", query.name.unraw());
         Some(quote! {
             #[doc = #docs]
             #[allow(non_snake_case, clippy::all, reason = "written by `#[resource]`")]

@@ -17,8 +17,8 @@ pub trait Keyable {
     ///
     /// Watches, requests for grants and releases never carry the key.
     ///
-    /// A key covers only one write. You can send another write only if the previous one left no idempotency
-    /// record. Otherwise the new write isn't sent, and fails with an *unknown* outcome.
+    /// A key covers only one write. If an earlier write of the same request may have left an idempotency
+    /// record, any further write isn't sent, and fails with an *unknown* outcome.
     ///
     /// A write with a key doesn't wait for session recovery. If the servers replay the reply to a map or
     /// value write, that reply omits the value that the write replaced.

@@ -104,8 +104,10 @@ impl fmt::Debug for EncodingError {
 }
 
 impl ser::Error for EncodingError {
-    /// The reason can become part of a stopped resource's state. So its beginning stays as it is, on servers
-    /// of all versions.
+    /// Creates an error from a reason that serde reports.
+    ///
+    /// The reason can become part of a stopped resource's replicated state, so servers of all versions must
+    /// keep the start of it unchanged.
     fn custom<T: Display>(reason: T) -> Self {
         let reason: String = reason.to_string().chars().take(MAX_REASON_CHARS).collect();
         EncodingError { reason: reason.into(), cause: Cause::Content, effect: Effect::NotDone }

@@ -12,7 +12,7 @@ use crate::error::ResourceError;
 /// ```
 /// use atomix_resource::CallError;
 ///
-/// /// The resource's own refusal.
+/// /// The error with which the resource rejects a command.
 /// #[derive(Debug, PartialEq)]
 /// struct SoldOut;
 ///
@@ -53,8 +53,11 @@ impl<E: fmt::Debug + Display> std::error::Error for CallError<E> {
         }
     }
 
-    /// Code that has only a `dyn Error` can't name `E` for a downcast, so it finds the effect here, also behind a
-    /// `Box` or an `Arc`. As a further `source`, the effect would appear in each report.
+    /// Returns an error that records the effect of the call.
+    ///
+    /// Code that has only a `dyn Error` can't downcast it without knowing `E`, so it reads the effect from
+    /// here instead. This works even through a `Box` or an `Arc`. The effect isn't part of the `source`
+    /// chain, because it would then be printed in every error report.
     fn cause(&self) -> Option<&dyn std::error::Error> {
         let effect = self.effect();
         Some(CAUSES.iter().find(|cause| cause.0 == effect)?)

@@ -81,7 +81,8 @@ pub enum ResourceError {
     /// A path consists of one or more nonempty names, each preceded by `/`, and is at most 512 bytes long.
     /// The string holds the invalid path, or only its start if the path is very long.
     BadPath(String),
-    /// The configuration for the resource is invalid. The string holds the resource's path.
+    /// The configuration for the resource is invalid. The string holds the resource's path, sometimes
+    /// followed by the reason.
     BadConfiguration(String),
     /// No resource exists at this path, and creating one requires a configuration.
     NotConfigured(String),
@@ -96,8 +97,9 @@ pub enum ResourceError {
     },
     /// The resource is stopped on all servers, so the operation changed nothing.
     ///
-    /// The cluster stops a resource when its code panics, or when the servers' copies of it diverge. See
-    /// [`management::resume`](crate::management::resume) for how to restart it.
+    /// The cluster stops a resource when its code panics, or when the servers' copies of it diverge so far
+    /// that no majority agrees on its state. See [`management::resume`](crate::management::resume) for how to
+    /// restart it.
     Stopped(String),
     /// The resource was deleted after this handle opened it.
     Deleted,

@@ -115,7 +115,7 @@ pub(crate) struct Work {
     pub(crate) event_bytes: usize,
 }
 
-/// A resource's access to the cluster while it handles a command or a callback.
+/// The context that a resource's code receives while it handles a command or a callback.
 ///
 /// The context provides the time, timers, events and random numbers. Unlike the system's clock and random
 /// numbers, everything that it returns is the same on every server.
@@ -220,8 +220,8 @@ impl Context<'_> {
 
     /// Publishes an event to the clients that sent the commands in `to`.
     ///
-    /// Each instance of the resource that a session opened receives the event once, even if several callers
-    /// refer to it. Callers whose session has ended are skipped.
+    /// The event is sent once to each [instance](Caller::instance), even if `to` contains several commands
+    /// from that instance. Callers whose session has ended are skipped.
     ///
     /// Events arrive exactly once and in order. An event also arrives before the response to the command that
     /// published it. A client that subscribes with a command therefore misses none of the events that are
@@ -432,7 +432,7 @@ pub struct Caller {
     pub sequence: Sequence,
 }
 
-/// A resource's access to the cluster while it applies a command.
+/// The context that a resource's code receives while it applies a command.
 ///
 /// This type dereferences to [`Context`], and additionally identifies the command's
 /// [caller](CommandContext::caller).

@@ -53,7 +53,8 @@ impl Resource for Permissions {
         Ok(Self::default())
     }
 
-    /// A script that deletes all resources must not open the cluster to all clients.
+    /// Rejects the deletion while there are any rules or tokens, even with `force`. Otherwise, a script that
+    /// deletes all resources would open the cluster to every client.
     fn deletion_asked(&mut self, _: &mut Context<'_>, _force: bool) -> Deletion {
         if self.is_idle() { Deletion::Now } else { Deletion::InUse }
     }

@@ -28,13 +28,13 @@ use crate::encoding::Codec;
 /// clock, the operating system's random numbers, the order of a hash map or a file, the copies diverge. Use
 /// [`Context::time`] and [`Context::random`] instead.
 ///
-/// The servers compare their copies. They stop the resource if there are at least three different copies and
-/// none of them can have a majority.
+/// The servers compare their copies to detect divergence. If they find three or more different states, and
+/// none of those states can be shared by a majority of the voters, they stop the resource.
 ///
 /// # Panics
 ///
-/// A panic in a command or callback stops the resource on all servers, and has no other effect. See
-/// [`Resource::REVISION`] for how to resume a stopped resource.
+/// If a command or callback of a custom resource panics, the resource stops on all servers, and nothing else
+/// is affected. See [`Resource::REVISION`] for how to resume a stopped resource.
 ///
 /// To be able to undo a call that panics, each server clones the state from time to time, and replays the
 /// later calls on that clone. A clone therefore must not share mutable data with the original.

@@ -126,8 +126,11 @@ impl Turns {
         }
     }
 
-    /// Removes the reservations of a session that has ended. Each call removes a limited number, so you must
-    /// call this method until it returns [`Slice::Done`].
+    /// Removes the reservations of a session that has ended.
+    ///
+    /// Call this method from [`Resource::session_ended`](crate::Resource::session_ended), and return its
+    /// result. Each call removes a limited number of reservations, and the servers call `session_ended` again
+    /// in later log entries until the result is [`Slice::Done`].
     pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let callers = self.requests.range(Caller { session, ..FIRST }..).map(|(caller, _)| *caller);
         let ended: Vec<_> =

@@ -42,7 +42,7 @@ pub enum FenceRefusal {
         /// The token of the newer holder.
         greatest: Index,
     },
-    /// The lock was deleted, so it has no holder.
+    /// The lock no longer exists, because it was deleted or was removed while no client had it open.
     #[error("the lock was deleted")]
     NoSuchLock,
     /// The lock never issued this token.

@@ -19,9 +19,9 @@ pub const KEPT_FOR: Duration = Duration::from_secs(600);
 
 /// The maximum total size of one client's idempotency records, in bytes.
 ///
-/// A client can reach this limit only if no other client has records. The servers reject a client's new keys
-/// once its records are as large as the unused part of twice this amount, which leaves space for other
-/// clients.
+/// All clients together have a budget of twice this amount. The servers reject a client's new keys once its
+/// records take up as much space as is still free in that budget, so that there is always space left for
+/// other clients. A client can therefore reach this limit only if no other client has records.
 #[doc(alias = "MAX_BYTES")]
 pub const MOST_BYTES: usize = 128 << 20;
 

@@ -63,10 +63,10 @@ impl Transaction {
     /// the closure itself cloned the handle that the task uses. Cloning an `Arc` that contains the handle is
     /// not enough.
     ///
-    /// Otherwise, the task counts as another writer. If it changes something that the closure read, the
-    /// closure keeps retrying for 30 seconds and every run repeats the task's write. None of those writes is
-    /// undone when `run` finally fails. To avoid this, write through `within`, or spawn the task after `run`
-    /// has returned.
+    /// A spawned task whose writes aren't attributed to the closure counts as another writer. If such a task
+    /// changes something that the closure read, the closure keeps retrying for 30 seconds, and every run
+    /// repeats the task's write. None of those writes is undone when `run` finally fails. To avoid this,
+    /// write through `within`, or spawn the task after `run` has returned.
     ///
     /// # Contention
     /// Writers can't starve a closure that only reads from built-in resource types, because such a closure

@@ -221,8 +221,9 @@ impl<T: Clone> WaitQueue<T> {
 
     /// Removes the commands of a session that has ended.
     ///
-    /// Each call removes a limited number of commands. Call this method from
-    /// [`Resource::session_ended`](crate::Resource::session_ended) until it returns [`Slice::Done`].
+    /// Call this method from [`Resource::session_ended`](crate::Resource::session_ended), and return its
+    /// result. Each call removes a limited number of commands, and the servers call `session_ended` again in
+    /// later log entries until the result is [`Slice::Done`].
     pub fn end_session(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice {
         let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
         for _ in 0..PER_SLICE {

@@ -121,9 +121,11 @@ impl<S: Ord + Clone> Watchers<S> {
 
     /// Publishes an event to the watchers of the given scopes.
     ///
-    /// An instance of the resource receives the event only once, even if it watches several of the scopes. If
-    /// the instance's session is too far behind to accept the event, the instance loses all its watches, and
-    /// its streams end with a lag error.
+    /// Handles that share an [instance](crate::Handle::instance) get only one copy of the event, even if they
+    /// watch several of the scopes.
+    ///
+    /// If a client is too far behind to accept the event, all the watches of that instance are removed, and
+    /// their streams end with a lag error.
     // Implements E7 of protocol.md.
     pub fn tell<E: Serialize>(
         &mut self,
@@ -155,8 +157,9 @@ impl<S: Ord + Clone> Watchers<S> {
 
     /// Removes the watches of a session that has ended.
     ///
-    /// Each call removes a limited number of watches. Call this method from
-    /// [`Resource::session_ended`](crate::Resource::session_ended) until it returns [`Slice::Done`].
+    /// Call this method from [`Resource::session_ended`](crate::Resource::session_ended), and return its
+    /// result. Each call removes a limited number of watches, and the servers call `session_ended` again in
+    /// later log entries until the result is [`Slice::Done`].
     pub fn end_session(&mut self, session: SessionId) -> Slice {
         self.take_session(session).0
     }

@@ -19,7 +19,7 @@ use crate::wire::fencing::FencingToken;
 
 /// The pseudo kind of transactions.
 pub(crate) const LEVEL: &str = atomix_session::TRANSACTIONS;
-/// The maximum total number of reads, conditions and effects in one transaction.
+/// The maximum total number of reads, conditions and writes in one transaction.
 #[doc(alias = "MAX_PARTS")]
 pub const MOST_PARTS: usize = 4_096;
 /// The maximum number of bytes that the servers read to evaluate one transaction's reads and conditions.
