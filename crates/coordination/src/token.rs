@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 /// # use atomix_coordination::Token;
 /// let (earlier, later) = (Token::from(7), Token::from(12));
 /// assert!(earlier < later);
-/// assert_eq!(later.to_string(), "12"); // as in the environment of a child process
+/// assert_eq!(later.to_string(), "12"); // For example, to pass it to a child process.
 /// assert_eq!(u64::from(later), 12);
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

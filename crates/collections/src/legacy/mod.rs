@@ -1,15 +1,15 @@
-//! Frozen code that only earlier releases need.
+//! Code that is kept unchanged for compatibility with older releases of Atomix.
 //!
-//! | module | serves | last release that needs it |
+//! | Module | Supports | Last release that needs it |
 //! |---|---|---|
-//! | `map` | maps that the first release has created | 0.1.0 |
-//! | `queue` | servers that lack the current operations of task queues | 0.1.2 |
-//! | `set_support` | servers that lack the operation of a map's `set` | 0.1.2 |
-//! | `queue::handle::worker::legacy` | `work` at servers that lack `Claim` | 0.1.1 |
-//! | `queue::state::legacy` | log entries with the former rules for failing workers | 0.1.3 |
+//! | `map` | Maps created by Atomix 0.1.0 | 0.1.0 |
+//! | `queue` | Servers without the current task queue operations | 0.1.2 |
+//! | `set_support` | Servers without the operation behind a map's `set` method | 0.1.2 |
+//! | `queue::handle::worker::legacy` | Calling `work` on servers without `Claim` | 0.1.1 |
+//! | `queue::state::legacy` | Log entries that use the old rules for failing workers | 0.1.3 |
 //!
-//! The last two modules lie beside the current code, because they use its private parts. A handle boxes the
-//! future of an async fallback, so that the fallback does not enlarge every call.
+//! The last two modules are located next to the current code because they use its private items. Handles box
+//! the futures of async fallbacks, so that a fallback doesn't increase the size of every call's future.
 
 pub mod map;
 pub(crate) mod queue;

@@ -118,7 +118,7 @@
 //! | [`persist(key)`](DistributedMap::persist) | Creates no entry | Removes the TTL | `PERSIST` |
 //! | [`ttl(key)`](DistributedMap::ttl) | Creates no entry | Returns the remaining time | `PTTL` |
 //!
-//! Sets and multimaps don't need `keeping_ttl`, because a set's `add` and a multimap's `put` never modify an
+//! Sets and multimaps don't have `keeping_ttl`, because a set's `add` and a multimap's `put` never modify an
 //! existing entry. To use such an entry as a heartbeat, call `add_for` or `put_for` repeatedly.
 //!
 //! # Fencing
@@ -141,8 +141,9 @@
 //!
 //! The [`encoding`](atomix_resource::encoding) of keys and values includes the names of fields and variants,
 //! so that a new release of your application can read what the previous release wrote. An entry that can't be
-//! decoded causes an [`Unreadable`] error for that entry only. A write is rejected if its value couldn't be
-//! decoded again.
+//! decoded causes an [`Unreadable`] error for that entry only.
+//!
+//! The client also checks that each value you write can be decoded again, and rejects the write if it can't.
 //!
 //! # Maps that were never written
 //!
@@ -165,8 +166,8 @@
 //! - A map can have at most [`MOST_WATCHES`] watches.
 //! - A stream closes with [`WatchEnd::Lagged`] if more than 65,536 changes, or 64 MiB of changes, are waiting
 //!   for your application to read them. You can change the count with [`DistributedMap::with_queue`].
-//! - A client loses its streams, but keeps its session, if the changes from 16,384 writes, or 32 MiB of
-//!   changes, are in flight to it.
+//! - If too many changes are in flight from the servers to a client, the client loses its streams but keeps
+//!   its session. The limit is the changes from 16,384 writes, or 32 MiB.
 //!
 //! The limit on changes in flight is lower while a server still runs an older version of Atomix: 5,000
 //! writes, 8 MiB in total, or 1.5 MiB for a single change.

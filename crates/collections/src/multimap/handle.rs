@@ -23,8 +23,8 @@ use crate::set::SetStream;
 /// Call `atomix.multimap(path)` to get a handle. See the [module documentation](crate::multimap) for
 /// guarantees and an example.
 ///
-/// Cloning a handle is cheap, and all clones share the same open multimap. Each method submits its operation
-/// as soon as you call it, without waiting for the future to be polled.
+/// Cloning a handle is cheap, and all clones share the same open multimap. Most methods submit their
+/// operation as soon as you call them, without waiting for the future to be polled.
 #[derive(Debug)]
 pub struct DistributedMultiMap<K, V>(pub(super) DistributedMap<(K, V), ()>);
 

@@ -26,8 +26,8 @@ use crate::map::{
 /// Call `atomix.set(path)` to get a handle. See the [module documentation](crate::set) for guarantees and an
 /// example.
 ///
-/// Cloning a handle is cheap, and all clones share the same open set. Each method submits its operation as
-/// soon as you call it, without waiting for the future to be polled.
+/// Cloning a handle is cheap, and all clones share the same open set. Most methods submit their operation as
+/// soon as you call them, without waiting for the future to be polled.
 #[derive(Debug)]
 pub struct DistributedSet<T>(pub(super) DistributedMap<T, ()>);
 

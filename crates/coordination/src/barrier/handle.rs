@@ -57,8 +57,8 @@ impl DistributedBarrier {
     /// A timeout breaks the round for the other parties. However, if the last party arrives just as the time
     /// runs out, the others may pass the barrier even though this call returns `None`.
     ///
-    /// With a `limit` of zero, this party arrives only if it is the last one, and the call waits for the
-    /// cluster's response.
+    /// With a `limit` of zero, the call succeeds only if all other parties are already waiting. Otherwise, it
+    /// returns `None` without joining the round. In both cases, it waits for the cluster's response.
     ///
     /// # Errors
     /// Fails for the same reasons as [`DistributedBarrier::wait`].

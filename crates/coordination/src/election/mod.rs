@@ -28,11 +28,13 @@
 //!
 //! # Example
 #![doc = example!(r#"
-let mut elections = election.on_election().await?; // registered: this client can be elected from here on
-let leadership = elections.next().await?;          // this client leads
+// Become a candidate, and then wait until this client is elected.
+let mut elections = election.on_election().await?;
+let leadership = elections.next().await?;
 let work = leadership.run(async { /* work that only the leader does */ });
 work.await?;
-leadership.resign().await?;                        // or drop it; `next` registers again
+// Dropping the guard would also resign. To become a candidate again, call `next`.
+leadership.resign().await?;
 "#)]
 
 mod data;

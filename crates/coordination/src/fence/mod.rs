@@ -34,7 +34,8 @@ use crate::token::Token;
 /// stored in Atomix, use a handle's `fenced` method instead, which checks the token against the lock itself.
 #[doc = example!(r#"
 let mut fence = Fence::in_memory();
-let paused = lock.lock().await?.token(); // dropped at once
+// Simulate a paused holder: keep its token, but drop its guard so that the lock is released.
+let paused = lock.lock().await?.token();
 let present = lock.lock().await?;
 
 fence.check(present.token())?;
@@ -183,7 +184,7 @@ assert!(reopened.check(Token::from(11)).is_err());
     #[doc = example!(r#"
 let guard = lock.lock().await?;
 let mut fence = Fence::in_memory();
-fence.check(guard.token())?; // and now do what the holder has asked for
+fence.check(guard.token())?; // If the check passes, you can carry out the holder's request.
 "#)]
     /// # Errors
     /// Returns [`FenceError::Stale`] if the fence has seen a higher token, and [`FenceError::Unusable`] if it

@@ -8,7 +8,7 @@
 //! [`DistributedMembershipGroup::join_as`] creates a persistent member instead. When its session ends, a
 //! persistent member is listed as [dead](Status::Dead) until a client joins with the same ID.
 //!
-//! A client is at most one member of a group, no matter which of its handles you use to join, leave, set data
+//! A client appears in a group at most once, no matter which of its handles you use to join, leave, set data
 //! or serve tasks. The exception is a handle with a separate resource instance, such as one from
 //! `Atomix::create`, which acts as a separate member.
 //!
@@ -43,7 +43,8 @@ impl group::Task for Greet {
 
 let group: DistributedMembershipGroup = DistributedMembershipGroup::open(&session, "/workers").await?;
 let tasks = group::Tasks::new().on(|greet: Greet| async move { format!("hello {}", greet.name) });
-tokio::spawn(group.serve(tasks)); // before `join`, because others can send a task as soon as they see the member
+// Start serving before you join, because other clients can send a task as soon as they see the member.
+tokio::spawn(group.serve(tasks));
 let member = group.join().await?;
 assert_eq!(member.execute(&Greet { name: "ada".into() }).await?, "hello ada");
 "#)]

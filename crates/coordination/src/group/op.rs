@@ -14,7 +14,8 @@ operations! {
     /// The commands and queries that a group supports.
     pub struct GroupOperations;
     commands {
-        /// Adds the caller as a member and returns its ID. A resource instance can be at most one member.
+        /// Adds the caller as a member and returns its ID. Each resource instance can have at most one
+        /// membership.
         1: Join(how: How, data: Bytes) -> Result<String, JoinRefusal> [without_data],
         /// Replaces the caller's member data. Returns `false` if the caller isn't a member or the group is
         /// too full for the data.

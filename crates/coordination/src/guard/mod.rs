@@ -78,7 +78,8 @@ assert_eq!(lock.holder().await?, None);
 ///
 /// A lost leadership never becomes valid again. If the leader is evicted, the next candidate is elected only
 /// after this guard is dropped or its session ends. Asking for the [next](crate::Elections::next) leadership
-/// after the loss has the same effect as dropping the guard.
+/// after the loss has the same effect as dropping the guard, unless another task was the last to use the
+/// guard.
 #[must_use = "dropping it resigns"]
 pub struct Leadership(pub(crate) GuardInner);
 
@@ -156,7 +157,7 @@ macro_rules! guard {
             /// what this assumes about clocks.
             #[doc = example!(r#"
 let guard = lock.lock().await?;
-assert!(guard.valid_for() > Duration::from_secs(4)); // the session's timeout is 5 seconds
+assert!(guard.valid_for() > Duration::from_secs(4)); // The session timeout is 5 seconds.
 // ... the session expires ...
 # loopback.expire(session.id());
 assert_eq!(guard.valid_for(), Duration::ZERO);

@@ -29,10 +29,10 @@
 //! - The client's runtime is stalled. [`LockGuard::run`] checks the guard before each poll, and `lost`
 //!   resolves on time on any other thread.
 //!
-//! It is **not** safe when a host pauses or migrates a virtual machine. The virtual machine's clock stops
-//! during the pause, so `valid_for` can return a positive duration while another client holds the lock. On
-//! Linux, the guard is lost when the machine's wall clock is corrected, so you should configure the host to
-//! correct the clock whenever it resumes a machine.
+//! Relying on the clock is **not** safe when a host pauses or migrates a virtual machine. The virtual
+//! machine's clock stops during the pause, so `valid_for` can return a positive duration while another client
+//! holds the lock. On Linux, the guard is lost when the machine's wall clock is corrected, so you should
+//! configure the host to correct the clock whenever it resumes a machine.
 //!
 //! Cloning a running virtual machine is also unsafe, because it results in two processes that share one
 //! session.
@@ -43,19 +43,20 @@
 //! `valid_for`, and a request that it already sent can arrive after another client acquired the lock.
 //!
 //! You should therefore send [`LockGuard::token`] with every write and have the receiver check it. This
-//! protection doesn't depend on clocks. For data in Atomix, use a write that takes a
-//! [`fencing`](atomix_resource::fencing) token. For an external store, use a [`Fence`](crate::Fence). An
-//! external store must check the token on reads too, because it learns about a new holder only from that
-//! holder's requests.
+//! protection doesn't depend on clocks. For data in Atomix, write through a [fenced
+//! handle](atomix_resource::fencing), such as `map.fenced(&guard)`. For an external store, use a
+//! [`Fence`](crate::Fence). An external store must check the token on reads too, because it learns about a
+//! new holder only from that holder's requests.
 //!
 //! # Example
 #![doc = example!(r#"
-let mut archive = Fence::in_memory(); // kept where the archive is
+// In a real application, the fence would run in the service that stores the archive.
+let mut archive = Fence::in_memory();
 let lock = DistributedLock::open(&session, "/jobs/nightly").await?;
 let guard = lock.lock().await?;
 let work = guard.run(async {
-    // The work is dropped as soon as the lock is lost. The archive checks the token of each request that
-    // still arrives.
+    // This work is canceled as soon as the lock is lost. Requests that were already sent can still
+    // arrive, so the archive checks the token of each one.
     archive.check(guard.token())
 });
 work.await??;

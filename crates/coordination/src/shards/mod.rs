@@ -11,13 +11,13 @@
 //!
 //! A process can still believe that it owns a shard that has moved, for example because it was paused. You
 //! should therefore send the [`Shard`] or its token with every write, and have the receiver check it. For
-//! data in Atomix, use a [`fencing`](atomix_resource::fencing) handle. An external store must keep a separate
-//! [`Fence`](crate::Fence) for each shard.
+//! data in Atomix, write through a [fenced handle](atomix_resource::fencing). An external store must keep a
+//! separate [`Fence`](crate::Fence) for each shard.
 //!
 //! # Balancing
 //!
-//! Once the members are stable, the numbers of shards that any two of them own differ by at most one. A
-//! member that joins takes only its share. When a member leaves, only its own shards move. During a [rolling
+//! Once the members are stable, each of them owns the same number of shards, give or take one. A member that
+//! joins takes only its share. When a member leaves, only its own shards move. During a [rolling
 //! deployment](ShardMember::release), rebalancing can be postponed so that each shard moves only about once.
 //!
 //! # Restarts and standby processes
@@ -31,9 +31,9 @@
 //!
 //! # Unhealthy members
 //!
-//! If a shard's handler or process keeps failing, the cluster makes a test move to a healthy member. If the
-//! shard works there, it remains there for a while. If it fails there too, it moves back, and `atomix doctor`
-//! reports it.
+//! If a shard's handler or process keeps failing, the cluster moves the shard to a healthy member as a test.
+//! If the shard works there, it remains there for a while. If it fails there too, it moves back, and `atomix
+//! doctor` reports it.
 //!
 //! A member that hangs when it is asked to give up a shard loses its session, as described for
 //! [`ShardMember::stop_timeout`].
@@ -56,7 +56,7 @@ let stop = async {
     Departure::HandOver
 };
 member.run_spawned_until(stop, async |shard| {
-    // Work on the shard, until it has to move.
+    // A real handler would work on the shard until it is asked to stop.
     shard.stopping().await;
     Ok(())
 }).await?;

@@ -137,7 +137,7 @@ pub struct Inspection {
     pub shards: u32,
     /// The number of shards that have an owner.
     pub owned: u32,
-    /// The number of shards that their owners have been asked to release.
+    /// The number of shards whose owners were asked to release them.
     pub stopping: u32,
     /// Whether the number of shards is being changed. During the change, no shard gets a new owner until all
     /// shards have been released.

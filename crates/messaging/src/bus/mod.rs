@@ -12,8 +12,8 @@
 //!
 //! - When [`open`](DistributedMessageBus::open) or [`consumer`](DistributedMessageBus::consumer) completes,
 //!   every other live client that has the bus open knows about the new address or name.
-//! - A request is handled at most once. It is only redirected to a second client if no consumer in the first
-//!   client has seen it.
+//! - A request is handled at most once. The bus redirects it to another client only if none of the first
+//!   client's consumers saw it.
 //! - Every request that you await completes with a response or an error within its timeout. The error tells
 //!   you whether the request was [definitely not handled](BusError::is_not_done) or [may have been
 //!   handled](BusError::is_unknown).
@@ -54,8 +54,8 @@
 //!
 //! # Limits
 //!
-//! Under load, a request waits for a consumer until its timeout expires. In the limits on waiting requests,
-//! each request counts as the size of its message plus 256 bytes.
+//! When consumers are busy, a request waits for one of them until its timeout expires. The limits below bound
+//! the memory that waiting requests use. Each request counts as the size of its message plus 256 bytes.
 //!
 //! | Item | Limit | When the limit is exceeded |
 //! |---|---|---|

@@ -9,7 +9,7 @@
 #![doc = example!(r#"
 let visits = DistributedLong::open(&session, "/visits").await?;
 let (first, second) = (visits.increment_and_get(), visits.increment_and_get());
-assert_eq!((first.await?, second.await?), (1, 2)); // in the order of the calls
+assert_eq!((first.await?, second.await?), (1, 2)); // Increments apply in the order of the calls.
 assert!(visits.compare_and_set(2, 10).await?);
 assert_eq!(visits.get().await?, 10);
 "#)]

@@ -8,7 +8,7 @@
 #![doc = example!(r#"
 let leader: DistributedValue<String> = DistributedValue::open(&session, "/leader").await?;
 let mut values = leader.watch().await?;
-assert_eq!(values.next().await?, None); // no value yet
+assert_eq!(values.next().await?, None); // No value is set yet.
 leader.set("ada").await?;
 assert_eq!(values.next().await?, Some("ada".to_owned()));
 assert!(leader.compare_and_set(Some(&"ada".to_owned()), None).await?);
@@ -26,9 +26,9 @@ assert_eq!(leader.get().await?, None);
 //! # Time to live
 //!
 //! To make the value expire, give it a time to live (TTL) with [`DistributedValue::set_for`] or
-//! [`DistributedValue::with_ttl`]. These methods work with an existing TTL:
+//! [`DistributedValue::with_ttl`]. Once the value has a TTL, you can manage it with these methods:
 //!
-//! - [`DistributedValue::keeping_ttl`] lets you write the value without changing when it expires.
+//! - [`DistributedValue::keeping_ttl`] lets you write the value while preserving its expiry time.
 //! - [`DistributedValue::ttl`] returns the remaining time.
 //! - [`DistributedValue::renew`] sets a new TTL.
 //! - [`DistributedValue::persist`] removes the TTL.

@@ -47,7 +47,7 @@ operations! {
 pub enum When {
     /// The write is unconditional.
     Always,
-    /// No value may be set.
+    /// The variable must be empty.
     Absent,
     /// The current value must have this version.
     Version(Index),

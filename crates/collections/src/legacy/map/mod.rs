@@ -1,6 +1,7 @@
-//! The kind `map` of the first release. It is frozen: its operations, behaviour and snapshots never change.
+//! The `map` resource type of Atomix 0.1.0.
 //!
-//! Maps that were created by the first release keep this kind. New maps are tables.
+//! Maps created by that version keep this type, so its operations, behavior and snapshot format must never
+//! change. New maps use the `std/map` resource type instead.
 
 mod footprint;
 pub(crate) mod handle;

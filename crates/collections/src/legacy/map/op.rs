@@ -1,6 +1,8 @@
-//! The operations of the kind `map`. This is a wire format: a released operation never changes.
+//! The operations of a map created by Atomix 0.1.0.
 //!
-//! Keys and values are opaque bytes, which only handles encode and decode.
+//! These types are part of the wire format, so they must never change.
+//!
+//! The servers treat keys and values as opaque bytes. Only the client's handle encodes and decodes them.
 
 pub use atomix_resource::Version;
 use atomix_resource::{Index, Sequence, operations};
@@ -10,47 +12,49 @@ use serde::{Deserialize, Serialize};
 // Both kinds use these. Golden bytes keep their form.
 pub use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
 
-/// Removes all keys.
+/// A command that removes all entries from the map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clear;
 
-/// Returns the number of keys.
+/// A query that returns the number of entries in the map.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Len;
 
 operations! {
-    /// The operations of a map.
+    /// The commands and queries that a map created by Atomix 0.1.0 supports.
     pub struct MapOperations;
     commands {
-        /// Sets a key. Replies with its previous entry.
+        /// Stores `value` under `key` and returns the previous entry, if there was one.
         1: Put(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal> [in_transactions],
-        /// Sets a key if it is absent. Otherwise nothing changes, and the reply is the key's entry.
+        /// Stores `value` under `key` only if the key doesn't exist yet. If the key exists, returns its entry
+        /// and leaves the map unchanged.
         2: PutIfAbsent(key: Bytes, value: Bytes) -> Result<Option<Entry>, MapRefusal>,
-        /// Sets a key if it is present. Replies with its previous entry, or with `None` if the key is absent
-        /// and stays so.
+        /// Stores `value` under `key` only if the key already exists, and returns the previous entry. If the
+        /// key doesn't exist, returns `None` and leaves the map unchanged.
         3: Replace(key: Bytes, value: Bytes) -> Option<Entry>,
-        /// Sets a key if its entry has this version. Replies whether it had.
+        /// Stores `value` under `key` if the entry has the given `version`. Returns whether the value was
+        /// stored.
         4: ReplaceIf(key: Bytes, version: Index, value: Bytes) -> bool,
-        /// Removes a key. Replies with its previous entry.
+        /// Removes `key` and returns its entry, if it had one.
         5: Remove(key: Bytes) -> Option<Entry> [frees, in_transactions],
-        /// Removes a key if its entry has this version. Replies whether it had.
+        /// Removes `key` if its entry has the given `version`. Returns whether the key was removed.
         6: RemoveIf(key: Bytes, version: Index) -> bool [frees],
         7: Clear -> () [frees, in_transactions],
-        /// Registers the instance for later changes, which it gets as [`MapEvent`]s. If the scope is one key,
-        /// the reply is the key's current entry.
+        /// Subscribes the caller to future changes in `scope`, which it receives as [`MapEvent`]s. If the
+        /// scope is a single key, returns that key's current entry.
         8: Watch(scope: Scope) -> Result<Option<Entry>, MapRefusal> [for_readers],
-        /// Ends a [`Watch`], if it exists.
-        /// `watch` is the sequence number of that command, which the same instance sent.
+        /// Cancels a watch, if it exists. `watch` is the sequence number of a [`Watch`] command that was sent
+        /// through the same open instance of the resource.
         9: Unwatch(watch: Sequence) -> () [for_readers, frees],
     }
     queries {
-        /// Returns the entry of a key.
+        /// Returns the entry for a key, if it exists.
         32: Get(key: Bytes) -> Option<Entry> [in_transactions],
-        /// Returns whether a key is present.
+        /// Returns whether a key exists.
         33: ContainsKey(key: Bytes) -> bool [in_transactions],
         34: Len -> u64 [in_transactions],
-        /// Returns entries in the order of their keys, as many as fit into one reply.
-        /// `after` is the last key that the caller has. `None` starts at the first key.
+        /// Returns as many entries as fit in one response, sorted by key. The page starts after the key
+        /// `after`, or at the first key if `after` is `None`.
         35: Entries(after: Option<Bytes>) -> Page [in_transactions],
     }
     fenced {

@@ -19,7 +19,7 @@ use super::op::{
 };
 use crate::map::table::page;
 
-/// The entries of a map, and the clients that watch them.
+/// The replicated state of a map created by Atomix 0.1.0, including its entries and watches.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MapState {
     /// The entries by encoded key. The container is persistent, so a snapshot is cheap however large the map

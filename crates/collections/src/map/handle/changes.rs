@@ -215,7 +215,7 @@ assert!(matches!(changes.next().await?, MapChange::Current { key, .. } if key ==
 # use atomix_resource::StreamItem;
 let mut changes = map.with_queue(1).watch().await?.resubscribing();
 map.put("a", &1).await?;
-map.put("b", &2).await?; // the queue is full
+map.put("b", &2).await?; // The buffer is full, so the stream misses this change.
 assert!(matches!(changes.next().await?, StreamItem::Value(MapChange::Added { key, .. }) if key == "a"));
 assert_eq!(changes.next().await?, StreamItem::Gap);
 map.put("c", &3).await?;

@@ -29,10 +29,10 @@ enum Next<T> {
 /// between. If another client wrote it first, they retry automatically. Unlike `put`, they do nothing until
 /// you await them. If you drop the future, a write that was already submitted can still take effect.
 ///
-/// Conflicting updates to the same key wait in line in order of arrival. Even if a hundred clients increment
-/// one counter, each therefore needs at most about two attempts. If the client at the front takes more than
-/// half a second, the next one goes ahead, and the slow client is allowed more time when it retries. Plain
-/// writes such as `put` never wait in this line.
+/// Conflicting updates to the same key wait in line in order of arrival. As a result, each update needs at
+/// most about two attempts, even if a hundred clients are incrementing the same counter. If the client at the
+/// front takes more than half a second, the next one goes ahead, and the slow client is allowed more time
+/// when it retries. Plain writes such as `put` never wait in this line.
 ///
 /// While a server still runs an older version of Atomix, clients pause after a failed attempt instead of
 /// waiting in line.
@@ -176,7 +176,7 @@ where
 map.put("a", &1).await?;
 let seen = map.get_versioned("a").await?.unwrap();
 assert!(map.replace_if("a", seen.version, &(seen.value + 1)).await?.is_some());
-assert_eq!(map.replace_if("a", seen.version, &9).await?, None); // seen is out of date
+assert_eq!(map.replace_if("a", seen.version, &9).await?, None); // `seen.version` is now out of date.
 assert_eq!(map.get("a").await?, Some(2));
 "#)]
     ///

@@ -51,7 +51,7 @@ old.put("a", &1).await?;
 let mut copying = map.copy_from(&old).await?;
 old.put("b", &2).await?;
 copying.catch_up().await?;
-old.remove("a").await?; // the last write to the old map
+old.remove("a").await?; // This is the last write to the old map.
 copying.finish().await?;
 assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
 "#)]

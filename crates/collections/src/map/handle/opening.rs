@@ -8,8 +8,8 @@ use super::DistributedMap;
 use super::backend::MapBackend;
 use crate::legacy::map::MapState;
 
-/// [`from_handle`](ResourceHandle::from_handle) wraps a map of the first release.
-/// [`open_at`](ResourceHandle::open_at) opens a map of either kind.
+/// [`from_handle`](ResourceHandle::from_handle) only wraps a map that was created by Atomix 0.1.0. Use
+/// [`open_at`](ResourceHandle::open_at) to open a map regardless of which version created it.
 impl<K, V> ResourceHandle for DistributedMap<K, V> {
     type State = MapState;
 

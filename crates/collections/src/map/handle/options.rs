@@ -50,7 +50,7 @@ assert_eq!(map.get("a").await?, Some(2));
     #[doc = example!(r#"
 let replica = map.with_consistency(Consistency::Sequential);
 map.put("a", &1).await?;
-assert_eq!(replica.get("a").await?, Some(1)); // sees at least what this client did before
+assert_eq!(replica.get("a").await?, Some(1)); // Sequential reads see this client's earlier writes.
 "#)]
     #[must_use]
     pub fn with_consistency(&self, consistency: Consistency) -> Self {

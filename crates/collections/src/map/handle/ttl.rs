@@ -61,14 +61,14 @@ where
     #[doc = example!(r#"
 let sessions = map.with_ttl(std::time::Duration::from_secs(60));
 sessions.put_if_absent("ada", &1).await?;
-map.put("ada", &2).await?; // stays
+map.put("ada", &2).await?; // `map` has no TTL, so the entry no longer expires.
 "#)]
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         self.with_lifetime(self.lifetime.with_ttl(ttl))
     }
 
-    /// Returns a handle to the same map whose writes don't change when an existing entry expires.
+    /// Returns a handle to the same map whose writes preserve the expiry time of an existing entry.
     ///
     /// An existing entry that has no TTL remains without one. If you combine this method with
     /// [`with_ttl`](DistributedMap::with_ttl), only new entries get that TTL.

@@ -31,7 +31,7 @@ where
     #[doc = example!(r#"
 let view = map.view().await?;
 map.put("a", &1).await?;
-assert_eq!(view.get("a")?, Some(1)); // this client's own writes are there when they complete
+assert_eq!(view.get("a")?, Some(1)); // The view includes this client's completed writes.
 "#)]
     ///
     /// # Errors
@@ -212,7 +212,7 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
 let view = map.view().await?;
 map.put("a", &1).await?;
 assert!(view.has_changed());
-view.changed().await?; // returns at once
+view.changed().await?; // Returns immediately, because the view hasn't reported the `put` yet.
 assert!(!view.has_changed());
 map.put("a", &2).await?;
 view.mark_unchanged();

@@ -40,7 +40,7 @@ impl DistributedLeaderElection {
     /// until it is.
     #[doc = example!(r#"
 let mut elections = election.on_election().await?;
-let leadership = elections.next().await?; // waits until this client leads
+let leadership = elections.next().await?; // Waits until this client is elected.
 assert!(election.is_leader(leadership.epoch()).await?);
 "#)]
     /// If the calling task still has a lost leadership, this call gives it up, as [`Elections::next`] does.
@@ -128,7 +128,7 @@ impl DistributedLeaderElection {
     /// session.
     #[doc = example!(r#"
 let mut leaders = election.watch_with_data().await?;
-assert_eq!(leaders.next().await?, None); // there is no leader yet
+assert_eq!(leaders.next().await?, None); // There is no leader yet.
 let _leadership = election.on_election_with(&8080).await?.next().await?;
 let leader = leaders.next().await?.expect("a leader");
 assert_eq!(leader.data::<u16>()?, Some(8080));
@@ -147,7 +147,7 @@ assert_eq!(leader.data::<u16>()?, Some(8080));
     /// [`watch_with_data`](Self::watch_with_data).
     #[doc = example!(r#"
 let mut leaders = election.watch().await?;
-assert_eq!(leaders.next().await?, None); // there is no leader yet
+assert_eq!(leaders.next().await?, None); // There is no leader yet.
 let leadership = election.on_election().await?.next().await?;
 assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epoch()));
 "#)]

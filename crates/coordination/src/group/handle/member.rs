@@ -88,8 +88,10 @@ impl<M> GroupMember<M> {
     /// waits for the member to return.
     ///
     /// # Errors
-    /// Returns the same errors as [`GroupMember::execute`], except that errors that occur after the task was
-    /// stored are reported by [`Scheduled::result`].
+    /// Fails with [`GroupError::NotRun`] if the group rejects the task, or with [`GroupError::Resource`] if
+    /// the request fails. See [`GroupMember::execute`] for when it is safe to retry.
+    ///
+    /// If the task fails after it was stored, [`Scheduled::result`] reports the error.
     pub fn schedule<T: Task>(
         &self,
         delay: Duration,

@@ -54,8 +54,10 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// Joins the group with default data and an ID that the group chooses, and returns the new member.
     ///
     /// The client remains a member until it leaves or its session ends. If the client recovers from a lost
-    /// session, it rejoins automatically. You must keep either this handle or the returned member, because
-    /// dropping both leaves the group. Dropping the future also ends the membership.
+    /// session, it rejoins automatically.
+    ///
+    /// You must keep either this handle or the returned member, because dropping both leaves the group.
+    /// Dropping the future before it completes also ends the membership.
     ///
     /// By the time the future completes, every live client that is watching the group knows about the new
     /// member. If the member is going to run tasks, you should call [`serve`](Self::serve) before you join.
@@ -236,21 +238,30 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
     /// # Handlers that panic, block or hang
     /// - If a handler panics, its caller receives [`GroupError::Lost`]. Other tasks keep running.
     /// - If a handler blocks its thread, another thread takes over the other tasks within a second.
-    /// - If the member is at its limit and all of one handler's tasks have been running for a second, that
-    ///   handler is considered stuck. It gets no new tasks until one of them finishes, and its tasks stop
-    ///   counting toward the limit of 64.
+    /// - If a handler is stuck, it gets no new tasks until one of its tasks finishes. Its tasks also stop
+    ///   counting toward the limit of 64, so that other handlers can run.
+    ///
+    /// A handler is considered stuck when all of the following are true:
+    ///
+    /// - The member is running at least 64 tasks.
+    /// - The handler is using at least its fair share of those 64 slots, such as 16 if there are four
+    ///   handlers.
+    /// - Each of the handler's running tasks started at least a second ago.
     ///
     /// # Abandoned tasks
     /// A task is abandoned when its caller stops waiting for it. An abandoned task still runs, but it gives
     /// way to tasks whose callers are waiting:
     ///
-    /// - Once an abandoned task has been running for a second, it is canceled if such a task needs its slot.
+    /// - Once an abandoned task has been running for a second, it is canceled if a task with a waiting caller
+    ///   needs its slot.
     /// - Once a task with a waiting caller has been queued for a second, it starts ahead of abandoned tasks.
     /// - The member keeps at most 256 abandoned tasks (or 4 MiB of them) that have been queued for a second,
     ///   and discards the rest.
     ///
-    /// A [scheduled](GroupMember::schedule) task never counts as abandoned. Neither does any other task while
-    /// a server still runs a version of Atomix that predates this feature.
+    /// A [scheduled](GroupMember::schedule) task never counts as abandoned.
+    ///
+    /// These rules take effect only once all servers run a version of Atomix that supports them. Until then,
+    /// the member treats every task as if its caller were waiting.
     ///
     /// # Losing the session
     /// The member starts no new handlers while its session may have expired. Handlers that already started

@@ -41,13 +41,18 @@ guard.unlock().await?;
 "#)]
     /// # Reacquiring a lost lock
     /// A task can request the lock again while it still has a lost guard, as in `guard = lock.lock().await?`.
-    /// The call releases the old guard's hold on the lock if both of the following are true:
+    /// The call releases the old guard's hold on the lock if all of the following are true:
     ///
     /// - This task learned about the loss from the guard, for example through `run` or `lost`.
     /// - No other task has used the guard.
+    /// - The guard wasn't lost because someone force-deleted the lock.
     ///
-    /// Otherwise, the call waits until the old guard is dropped, and the client logs where that guard was
-    /// acquired. If the session ended, the client can't recover until all of its guards are dropped.
+    /// Otherwise, the request waits until the old guard is dropped, or fails if the lock is being deleted. If
+    /// another task is keeping a guard that it knows is lost, the client logs a warning that says where that
+    /// guard was acquired.
+    ///
+    /// If the guard was lost because the session ended, you must drop the guard first. The client can't open
+    /// a new session until all of its guards are dropped.
     ///
     /// # Errors
     /// - [`LockError::QueueFull`] if too many requests are already waiting.

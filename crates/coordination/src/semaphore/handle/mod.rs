@@ -131,7 +131,7 @@ impl DistributedSemaphore {
 let old = DistributedSemaphore::open(&session, "/downloads", 3).await?;
 let _permit = old.acquire(3).await?;
 
-// The next release of the service starts beside it.
+// A new version of the service starts while the old one is still running, and raises the limit.
 let new = DistributedSemaphore::open_as_is(&session, "/downloads", 5).await?;
 assert_eq!(new.set_permits(5).await?, 3);
 assert_eq!(old.available().await?, 2);

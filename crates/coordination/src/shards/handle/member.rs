@@ -28,7 +28,8 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 /// Time that a stopping member gives the cluster beyond its stop timeout.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The result that a shard's handler returns. The error is boxed, so you can use `?` with any error type.
+/// The result that a shard's handler returns. The error is boxed, so you can use `?` with any error type that
+/// is `Send` and `Sync`.
 pub type HandlerResult = Result<(), Box<dyn Error + Send + Sync>>;
 
 /// A builder for a shard member, which joins when you run it.
@@ -64,7 +65,7 @@ impl ShardMember {
     ///
     /// - The new version initially takes just one shard from the other members, so that a canary has some
     ///   work. That shard is never taken from a member that has only one.
-    /// - When a member leaves, its shards go preferably to members that run the new version.
+    /// - When a member leaves, members that run the new version are the first choice for its shards.
     ///
     /// Rebalancing resumes when only one version is left, or two minutes after a member last joined or left.
     ///

@@ -80,7 +80,7 @@ impl<M> DistributedShards<M> {
     /// [`DistributedShards::table`] to avoid the round trip.
     #[doc = example!(r#"
 let shards = DistributedShards::<String>::open(&session, "/orders", 16).await?;
-assert!(shards.owner_of("order-4711").await?.is_none()); // no member has joined
+assert!(shards.owner_of("order-4711").await?.is_none()); // No member has joined yet.
 assert!(shards.owner(3).await?.is_none());
 "#)]
     /// # Errors

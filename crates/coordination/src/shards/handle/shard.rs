@@ -107,8 +107,8 @@ impl Shard {
         Joinable::new(or(self.signalled(|signals| signals.recalled >= self.0.token.token), self.lost()))
     }
 
-    /// Returns how much longer no other member can acquire the shard, even if the client hears nothing more
-    /// from the cluster. Returns zero once the guard is no longer valid.
+    /// Returns how much longer this member is guaranteed to be the shard's only owner, even if the client
+    /// hears nothing more from the cluster. Returns zero once the guard is no longer valid.
     ///
     /// The [`lock`](crate::lock#clocks) module explains what this assumes about clocks.
     #[must_use]

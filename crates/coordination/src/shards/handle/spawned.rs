@@ -25,7 +25,7 @@ impl ShardMember {
     /// | The shard has to move. | [`Shard::stopping`] resolves. The shard moves when the handler returns or the [stop timeout](ShardMember::stop_timeout) expires. |
     /// | The shard is lost. | The handler is canceled immediately. It is restarted if the member gets the shard back. |
     /// | The handler returns, fails or panics without being asked to stop. | The shard is released, and the handler is restarted after a delay that starts at 100 ms and doubles up to 10 s. Other shards aren't affected. |
-    /// | The handler keeps failing. | The cluster makes a test move to a healthy member. If the shard works there, it remains there for one to five minutes. Otherwise, it moves back. |
+    /// | The handler keeps failing. | The cluster moves the shard to a healthy member as a test. If the shard works there, it remains there for one to five minutes. Otherwise, it moves back. |
     /// | The session ends. | All of the member's shards are lost. If the client recovers, the member rejoins. |
     /// | You drop this future. | All handlers are canceled, and the shards are reserved for a [restart](Departure::Restart). |
     ///
@@ -44,7 +44,8 @@ impl ShardMember {
 use atomix_coordination::shards::Departure;
 
 let shards = DistributedShards::<()>::open(&session, "/orders", 16).await?;
-let stop = async { Departure::HandOver }; // in a service: after `tokio::signal::ctrl_c()`
+// A real service would wait for `tokio::signal::ctrl_c()` before returning the departure.
+let stop = async { Departure::HandOver };
 shards.member("web-1", &()).release("1.4.0").run_spawned_until(stop, async |shard| {
     shard.stopping().await;
     Ok(())

@@ -66,7 +66,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     /// Stores `value`, replacing the current value if there is one.
     ///
     /// # Errors
-    /// Fails with [`ResourceError::Refused`] if the encoded value couldn't be decoded again as a `T`.
+    /// Fails with [`ResourceError::Refused`] if the encoded value can't be decoded back into a `T`.
     ///
     #[doc = atomix_resource::errors_doc!(write)]
     pub fn set<Q>(&self, value: &Q) -> impl Future<Output = Result<(), ValueError>> + Send + use<T, Q>
@@ -234,7 +234,7 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         DistributedValue { lifetime: self.lifetime.with_ttl(ttl), ..self.clone() }
     }
 
-    /// Returns a handle to the same resource whose writes don't change when an existing value expires.
+    /// Returns a handle to the same resource whose writes preserve the expiry time of an existing value.
     ///
     /// An existing value that has no TTL remains without one. If you combine this method with
     /// [`with_ttl`](DistributedValue::with_ttl), that TTL only applies when no value was set before the
@@ -333,7 +333,7 @@ let owner: DistributedValue<String> = DistributedValue::open(&session, "/owner")
 owner.set("ada").await?;
 let seen = owner.get_versioned().await?.unwrap();
 assert!(owner.replace_if(seen.version, "alan").await?.is_some());
-assert!(!owner.remove_if(seen.version).await?); // seen is out of date
+assert!(!owner.remove_if(seen.version).await?); // `seen.version` is now out of date.
 "#)]
     /// # Errors
     /// Fails for the same reasons as [`DistributedValue::get`].

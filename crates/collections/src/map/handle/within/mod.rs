@@ -32,12 +32,12 @@ impl<K, V> DistributedMap<K, V> {
     ///
     #[doc = example!(r#"
 # use atomix_resource::Transaction;
-// A builder needs one round trip.
+// A transaction that has only conditions and writes commits in one round trip.
 let txn = Transaction::new();
 map.within(&txn).require_absent("ada").put("ada", &100);
 txn.commit().await?;
 
-// A closure reads, decides and writes. It runs again after a conflict.
+// If the writes depend on what you read, use a closure. It is run again if there is a conflict.
 Transaction::run(async |txn| {
     let map = map.within(&txn);
     let ada = map.get("ada").await?.unwrap_or(0);
