@@ -30,7 +30,7 @@ macro_rules! errors_doc {
          resource was deleted. Nothing is watched then, so a retry is safe. Dropping the future ends the watch too."
     };
     (open) => {
-        "The call fails with `ResourceError::WrongKind` if the path holds a resource of another kind. Opening a \
+        "The call fails with `ResourceError::WrongKind` if the path holds a different type of resource. Opening a \
          resource twice does no harm, so a retry is safe, even if the error's `is_unknown()` is true."
     };
 }
