@@ -217,7 +217,8 @@ impl fmt::Display for Error {
     }
 }
 
-/// A full quota, disk or queue is the source, so that a worker finds it through any wrapper.
+/// If the error was caused by a full quota, disk or queue, `source()` returns that cause. A task queue worker
+/// can therefore recognize it even if your handler wraps the error in another type.
 impl std::error::Error for Error {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
@@ -322,8 +323,8 @@ pub enum DirectoryProblem {
     OtherCluster,
     /// The data is intact, but this application can't decode the state of one of the resources.
     Unreadable,
-    /// The data is intact, but it contains committed writes that a leader was missing, so no server will
-    /// start with it.
+    /// The data is intact, but the directory is sealed because it contains committed writes that a leader was
+    /// missing. No server will start in a sealed directory.
     ///
     /// You can either restore the cluster from this directory, or give up those writes and start the server
     /// with an empty directory.

@@ -55,8 +55,8 @@ pub async fn request_over<A>(
 
 /// # Upgrades
 impl Atomix {
-    /// Holds or finishes an [upgrade](crate::upgrade) of this client's cluster, or just queries it, and
-    /// returns the upgrade's status.
+    /// Holds, finishes or queries an [upgrade](crate::upgrade) of this client's cluster, depending on
+    /// `action`, and returns the upgrade's status.
     ///
     /// The method waits for up to the client's connect timeout for the response.
     ///

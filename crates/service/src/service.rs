@@ -119,8 +119,8 @@ impl Service {
     /// service when it finishes.
     ///
     /// Once the service is [stopping](Service::stopping), your server gets up to `drain` to finish its
-    /// requests. This limit keeps a slow request from using up the termination grace period that the replica
-    /// needs to hand off its vote.
+    /// requests. An orchestrator usually kills a process that takes too long to stop, so this limit keeps a
+    /// slow request from using up the time that the replica needs to hand off its vote.
     ///
     /// # Errors
     /// Fails for the same reasons as [`Service::shutdown`]. If the shutdown succeeds but your server failed,

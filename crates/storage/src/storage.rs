@@ -331,8 +331,9 @@ pub trait Storage: Send {
     /// Completes a repair by removing the snapshots and log entries that were stored before
     /// [`begin_repair`](Storage::begin_repair).
     ///
-    /// You must not reuse their space without allocating it again. Return `false` if you have to keep some of
-    /// the old data, for example because the disk is full. The server then repeats the whole repair later.
+    /// You must not reuse the space that they occupied without allocating it again. Return `false` if you
+    /// have to keep some of the old data, for example because the disk is full. The server then repeats the
+    /// whole repair later.
     ///
     /// The default implementation calls [`reclaim`](Storage::reclaim) and returns `true`.
     ///
@@ -381,8 +382,8 @@ pub trait Storage: Send {
 /// makes the snapshot visible with [`Storage::publish`]. A snapshot that wasn't published doesn't survive a
 /// restart.
 ///
-/// A single thread uses the writer, concurrently with the storage thread. Neither thread may have to wait for
-/// more than one call on the other thread.
+/// A single thread uses the writer, concurrently with the storage thread. Your implementation must not make
+/// either thread wait for more than one call on the other thread.
 ///
 /// The server may call `begin` again before the storage thread has published the finished snapshot. The
 /// finished snapshot is then dropped, and an attempt to publish it must fail.

@@ -5,8 +5,8 @@
 
 use atomix_protocol::{Configuration, Member, MemberKind, ServerId};
 
-/// Whether the condition holds for more than half of the voters. In a joint configuration, it must also hold
-/// for more than half of the outgoing voters.
+/// Returns `true` if the condition holds for more than half of the voters. In a joint configuration, the
+/// condition must also hold for more than half of the outgoing voters.
 pub fn has_quorum(configuration: &Configuration, holds: impl Fn(&Member) -> bool) -> bool {
     let count = |ids: &[ServerId]| {
         let held = ids.iter().filter(|id| configuration.member(**id).is_some_and(&holds)).count();
@@ -17,8 +17,10 @@ pub fn has_quorum(configuration: &Configuration, holds: impl Fn(&Member) -> bool
     count(&incoming) && outgoing.is_none_or(count)
 }
 
-/// Checks that a configuration may follow another (§4.3). Voters change only through joint consensus. Only
-/// learners become voters. No id is given twice.
+/// Checks that the configuration `next` is a valid successor of `before`.
+///
+/// The voters may change only through joint consensus, only standbys (learners) may become voters, and no
+/// server ID may be assigned twice.
 pub fn follows(before: &Configuration, next: &Configuration) -> Result<(), &'static str> {
     let voters = |configuration: &Configuration| configuration.voters().collect::<Vec<_>>();
     let old = voters(before);

@@ -13,7 +13,8 @@ tokio::task_local! {
     static BUSY_UNTIL: watch::Sender<Option<Instant>>;
 }
 
-/// Reports that the server is alive but busy, so the current connection attempt has to wait for `wait`.
+/// Reports that the server is alive but busy, and that the current connection attempt will be delayed by
+/// `wait`.
 ///
 /// Call this function from your implementation of [`Transport::connect`](crate::Transport::connect). The
 /// attempt's timeout restarts after the wait. The function has an effect only if the attempt was started by

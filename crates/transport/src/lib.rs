@@ -1,8 +1,8 @@
 //! The traits through which Atomix clients and servers exchange data.
 //!
-//! A transport delivers *frames*, which are complete byte strings, in order until the connection closes. It
-//! knows nothing about Raft, sessions or how messages are encoded. This crate also provides an in-process
-//! network and a manager for many connections.
+//! A transport carries *frames*, which are byte strings. It delivers each frame whole and in order until the
+//! connection closes, and knows nothing about Raft, sessions or how messages are encoded. This crate also
+//! provides an in-process network and a manager for many connections.
 //!
 //! If you implement a custom transport, you should run the conformance suite in `atomix-testkit` against it.
 //!

@@ -290,7 +290,8 @@ impl Links {
 
     /// Returns the authenticated name of a connection's other end, as found in [`Connection::peer`].
     ///
-    /// Returns `None` if the connection isn't established, or if the transport doesn't authenticate.
+    /// Returns `None` if the connection isn't established, or if the transport doesn't authenticate the other
+    /// end.
     #[must_use]
     pub fn peer(&self, link: u64) -> Option<&str> {
         self.links.get(&link)?.peer.as_deref()

@@ -16,7 +16,7 @@ use crate::{Allowance, TransportError};
 pub trait Transport: Send + Sync + 'static {
     /// Opens a connection to `address`.
     ///
-    /// To limit how long you wait, drop the future when your timeout elapses.
+    /// To time out a connection attempt, the caller drops the future.
     ///
     /// # Errors
     /// Returns an error if no server responds at the address.

@@ -173,8 +173,8 @@ impl AtomixBuilder {
 
     /// Sets how long each operation can take before it fails. The default is 30 seconds.
     ///
-    /// A read that exceeds the timeout fails with a timeout error. A write fails as *unknown* if it was
-    /// already sent, and as *not done* if it was still queued in the client.
+    /// A read that exceeds the timeout fails with a timeout error. A write that exceeds it fails as *unknown*
+    /// if it was already sent, and as *not done* if it was still queued in the client.
     pub fn operation_timeout(mut self, timeout: Duration) -> Self {
         self.options.operation_timeout = Some(timeout);
         self
@@ -216,9 +216,9 @@ impl AtomixBuilder {
     /// Enables [session recovery](AtomixBuilder::recover), and makes calls wait for the new session instead
     /// of failing.
     ///
-    /// This is useful in a batch job, for example. A call that you make between two sessions waits for up to
-    /// the [operation timeout](AtomixBuilder::operation_timeout). So does a call that the client hadn't sent
-    /// yet when the session ended. A command that was already sent still fails as *unknown*.
+    /// Waiting is useful in a batch job, for example. A call that you make between two sessions waits for up
+    /// to the [operation timeout](AtomixBuilder::operation_timeout). So does a call that the client hadn't
+    /// sent yet when the session ended. A command that was already sent still fails as *unknown*.
     ///
     /// Once the new session is open, the client sends the waiting reads and writes in their original order.
     /// Calls that start something in the session, such as a watch or a lock request, are sent after those.
@@ -277,11 +277,12 @@ impl AtomixBuilder {
         self
     }
 
-    /// Makes the client report the program, host, process ID and version of `caller` instead of its own.
+    /// Makes the client report the program, host, process ID and version of `caller` to the cluster, instead
+    /// of those of this process.
     ///
-    /// A gateway should use this setting, because an operator might stop the process that is listed as a
-    /// lock's holder. By default, clients created by a [`Reception`](crate::guests::Reception) don't report
-    /// any process.
+    /// A gateway should use this setting. Otherwise, the gateway is listed as the holder of its callers'
+    /// locks, and an operator might stop it in order to free one of them. By default, clients created by a
+    /// [`Reception`](crate::guests::Reception) don't report any process.
     ///
     /// Fields that are empty in `caller` aren't reported. To set the label, use [`AtomixBuilder::label`].
     ///

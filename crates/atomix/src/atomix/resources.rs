@@ -17,9 +17,8 @@ impl Atomix {
     ///
     /// The handle type `R` determines the resource type, so this method also works for custom resources.
     ///
-    /// All handles that a session opens for the same path with this method share one *instance* of the
-    /// resource. The resource therefore treats them as a single user. To get an independent handle, use
-    /// [`Atomix::create`].
+    /// All handles that a session opens for the same path with this method count as a single user of the
+    /// resource, which the API calls an *instance*. To get an independent handle, use [`Atomix::create`].
     ///
     /// # Errors
     /// Fails if the path is malformed, if a resource of a different type exists at the path, or if the
@@ -53,8 +52,9 @@ impl Atomix {
     /// Opens the resource at `path` with a handle that counts as a separate user from the session's other
     /// handles.
     ///
-    /// Unlike [`Atomix::get`], this method gives the handle its own instance of the resource. For example,
-    /// such a handle competes for a lock with the other instances in the same session.
+    /// The handle still refers to the same data as every other handle for this path. The difference from
+    /// [`Atomix::get`] matters for resources that track their users. For example, a lock handle from this
+    /// method competes for the lock with the session's other handles.
     ///
     /// Despite its name, this method creates the resource only if it doesn't exist. An existing resource
     /// keeps its contents.
@@ -102,7 +102,7 @@ impl Atomix {
     /// Lists the resources at and below the path `under`, sorted by path. Pass `/` to list all resources.
     ///
     /// # Errors
-    /// Fails if the cluster can't be reached.
+    /// Fails if the cluster can't be reached, or if the leader's version is too old to list resources.
     pub async fn keys(&self, under: &str) -> Result<Vec<Listed>, Error> {
         Ok(list(&self.session().await?, under).await?)
     }
@@ -150,8 +150,8 @@ impl Atomix {
     /// the same path.
     ///
     /// # Errors
-    /// Fails with [`ResourceError::InUse`] if a client currently holds something from the resource, such as a
-    /// lock. Also fails if the path is malformed or the cluster can't be reached.
+    /// Fails with [`ResourceError::InUse`] if the resource has a holder, such as a lock that is currently
+    /// held. Also fails if the path is malformed or the cluster can't be reached.
     pub async fn delete(&self, path: &str) -> Result<bool, Error> {
         Ok(delete(&self.session().await?, path, false).await? == Deleted::Gone)
     }
@@ -159,9 +159,9 @@ impl Atomix {
     /// Deletes the resource at `path` even if it is in use, by first revoking any locks or permits that
     /// clients hold from it.
     ///
-    /// If a holder hasn't released what it holds yet, this method returns [`Deleted::Revoking`]. The resource
-    /// is then deleted as soon as the holder releases it or the holder's session ends. Until then, no other
-    /// client can acquire anything at this path.
+    /// If a holder still has its lock or permit when the call completes, this method returns
+    /// [`Deleted::Revoking`]. The resource is then deleted as soon as the holder releases it or the holder's
+    /// session ends. Until then, no other client can acquire anything at this path.
     ///
     /// To delete a resource only if nobody holds it, use [`Atomix::delete`].
     ///
@@ -174,7 +174,8 @@ impl Atomix {
     /// Resumes a [stopped](ResourceError::Stopped) resource after you have fixed its code.
     ///
     /// Before you call this method, you must deploy a newer [revision](Resource::REVISION) of the resource's
-    /// code to all servers.
+    /// code to all servers. Check the returned [`Resumed`] value, because the call also returns `Ok` if the
+    /// resource remains stopped.
     ///
     /// # Errors
     /// Fails if the cluster can't be reached.

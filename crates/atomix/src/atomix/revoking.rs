@@ -7,7 +7,7 @@ use crate::{Atomix, Error};
 
 /// # Revoking locks and ending sessions
 impl Atomix {
-    /// Revokes a lock, read locks, permits or a leadership from the current holder, such as a job that hangs.
+    /// Takes a lock, read lock, permit or leadership away from its current holder, such as a job that hangs.
     ///
     /// The holder's guard is marked as lost immediately, but the next waiter takes over only when the holder
     /// drops the guard, so two holders never overlap. If the holder keeps its guard beyond the

@@ -37,8 +37,8 @@ impl Atomix {
         client.last_end().filter(is_final).or_else(|| client.session().end()).or_else(|| client.last_end())
     }
 
-    /// Returns the permission that this session's most recently rejected request was missing, and the path at
-    /// which it is required.
+    /// Returns details about the last request in this session that was rejected for a missing permission:
+    /// which permission it needed, and at which path.
     ///
     /// Call this method to get the details after [`NotDone::Forbidden`](crate::NotDone::Forbidden) or
     /// [`SessionEnd::Denied`]. It returns `None` if the server's version is too old to report them.

@@ -15,8 +15,8 @@ use crate::families::families;
 /// Restores a backup into an empty custom storage, creating a new cluster with a single server.
 ///
 /// This is the equivalent of [`restore_from`](super::restore_from) for storage other than a data directory.
-/// The function closes the storage, so you must open it again to start a replica with it. Start the other
-/// instances with empty storage.
+/// The function closes the storage, so you must open it again to start a replica with it. Start the new
+/// cluster's other servers with empty storage.
 ///
 /// If the process is killed during the restore, you must clear the storage and restore again.
 ///

@@ -125,8 +125,9 @@ fn summarize(remains: Remains, header: Header, mut registry: Registry) -> Result
 
 /// Creates a new single-server cluster from a backup file or from the data directory of a stopped server.
 ///
-/// The function returns the last entry of the old log that the new cluster includes. Any entries that only
-/// other servers had are lost. The source isn't modified.
+/// The function returns the ID of the last log entry that the new cluster takes over from the old one. Any
+/// entries that are missing from the source are lost, even if other servers had them. The source isn't
+/// modified.
 ///
 /// `data_dir` must be empty or not exist yet, and it can be a mount point. If the process is killed during
 /// the restore, no server will start in that directory until you restore into it successfully.

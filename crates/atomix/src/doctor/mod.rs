@@ -150,7 +150,8 @@ impl Doctor {
         self
     }
 
-    /// Sets how long a client can wait before the doctor reports it. The default is 5 minutes.
+    /// Sets how long a client must have been waiting before the doctor reports a long wait. The default is 5
+    /// minutes.
     ///
     /// This applies to clients that wait for a lock, a permit, a barrier, a latch or the outcome of a task.
     pub fn long_wait(mut self, wait: Duration) -> Self {
@@ -158,7 +159,8 @@ impl Doctor {
         self
     }
 
-    /// Sets how long before its expiry a server's certificate is reported. The default is 14 days.
+    /// Sets how far in advance the doctor warns that a server's certificate will expire. The default is 14
+    /// days.
     ///
     /// The finding becomes critical in the last seventh of this period, which is the last 2 days by default.
     pub fn ending_certificate(mut self, left: Duration) -> Self {

@@ -141,7 +141,7 @@ impl Reception {
         Ok(Self::from(&builder.lazy(servers.into_addresses())?))
     }
 
-    /// Returns the server addresses that guests' clients should connect to.
+    /// Returns the server addresses to pass to `connect` when you create a client for a guest.
     #[must_use]
     pub fn servers(&self) -> Vec<Address> {
         self.options.servers.clone()

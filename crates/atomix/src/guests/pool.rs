@@ -19,7 +19,7 @@ const IDLE: Duration = Duration::from_secs(60);
 /// The reason why a pool couldn't provide a client for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PoolError {
-    /// The pool already holds this maximum number of guests, and all of them have requests in progress.
+    /// The pool is full, and all of its guests have requests in progress. The value is the pool's capacity.
     Full(usize),
     /// The request timed out while it waited for other new guests to be admitted.
     Crowded,

@@ -157,7 +157,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Holds every [upgrade](crate::upgrade), so that you can still roll back a deployment.
+    /// Delays finishing each [upgrade](crate::upgrade), so that you have time to roll back a deployment. This
+    /// delay is called an *upgrade hold*.
     ///
     /// During the hold, new features, resource types, operations and code revisions remain disabled. The hold
     /// starts once all voters and standbys run the new version. If the servers have different settings, the
@@ -265,7 +266,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets how many non-voting members keep a copy of the data. The default is 2.
+    /// Sets the number of standbys, which are members that keep a copy of the data but don't vote. The
+    /// default is 2.
     ///
     /// This setting applies to a cluster that [starts](Self::start) from seeds, and only the leader's value
     /// is used. If you use [local reads](Replica::local_reader), set it to 64, the maximum cluster size, so
@@ -407,9 +409,9 @@ impl ReplicaBuilder {
     /// Sets the role that the server requests when it [joins](ReplicaBuilder::join) a cluster. The default is
     /// voter.
     ///
-    /// A [standby](MemberKind::Learner) keeps a copy of the state but doesn't vote, and a
-    /// [reserve member](MemberKind::Reserve) does neither. If you request [`Leaving`](MemberKind::Leaving),
-    /// the server refuses to start.
+    /// A [standby](MemberKind::Learner) keeps a copy of the state but doesn't vote. A
+    /// [reserve member](MemberKind::Reserve) has neither a copy nor a vote. If you request
+    /// [`Leaving`](MemberKind::Leaving), the server refuses to start.
     pub fn member_kind(mut self, kind: MemberKind) -> Self {
         self.server.kind = kind;
         self

@@ -159,8 +159,8 @@ impl Replica {
     /// because its peers are slow to start. To limit the wait, use `tokio::time::timeout`, or create a client
     /// with [`Replica::client_builder`] and set a connect timeout.
     ///
-    /// A waiting call fails as *not done* if you close the client. It also fails in that way if the server
-    /// stopped or was removed from the cluster, but only after it has waited for at least ten seconds.
+    /// A waiting call fails as *not done* if you close the client. If the server stopped or was removed from
+    /// the cluster, the call also fails as *not done*, but only after waiting for at least ten seconds.
     ///
     /// # How the client finds the cluster
     ///
@@ -254,9 +254,9 @@ impl Replica {
 impl Replica {
     /// Returns the server's status, which is at most a few dozen milliseconds old.
     ///
-    /// Once the server has stopped, its status is not ready, has no leader, and gives the reason in
-    /// [`Status::notice`]. Its role is then `failed` if its disk failed, `removed` if it was removed from the
-    /// cluster, and `stopped` otherwise.
+    /// Once the server has stopped, the status reports that it isn't ready and has no leader, and
+    /// [`Status::notice`] gives the reason. The role is then `failed` if the disk failed, `removed` if the
+    /// server was removed from the cluster, and `stopped` otherwise.
     ///
     /// A replica that was [started](ReplicaBuilder::start) from seeds also reports that it isn't ready while
     /// its own client is unusable. That is the case if the client has ended permanently, or if it can't

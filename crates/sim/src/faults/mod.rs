@@ -31,8 +31,8 @@ const EXPIRY: u64 = 12 * SECOND;
 pub enum Fault {
     /// Pauses the process while its clock keeps running, as `SIGSTOP` does.
     Pause,
-    /// Pauses the process just before a side effect, after it has already done any checks that precede the
-    /// effect.
+    /// Pauses the process just before a side effect, for example after it checked that it holds a lock but
+    /// before it writes to a database.
     ///
     /// A side effect is a call to a [`Service`](crate::Service), or a write to a [`Stream`](crate::Stream)
     /// that the process opened. If you inject this fault on the machine that receives the calls, it pauses
@@ -58,12 +58,15 @@ pub enum Fault {
     /// chance that the connections break instead.
     Isolate,
     /// Cuts the machine off from some of the other machines, possibly in one direction only.
+    ///
+    /// As with [`Fault::Isolate`], packets are normally delayed, but the connections may break instead when
+    /// the seed chooses this fault.
     Partition,
     /// Breaks all of the machine's connections simultaneously. Bytes in flight are lost.
     ResetConnections,
     /// Makes the machine's clock run 5% too fast or too slow, which is the most that guards tolerate.
     Drift,
-    /// Makes each job on a server's disk take up to a second.
+    /// Makes each operation on a server's disk take up to a second.
     SlowDisk,
     /// Fills a server's disk, so that there is no space for new files.
     FullDisk,

@@ -37,7 +37,7 @@ pub struct Report {
     pub configuration: Option<Configuration>,
     /// The index that the log must reach before the server may vote, as currently stored in the manifest.
     pub abstention: Option<Index>,
-    /// The index that the log will have to reach before the server may vote, once the server has started.
+    /// The index that the log will have to reach before the server may vote, as of the server's next start.
     /// Unlike [`abstention`](Self::abstention), this accounts for corruption that the next start will find.
     pub abstains_until: Option<Index>,
     /// The condition of the manifest's two copies, `manifest-0` and `manifest-1`.

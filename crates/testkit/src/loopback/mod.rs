@@ -161,8 +161,8 @@ impl Loopback {
 
     /// Advances the clock by `duration`, firing timers in order.
     ///
-    /// Open sessions don't time out during this call. When the method returns, the cleanup of all sessions
-    /// that have ended is complete.
+    /// Sessions don't time out during this call, unless an operator's command expelled them. When the method
+    /// returns, the cleanup of all sessions that have ended is complete.
     ///
     /// # Panics
     /// Panics if a timer keeps rescheduling itself without letting time advance.

@@ -45,8 +45,8 @@ impl Saved {
         self.is_overtaken
     }
 
-    /// Returns the path under which the file's previous backup was kept, or `None` if no previous backup had
-    /// to be kept.
+    /// Returns the new path of the backup that the file previously contained, or `None` if there was no such
+    /// backup or it was safe to overwrite.
     ///
     /// A previous backup is kept under a new name if it might be the only copy of its data. This happens if
     /// any of the following is true:

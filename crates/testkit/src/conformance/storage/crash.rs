@@ -15,10 +15,11 @@ pub trait Recorded {
     /// Starts recording. All earlier operations are considered durable.
     fn watch(&mut self);
 
-    /// Calls `state` for each state in which a crash at the moment `at` could have left the device.
+    /// Calls `state` once for each state that the device could be in after a crash at the moment `at`.
     ///
-    /// A crash can happen at any operation since [`Recorded::watch`], and each unsynced write can be kept,
-    /// lost or torn. If there are too many possible states, you may pass a large sample of them.
+    /// With [`Moment::During`], the crash can happen at any operation since [`Recorded::watch`]. Each
+    /// unsynced write can be kept, lost or torn. If there are too many possible states, you may pass a large
+    /// sample of them.
     fn crashes(&mut self, at: Moment, state: &mut dyn FnMut(Place));
 }
 

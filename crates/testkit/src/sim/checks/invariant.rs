@@ -14,13 +14,13 @@ macro_rules! invariants {
             /// All invariants.
             pub const ALL: [Invariant; [$(Invariant::$name),*].len()] = [$(Invariant::$name),*];
 
-            /// Name of the variant. Violations and the heads of planted bugs use it.
+            /// Returns the variant's name, which appears in violations and in the headers of planted bugs.
             #[must_use]
             pub const fn name(self) -> &'static str {
                 [$(stringify!($name)),*][self as usize]
             }
 
-            /// What the invariant demands, in one sentence.
+            /// Returns a one-sentence description of what the invariant requires.
             #[must_use]
             pub const fn demand(self) -> &'static str {
                 [$($demand),*][self as usize]

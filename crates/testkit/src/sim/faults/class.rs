@@ -17,7 +17,8 @@ enum Frequency {
 
 macro_rules! classes {
     ($($(#[$meta:meta])* $name:ident $key:literal $words:literal $profiles:ident $way:ident;)*) => {
-        /// A class of faults. Traces, plans and `--without` use the names of the variants.
+        /// A class of faults that the simulator can inject. Traces, plans and the `--without` flag refer to a
+        /// class by its variant's name.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
         pub enum Class {
             $($(#[$meta])* #[serde(alias = $key)] $name,)*
@@ -218,7 +219,7 @@ classes! {
 }
 
 impl Class {
-    /// Name of the variant.
+    /// Returns the variant's name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         Class::NAMES[self as usize].0
@@ -231,13 +232,13 @@ impl Class {
         Some(Class::ALL[position])
     }
 
-    /// Description.
+    /// Returns a human-readable description of the class.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         Class::TABLE[self as usize].0
     }
 
-    /// Whether the class exists in a profile.
+    /// Returns `true` if faults of this class can occur in `profile`.
     #[must_use]
     pub fn is_in(self, profile: Profile) -> bool {
         let (_, profiles, _) = Class::TABLE[self as usize];

@@ -12,12 +12,14 @@ use crate::sim::nodes::storage_threads::{DiskContent, recover};
 
 const SEGMENT_BYTES: u64 = 16 << 10;
 
-/// The file `mark` records how far the log was synced, but is never synced itself. After a power cut it can
-/// have any earlier content. If it is older than a truncation, it names a longer log than exists. The storage
-/// must not take that for corruption.
+/// Checks that the file storage tolerates a `mark` file from before a truncation.
+///
+/// The `mark` file records how far the log was synced, but is never synced itself, so after a power cut it
+/// can contain any of its earlier values. A value from before a truncation describes a longer log than
+/// actually exists. The storage must not mistake this for corruption.
 ///
 /// # Errors
-/// The violated invariant and the problem.
+/// Returns a description of the violated invariant and of the problem if the check fails.
 pub fn a_mark_from_before_a_truncation() -> Result<(), String> {
     let found = recover_with_old_mark().map_err(|error| format!("{}: {error}", Invariant::DiskRecovery))?;
     let Recovered { abstention, damage, .. } = found.recovered;

@@ -10,7 +10,7 @@ use crate::sim::run::profile::{BOTH, CORE, FULL, Profile};
 
 macro_rules! situations {
     ($($(#[$meta:meta])* $name:ident $words:literal $profiles:ident;)*) => {
-        /// Situations that must occur at least once in a batch.
+        /// A special situation that must occur at least once in a batch of runs.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum Situation {
             $($(#[$meta])* $name,)*
@@ -21,13 +21,13 @@ macro_rules! situations {
             /// All situations.
             pub const ALL: [Situation; [$(Situation::$name),*].len()] = [$(Situation::$name),*];
 
-            /// Description.
+            /// Returns a human-readable description of the situation.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 [$($words),*][self as usize]
             }
 
-            /// Whether the situation can occur in a profile.
+            /// Returns `true` if the situation can occur in `profile`.
             #[must_use]
             pub fn is_in(self, profile: Profile) -> bool {
                 [$($profiles),*][self as usize].contains(&profile)
@@ -299,28 +299,28 @@ const EVENTS: [(&str, u8); 14] = [
     ("std/value", 2),
 ];
 
-/// Counters of one run or a batch.
+/// Counts of what happened in one run or in a batch of runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Coverage {
     faults: BTreeMap<Class, u64>,
     situations: BTreeMap<Situation, u64>,
     /// Number of runs with each use.
     pub(crate) uses: BTreeMap<Use, u64>,
-    /// Commands that clients have completed.
+    /// The number of commands that clients completed.
     pub operations: u64,
-    /// Queries that were answered and checked.
+    /// The number of queries that were answered and checked.
     pub reads: u64,
-    /// Entries committed.
+    /// The number of log entries that were committed.
     pub committed: u64,
-    /// Comparisons of the states of two servers.
+    /// The number of times that the states of two servers were compared.
     pub digests: u64,
-    /// Sessions opened.
+    /// The number of sessions that were opened.
     pub sessions: u64,
-    /// Reactions to wrong copies.
+    /// How the servers reacted to copies of a resource that diverged.
     pub divergence: Divergences,
-    /// Runs that ended without service, because no resource could ever be created.
+    /// The number of runs that ended without service because no resource could ever be created.
     pub without_service: u64,
-    /// Runs in which no majority worked alone, because all servers were needed.
+    /// The number of runs in which a majority never worked on its own, because all servers were needed.
     pub without_majority: u64,
 }
 
@@ -341,19 +341,19 @@ impl Coverage {
         }
     }
 
-    /// Number of injected faults of a class.
+    /// Returns the number of faults of the given class that were injected.
     #[must_use]
     pub fn faults(&self, class: Class) -> u64 {
         self.faults.get(&class).copied().unwrap_or(0)
     }
 
-    /// Number of times that a situation occurred.
+    /// Returns the number of times that `situation` occurred.
     #[must_use]
     pub fn occurrences(&self, situation: Situation) -> u64 {
         self.situations.get(&situation).copied().unwrap_or(0)
     }
 
-    /// Each operation and each repeated event, with the number of runs that had it.
+    /// Lists each operation and each repeated event, with the number of runs in which it occurred.
     #[must_use]
     pub fn uses(&self) -> Vec<(String, u64)> {
         let mut all = Vec::new();
@@ -386,11 +386,11 @@ impl Coverage {
     }
 }
 
-/// Reactions of leaders to wrong copies.
+/// Counts of how the servers reacted to copies of a resource that diverged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Divergences {
-    /// Number of differences that leaders have reported.
+    /// The number of divergences that leaders reported.
     pub reported: u64,
-    /// Number of resources that servers have stopped.
+    /// The number of resources that servers stopped.
     pub stopped: u64,
 }

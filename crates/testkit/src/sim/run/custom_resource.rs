@@ -12,14 +12,18 @@ use crate::sim::run::random::Random;
 use crate::sim::run::{Violation, run};
 use crate::sim::workload::programs::Program;
 
-/// Runs a resource in simulated clusters, one for each seed. Servers, disks, networks and clients fail.
+/// Tests a custom resource in simulated clusters in which servers, disks, the network and clients fail. Each
+/// seed runs a separate cluster.
 ///
-/// Clients call `act` repeatedly and sometimes drop its future early. All replies, answers and events must
-/// fit a single order of commands that agrees with real time. So this test needs no model of the resource.
-/// All servers must have the same state, too.
+/// The simulated clients call `act` repeatedly, and sometimes drop its future before it completes. Your
+/// closure should call the resource's operations through the handle.
+///
+/// The simulator checks that all responses and events are consistent with a single order of commands that
+/// respects real time, and that all servers have the same state. You don't need to write a model of the
+/// resource.
 ///
 /// # Panics
-/// If a check fails, or if an operation was never executed.
+/// Panics if a check fails, or if one of the resource's operations was never executed.
 pub fn check_resource<H>(seeds: Range<u64>, act: impl AsyncFn(&H, &mut Random) + Send + Sync + 'static)
 where
     H: ResourceHandle + 'static,
@@ -40,11 +44,12 @@ where
     }
 }
 
-/// Simulates a resource with wrong copies on some servers, while everything else fails too. Right copies
-/// must survive, and the leader must report the difference.
+/// Simulates a custom resource whose state diverges on some servers, while other faults occur too.
+///
+/// The correct copies must survive, and the leader must report the divergence.
 ///
 /// # Errors
-/// If a right copy is lost, or if another check fails.
+/// Returns an error if a correct copy is lost, or if another check fails.
 pub fn check_divergence(seeds: Range<u64>) -> Result<Divergences, Violation> {
     let program =
         Program::new::<DistributedDivergentCounter>(async |counter: &DistributedDivergentCounter, _| {
@@ -55,10 +60,11 @@ pub fn check_divergence(seeds: Range<u64>) -> Result<Divergences, Violation> {
         .map(|coverage| coverage.divergence)
 }
 
-/// Does the same as [`check_divergence`] with a kind that counts as one of Atomix's own.
+/// Simulates a built-in resource type whose state diverges on some servers, with the same checks as
+/// [`check_divergence`].
 ///
 /// # Errors
-/// If a right copy is lost, or if another check fails.
+/// Returns an error if a correct copy is lost, or if another check fails.
 pub fn check_built_in_divergence(seeds: Range<u64>) -> Result<Divergences, Violation> {
     let program = Program::new::<BuiltInHandle>(async |counter: &BuiltInHandle, _| {
         drop(counter.0.command(&Increment {}).await)
@@ -67,10 +73,11 @@ pub fn check_built_in_divergence(seeds: Range<u64>) -> Result<Divergences, Viola
         .map(|coverage| coverage.divergence)
 }
 
-/// Runs enough seeds of [`check_built_in_divergence`] to include a right copy that a majority outvotes.
+/// Runs enough seeds of [`check_built_in_divergence`] to include a case in which a majority of incorrect
+/// copies outvotes the correct one.
 ///
 /// # Errors
-/// As [`check_divergence`].
+/// Fails for the same reasons as [`check_divergence`].
 pub fn wrong_copies() -> Result<(), String> {
     let violation = check_built_in_divergence(0..300).err();
     violation.map_or(Ok(()), |Violation { invariant, detail, .. }| Err(format!("{invariant}: {detail}")))

@@ -35,48 +35,48 @@ use crate::sim::trace::{Verbosity, circumstances};
 /// Time before a violation from which the repeated run traces each step.
 const DETAILED_TIME: Time = 5 * SECOND;
 
-/// Result of a run.
+/// The result of one simulated run.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// The seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// What was simulated.
+    /// Which parts of Atomix were simulated.
     pub profile: Profile,
-    /// Number of events.
+    /// The number of events that were simulated.
     pub events: u64,
-    /// Simulated time.
+    /// The simulated time since the run started.
     pub elapsed: Duration,
-    /// The violated invariant.
+    /// The violation that made the run fail, or `None` if the run passed.
     pub violation: Option<Violation>,
-    /// Faults and situations.
+    /// Counts of the faults and situations that occurred.
     pub coverage: Coverage,
-    /// Whether the seed has at most one class of faults.
+    /// Whether the run used at most one class of faults.
     pub few_kinds: bool,
-    /// Hash of the whole run. It is equal for two runs of the same seed.
+    /// A hash of the whole run. Two runs with the same seed have the same hash.
     pub hash: u64,
-    /// All faults of the run, so that they can be repeated.
+    /// All of the run's faults, which you can replay with [`run_plan`].
     pub plan: Plan,
-    /// Lines of the trace.
+    /// The lines of the run's trace.
     pub trace: Vec<String>,
 }
 
-/// A violated invariant.
+/// A report of an invariant that didn't hold during a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 
 pub struct Violation {
-    /// The invariant.
+    /// The invariant that was violated.
     pub invariant: Invariant,
-    /// What was seen.
+    /// A description of what the simulator observed.
     pub detail: String,
-    /// The seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// The profile.
+    /// Which parts of Atomix were simulated.
     pub profile: Profile,
-    /// Simulated time.
+    /// The simulated time since the run started.
     pub at: Duration,
-    /// Lines about the faults in effect, the servers, and the last events.
+    /// A description of the active faults, the servers and the most recent events.
     pub circumstances: String,
-    /// Command that repeats the run.
+    /// A shell command that replays the run.
     pub replay: String,
 }
 
@@ -92,13 +92,13 @@ impl fmt::Display for Violation {
 
 impl std::error::Error for Violation {}
 
-/// Runs a plan.
+/// Runs a simulation with the faults in `plan`, and returns its report.
 #[must_use]
 pub fn run_plan(plan: &Plan, trace: Verbosity) -> Report {
     run(plan.seed, &Options { trace, ..Options::of_plan(plan) })
 }
 
-/// Runs one seed.
+/// Runs a simulation with the given seed and options, and returns its report.
 #[must_use]
 pub fn run(seed: u64, options: &Options) -> Report {
     let mut report = run_once(seed, options, 0);

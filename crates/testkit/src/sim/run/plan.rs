@@ -19,27 +19,30 @@ use crate::sim::trace::wording::span;
 use crate::sim::trace::{Verbosity, fault_wording};
 use crate::sim::workload::programs::Program;
 
-/// Settings of a run.
+/// The settings of a simulated run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What is simulated.
+    /// Which parts of Atomix to simulate.
     pub profile: Profile,
-    /// Minimum number of events.
+    /// The minimum number of events to simulate.
     pub events: u64,
-    /// Detail of the trace.
+    /// How much detail the trace records.
     pub trace: Verbosity,
-    /// Whether a failed run is repeated with a trace, so that its violation shows the last events.
+    /// Whether to repeat a failed run with tracing enabled, so that the violation can show the most recent
+    /// events.
     pub explain: bool,
-    /// Classes of faults that are left out.
+    /// The classes of faults to leave out.
     pub without: Vec<Class>,
-    /// A plan that replaces the seed's faults. Its profile, seed and length also apply.
+    /// A plan to use instead of the faults that the seed would choose. The plan's profile, seed and length
+    /// apply too.
     pub plan: Option<Plan>,
-    /// A resource of another program.
+    /// A custom resource type to test, along with the actions that clients perform on it.
     pub program: Option<Program>,
 }
 
 impl Options {
-    /// The default length: 20,000 events for whole servers, 5,000 for Raft alone.
+    /// Returns the default options for a profile. The default length is 20,000 events for [`Profile::Full`]
+    /// and 5,000 for [`Profile::Core`].
     #[must_use]
     pub fn new(profile: Profile) -> Self {
         let events = if profile == Profile::Full { 20_000 } else { 5_000 };
@@ -54,14 +57,14 @@ impl Options {
         }
     }
 
-    /// The options that repeat a plan. The run must get the plan's [`seed`](Plan::seed).
+    /// Returns the options that replay `plan`. You must run them with the plan's [`seed`](Plan::seed).
     #[must_use]
     pub fn of_plan(plan: &Plan) -> Self {
         Options { events: plan.events, plan: Some(plan.clone()), ..Options::new(plan.profile) }
     }
 }
 
-/// The faults of a run.
+/// The list of faults in a run, which you can save as text, shrink and replay.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Plan {
@@ -78,13 +81,13 @@ pub struct Plan {
     pub(crate) faults: Vec<PlannedFault>,
 }
 
-/// An invalid plan.
+/// An error from parsing a [`Plan`].
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {problem}")]
 pub struct NoPlan {
-    /// Line number, from one. For a wrong setting, the line where the settings begin.
+    /// The line number, starting at 1. For an invalid setting, this is the line on which the settings start.
     pub line: usize,
-    /// The problem.
+    /// A description of the problem.
     pub problem: String,
 }
 
@@ -114,13 +117,13 @@ pub(crate) fn begin(seed: u64, options: &Options) -> (Settings, Swarm, Vec<Sourc
 }
 
 impl Plan {
-    /// The seed, which decides all that the plan does not name.
+    /// Returns the seed, which determines everything that the plan doesn't specify.
     #[must_use]
     pub fn seed(&self) -> u64 {
         self.seed
     }
 
-    /// Each single fault in words, with its time.
+    /// Returns a description of each individual fault, including its time.
     #[must_use]
     pub fn timeline(&self) -> Vec<String> {
         let line = |planned: &PlannedFault| {
@@ -130,20 +133,20 @@ impl Plan {
         self.faults.iter().map(line).collect()
     }
 
-    /// Number of single faults.
+    /// Returns the number of individual faults in the plan.
     #[must_use]
     pub fn faults(&self) -> usize {
         self.faults.len()
     }
 
-    /// All classes of faults.
+    /// Returns the classes of faults that the plan uses.
     #[must_use]
     pub fn classes(&self) -> Vec<Class> {
         let all = self.rates.keys().copied().chain(self.faults.iter().map(|fault| fault.class));
         BTreeSet::from_iter(all).into_iter().collect()
     }
 
-    /// Returns the plan without some classes.
+    /// Returns the plan with all faults of the given classes removed.
     #[must_use]
     pub fn without(mut self, classes: &[Class]) -> Plan {
         self.rates.retain(|class, _| !classes.contains(class));

@@ -7,17 +7,17 @@ pub(crate) const BOTH: &[Profile] = &[Profile::Full, Profile::Core];
 pub(crate) const FULL: &[Profile] = &[Profile::Full];
 pub(crate) const CORE: &[Profile] = &[Profile::Core];
 
-/// What is simulated.
+/// Selects which parts of Atomix a run simulates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Profile {
-    /// Whole servers and clients.
+    /// Simulates complete servers and clients.
     Full,
-    /// Raft state machines with the real log, without sessions.
+    /// Simulates only Raft and the real log, without sessions.
     Core,
 }
 
 impl Profile {
-    /// Name on the command line.
+    /// Returns the profile's name as it is written on the command line.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -44,7 +44,7 @@ pub(crate) fn mix(a: u64, b: u64) -> u64 {
     z ^ (z >> 31)
 }
 
-/// A random stream.
+/// A deterministic random number generator, whose output is determined by the run's seed.
 #[derive(Debug)]
 pub struct Random(Xoshiro256PlusPlus);
 
@@ -68,7 +68,7 @@ impl Random {
         (u128::from(self.next()) << 64 | u128::from(self.next())).max(1)
     }
 
-    /// Below `bound`; zero if `bound` is zero.
+    /// Returns a random number that is less than `bound`, or zero if `bound` is zero.
     pub fn below(&mut self, bound: u64) -> u64 {
         // The bias of this method is too small for tests to notice.
         ((u128::from(self.next()) * u128::from(bound)) >> 64) as u64
@@ -90,7 +90,7 @@ impl Random {
         (self.next() >> 11) as f64 / (1u64 << 53) as f64
     }
 
-    /// True with this probability.
+    /// Returns `true` with the given probability.
     pub fn chance(&mut self, probability: f64) -> bool {
         self.unit() < probability
     }

@@ -5,8 +5,10 @@ use crate::sim::faults::Class;
 use crate::sim::run::plan::Plan;
 use crate::sim::run::settings::MILLISECOND;
 
-/// Returns the smallest failing plan. `fails` runs a plan and returns whether the same check fails. It
-/// returns `None` to stop the search.
+/// Shrinks a failing plan, and returns the smallest plan that it finds that still fails.
+///
+/// `fails` must run the plan that it is given and return whether the same check fails. It can return `None`
+/// to stop the search.
 pub fn shrink(plan: &Plan, mut fails: impl FnMut(&Plan) -> Option<bool>) -> Plan {
     let mut search = Search { best: plan.clone(), fails: &mut fails };
     // The last reduction may make an earlier one possible.

@@ -12,15 +12,15 @@ use crate::sim::devices::network::Node;
 use crate::sim::run::settings::{SECOND, Time};
 use crate::sim::run::world::World;
 
-/// Detail of a trace.
+/// How much detail a run's trace records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Verbosity {
-    /// No lines.
+    /// Records nothing.
     #[default]
     Silent,
-    /// Changes of roles, faults and violations.
+    /// Records role changes, faults and violations.
     Changes,
-    /// All events.
+    /// Records every event.
     All,
 }
 

@@ -185,7 +185,8 @@ impl From<Failure> for Stop {
 /// Result of one pass of a workload, which opens a resource and uses it for a while.
 type Pass = Result<(), Stop>;
 
-/// A kind of resource that all servers of the newest version have, and the actions of clients.
+/// A resource type to test, along with the actions that clients perform on it. The type is registered on all
+/// simulated servers that run the newest version.
 #[derive(Clone)]
 pub struct Program {
     pub(crate) register: fn(Registry) -> Registry,
