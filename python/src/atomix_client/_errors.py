@@ -40,7 +40,8 @@ class Fenced(NotDone):
     """Raised when the cluster rejects a write because the guard that protects it is out of date.
 
     A write through a `fenced` handle raises this error if the lock, leadership or task has had a newer
-    holder. A commit raises it if a guard that the transaction requires is no longer held.
+    holder. Such a write may also raise it after you release the guard. A commit raises this error if a guard
+    that the transaction requires is no longer held.
     """
 
 

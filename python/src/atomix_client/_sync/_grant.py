@@ -163,7 +163,8 @@ class Guard(Grant):
         """The fencing token, a number that is higher for each new holder.
 
         To protect a store outside Atomix, send the token with each request. Your store must record the
-        highest token it has seen and reject lower ones.
+        highest token it has seen and reject lower ones. For tasks, it must do so separately for each task
+        ID, because attempts at different tasks run concurrently with different tokens.
         """
         return int(self._holding.grant["token"])
 
@@ -196,7 +197,7 @@ class Claim(Generic[G]):
 
         Raises:
             NotAcquired: The timeout elapsed while another holder had the grant.
-            Unavailable: The timeout elapsed and the cluster didn't respond.
+            Unavailable: The timeout elapsed while the cluster wasn't responding.
         """
         wait = self._timeout if timeout is None else seconds(timeout)
         grant = self._make()
@@ -259,7 +260,10 @@ class Fenceable(Handle):
 
         Once the guard's lock, leadership or task has had a newer holder, writes through the returned handle
         raise `Fenced` and change nothing. This prevents a stalled process from overwriting its successor's
-        work. Reads aren't checked, and neither are writes through the original handle.
+        work. Reads are never checked, and the original handle continues to write without a fence.
+
+        You should finish your writes before you release the guard. After the release, they may raise `Fenced`
+        even if there is no newer holder.
 
         Raises:
             TypeError: `guard` has no fencing token. Read locks, permits and group memberships don't have one.

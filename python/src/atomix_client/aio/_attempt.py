@@ -37,10 +37,12 @@ class Attempt(Guard, Generic[V]):
     must call `done`, `fail` or `release`, or use the attempt as a context manager. The context manager
     completes the task at the end of the block, or fails the attempt if the block raises an exception.
 
-    A worker doesn't use up a task's last attempt if it can't decode the payload, or if the handler fails
-    because an Atomix quota, disk or queue is full. Instead, it returns the task to the queue after up to 5
-    seconds. If the queue allows only one attempt, a task whose handler already started becomes dead anyway,
-    so that it never runs twice.
+    Some failures aren't the task's fault: the worker can't decode the payload, or the handler fails because
+    an Atomix quota, disk or queue is full. If this happens on the task's last attempt, the worker returns the
+    task to the queue after up to 5 seconds instead of letting it become dead.
+
+    A queue that allows only one attempt must never run a handler twice. On such a queue, a task becomes dead
+    if its handler fails for any reason.
     """
 
     def __init__(self, queue: Handle, codec: Codec[V]) -> None:
@@ -110,7 +112,8 @@ class Attempt(Guard, Generic[V]):
 
         Suppose that you tried to complete the task in a transaction, and the commit raised `Unknown`. In that
         case, this method releases the task instead. If the transaction did commit, releasing has no effect.
-        Otherwise, it prevents a late commit, and the task runs again.
+        Otherwise, it prevents a late commit, and the task runs again. (On a queue that allows only one
+        attempt, the task becomes dead instead.)
 
         Raises:
             Lost: You no longer own the task, so the queue didn't accept the result.

@@ -68,8 +68,8 @@ class TaskQueue(Handle, Generic[V]):
             key: A deduplication key. The task isn't added if another task with this key is waiting or in
                 progress.
             rerun: Whether to add the task even if a task with the same `key` is in progress. The new task
-                runs after that one finishes. If a task with the key is still waiting, its payload is replaced
-                instead.
+                runs after that one finishes. If a task with the key is still waiting, `rerun` replaces that
+                task's payload instead of adding a task.
             group: The name of a task group. Tasks in the same group run one at a time, in the order in which
                 they were submitted.
             headers: Metadata for the handler, such as a trace context.
@@ -226,9 +226,11 @@ class TaskQueue(Handle, Generic[V]):
         You must finish the attempt by calling `done`, `fail` or `release`, or by using it as a context
         manager.
 
+        Args:
+            timeout: How long to wait for a task. By default, the wait is unlimited.
+
         Returns:
-            The attempt, or `None` if no task became available within `timeout`. By default, the wait is
-                unlimited.
+            The attempt, or `None` if no task became available within `timeout`.
         """
         attempt = Attempt(self, self._codec)
         if not await attempt._acquire(timeout):

@@ -43,8 +43,11 @@ class Topic(Handle, Generic[V]):
         The subscription starts when you open the watch or begin iterating over it.
 
         A subscriber can miss messages during a failover, or if it falls too far behind. By default, the watch
-        then raises `Lagged`. If you had opened the watch before iterating, it remains open and you can
-        continue with later messages. Otherwise, the loop closes the watch.
+        then raises `Lagged`.
+
+        To continue with later messages, pass `on_gap`. Alternatively, open the watch before your loop, catch
+        `Lagged`, and iterate again. You must open the watch yourself in that case, because a loop that opens
+        a watch also closes it.
 
         Args:
             on_gap: A function to call, without arguments, when messages may have been missed. The watch then

@@ -95,9 +95,11 @@ class Watch(Subscription, Generic[V]):
     Iterate over the watch to receive its events, or call `next` to receive one at a time. The watch
     reconnects automatically if its connection breaks.
 
-    A watch doesn't subscribe until you start reading from it, and a loop that opened the watch also closes
-    it. To subscribe earlier, enter the watch as a context manager or call `open`. For example, you should do
-    so before you trigger the change that you want to observe.
+    A watch doesn't subscribe until you start reading from it. To subscribe earlier, enter the watch as a
+    context manager or call `open`. For example, you should do so before you trigger the change that you want
+    to observe.
+
+    If you iterate over a watch that isn't open yet, leaving the loop closes the watch.
     """
 
     def __init__(
