@@ -1,9 +1,12 @@
-//! A cluster of server processes on this machine: for the demo, tests and benchmarks.
+//! A cluster of server processes on the local machine, for the demo, tests and benchmarks.
 //!
-//! No process and no file outlives the owner of the cluster. Each server ends when its standard input closes.
-//! The data is in one temporary directory. Another process, the guard, creates and removes it. Its standard
-//! input is a pipe. The owner and all servers hold the other end, the servers as their standard output. So
-//! the pipe closes when the last of them has ended.
+//! The processes and their files are cleaned up even if the process that owns the cluster is killed. Each
+//! server exits when its standard input closes.
+//!
+//! The servers keep their data in one temporary directory, which a separate guard process creates and
+//! removes. The guard's standard input is a pipe whose other end is held by the owner and, as their standard
+//! output, by all servers. The pipe therefore closes when the last of them exits, which tells the guard to
+//! remove the directory.
 
 use std::fs::{self, File};
 use std::io::{self, BufRead, BufReader, PipeWriter};
@@ -30,7 +33,9 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(500);
 /// ephemeral port to the same port of a stopped server would reach itself.
 const FIRST_PORT: u16 = 10_000;
 
-/// A cluster of server processes.
+/// A cluster of server processes on the local machine.
+///
+/// The methods identify each server by its index, starting at zero.
 #[derive(Debug)]
 pub struct Cluster {
     executable: PathBuf,
@@ -53,39 +58,43 @@ struct Server {
     process: Option<Child>,
 }
 
-/// How an additional server enters the cluster.
+/// The way in which an additional server enters the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Entry {
-    /// It waits for `atomix member add`.
+    /// The server waits until it is added with `atomix member add`.
     Waits,
-    /// It joins by itself, as this kind of member.
+    /// The server joins automatically, with the given role.
     Joins(MemberKind),
 }
 
 impl Cluster {
-    /// Starts servers of an executable `atomix`, with further options for `atomix serve`.
+    /// Starts a cluster of `servers` processes from the given `atomix` executable, passing `options` to each
+    /// `atomix serve` command.
     ///
     /// # Errors
-    /// If the system refuses a process, a directory or a port.
+    /// Returns an error if the operating system can't provide a process, a directory or a port.
     pub fn start(executable: &Path, servers: usize, options: &[&str]) -> io::Result<Self> {
         let mut cluster = Self::prepare(executable, servers, options)?;
         (0..servers).try_for_each(|server| cluster.start_server(server))?;
         Ok(cluster)
     }
 
-    /// As [`Cluster::start`], but starts no server.
+    /// Sets up a cluster without starting any of its servers. The arguments are the same as for
+    /// [`Cluster::start`].
     ///
     /// # Errors
-    /// If the system refuses a process, a directory or a port.
+    /// Returns an error if the operating system can't provide a process, a directory or a port.
     pub fn prepare(executable: &Path, servers: usize, options: &[&str]) -> io::Result<Self> {
         Self::prepare_at(executable, free_addresses(servers)?, options)
     }
 
-    /// As [`Cluster::prepare`], at given addresses. Existing data directories contain the addresses of their
-    /// servers.
+    /// Sets up a cluster with the given server addresses, without starting any of its servers.
+    ///
+    /// Use this instead of [`Cluster::prepare`] with existing data directories, because a data directory
+    /// records the addresses of its cluster's servers.
     ///
     /// # Errors
-    /// If the system refuses a process or a directory.
+    /// Returns an error if the operating system can't provide a process or a directory.
     pub fn prepare_at(executable: &Path, addresses: Vec<String>, options: &[&str]) -> io::Result<Self> {
         let (reader, lease) = io::pipe()?;
         let (output, guards_output) = io::pipe()?;
@@ -108,25 +117,27 @@ impl Cluster {
         Ok(Cluster { executable, options, root, data, lease, guard, servers })
     }
 
-    /// Creates the data directories in another folder, for example on another disk. The caller removes them.
+    /// Places the data directories in `folder`, for example to use a different disk. You must remove the
+    /// directories yourself.
     pub fn keep_data_in(&mut self, folder: &Path) {
         self.data = folder.into();
     }
 
-    /// Starts servers from another executable from now on. Running servers keep theirs.
+    /// Sets the executable for servers that are started from now on. Running servers aren't affected.
     pub fn set_executable(&mut self, executable: &Path) {
         self.executable = executable.into();
     }
 
-    /// Lets a server listen elsewhere from its next start on, so that a proxy can have its address.
+    /// Makes a server listen at `listen` from its next start, so that a proxy can take over the address that
+    /// the server advertises.
     pub fn put_behind_proxy(&mut self, server: usize, listen: String) {
         self.servers[server].behind_proxy = Some(listen);
     }
 
-    /// Adds a server that knows the addresses of the others, and starts it. Returns its number.
+    /// Starts an additional server that knows the addresses of the existing ones, and returns its index.
     ///
     /// # Errors
-    /// If the system refuses a process or a port.
+    /// Returns an error if the operating system can't provide a process or a port.
     pub fn add_server(&mut self, entry: Entry) -> io::Result<usize> {
         let address = free_addresses(1)?.remove(0);
         let others = self.addresses().join(",");
@@ -155,19 +166,21 @@ impl Cluster {
         self.start_server(server)
     }
 
-    /// Starts a server that is not running, with its usual arguments.
+    /// Starts a server that isn't currently running, using its usual arguments.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// Returns an error if the process can't be started.
     pub fn start_server(&mut self, server: usize) -> io::Result<()> {
         self.start_server_under(server, &[])
     }
 
-    /// As [`Cluster::start_server`], through another program. It gets these arguments and the command line of
-    /// the server. Its process has to become the server by `exec`.
+    /// Starts a server through a wrapper program.
+    ///
+    /// `program` contains the wrapper and its arguments, to which the server's command line is appended. The
+    /// wrapper must replace itself with the server by calling `exec`.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// Returns an error if the process can't be started.
     pub fn start_server_under(&mut self, server: usize, program: &[&str]) -> io::Result<()> {
         let line: Vec<&Path> = program.iter().map(Path::new).chain([self.executable.as_path()]).collect();
         let Server { address, behind_proxy, .. } = &self.servers[server];
@@ -190,7 +203,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Returns the number of servers, running or not.
+    /// Returns the number of servers, including those that aren't running.
     #[must_use]
     pub fn size(&self) -> usize {
         self.servers.len()
@@ -208,45 +221,46 @@ impl Cluster {
         self.data.join(format!("server-{}", server + 1))
     }
 
-    /// Returns the file with the standard error of a server, over all its starts.
+    /// Returns the path of the file that collects a server's standard error across all its runs.
     #[must_use]
     pub fn log(&self, server: usize) -> PathBuf {
         self.root.join(format!("server-{}.log", server + 1))
     }
 
-    /// Returns the process id of a running server.
+    /// Returns the process ID of a server, or `None` if the server isn't running.
     #[must_use]
     pub fn pid(&self, server: usize) -> Option<u32> {
         self.servers[server].process.as_ref().and_then(Child::id)
     }
 
-    /// Returns the process ids of all running servers.
+    /// Returns the process IDs of all running servers.
     #[must_use]
     pub fn pids(&self) -> Vec<u32> {
         (0..self.size()).filter_map(|server| self.pid(server)).collect()
     }
 
-    /// Returns the exit status of a server that has ended by itself. `None` while it runs, and if it was
-    /// killed.
+    /// Returns a description of a server's exit status if the server exited by itself.
+    ///
+    /// Returns `None` if the server is still running, or if it was stopped with [`Cluster::kill`].
     pub fn has_ended(&mut self, server: usize) -> Option<String> {
         let ended = self.servers[server].process.as_mut()?.try_wait();
         ended.map_or_else(|error| Some(error.to_string()), |status| status.map(|status| status.to_string()))
     }
 
-    /// Kills a server, and waits for its end.
+    /// Kills a server and waits for it to exit.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// Returns an error if the operating system fails to kill or wait for the process.
     pub async fn kill(&mut self, server: usize) -> io::Result<()> {
         let Some(mut process) = self.servers[server].process.take() else { return Ok(()) };
         // `kill` fails for a process that has ended by itself.
         if process.try_wait()?.is_none() { process.kill().await } else { Ok(()) }
     }
 
-    /// Kills all servers, and waits for their end.
+    /// Kills all servers and waits for them to exit.
     ///
     /// # Errors
-    /// If the system refuses.
+    /// Returns an error if the operating system fails to kill or wait for a process.
     pub async fn kill_all(&mut self) -> io::Result<()> {
         for server in 0..self.size() {
             self.kill(server).await?;
@@ -257,17 +271,19 @@ impl Cluster {
     /// Sends a signal to a running server.
     ///
     /// # Errors
-    /// If it is not running, or the system refuses.
+    /// Returns an error if the server isn't running, or if the signal can't be sent.
     pub fn signal(&self, server: usize, signal: Signal) -> io::Result<()> {
         let process = self.servers[server].process.as_ref();
         let process = process.ok_or_else(|| io::Error::other("the server is not running"))?;
         Ok(kill_process(signals::pid(process)?, signal)?)
     }
 
-    /// Waits until a server has ended by itself. Returns its exit code, if no signal ended it.
+    /// Waits for a server to exit by itself, and returns its exit code.
+    ///
+    /// Returns `None` if the server was terminated by a signal or wasn't running.
     ///
     /// # Errors
-    /// If it does not end in time.
+    /// Returns an error if the server doesn't exit in the time given by `within`.
     pub async fn ended(&mut self, server: usize, within: Duration) -> Result<Option<i32>> {
         let Some(mut process) = self.servers[server].process.take() else { return Ok(None) };
         // `wait` closes the standard input of a child, which would end the server.
@@ -275,13 +291,13 @@ impl Cluster {
         Ok(in_time(&format!("server {} to end", server + 1), within, process.wait()).await??.code())
     }
 
-    /// Returns the status of a server. `None` if it does not answer.
+    /// Returns the status of a server, or `None` if the server doesn't respond.
     pub async fn status(&self, server: usize) -> Option<Status> {
         let tcp = credentials::plain_transport().ok().filter(|_| self.servers[server].process.is_some())?;
         status::query_one(&tcp, &self.servers[server].address, STATUS_TIMEOUT).await.ok()
     }
 
-    /// Returns the status of each running server.
+    /// Returns the status of each server, with `None` for servers that aren't running or don't respond.
     pub async fn statuses(&self) -> Vec<Option<Status>> {
         let Ok(tcp) = credentials::plain_transport() else { return vec![None; self.size()] };
         let answers =
@@ -289,19 +305,22 @@ impl Cluster {
         answers.map(|(answer, server)| answer.status.ok().filter(|_| server.process.is_some())).collect()
     }
 
-    /// Waits until a server leads in the newest term that a running server knows, and a majority of its
-    /// voters follows it. Returns its number.
+    /// Waits until the cluster has a leader, and returns the leader's index.
+    ///
+    /// The leader must be in the newest term that any running server knows, and a majority of its voters must
+    /// be following it.
     ///
     /// # Errors
-    /// If none does in time.
+    /// Returns an error if there is no such leader in the time given by `within`.
     pub async fn leader(&self, within: Duration) -> Result<usize> {
         until("a leader", within, async || followed_leader(&self.statuses().await)).await
     }
 
-    /// Waits until a server has applied all entries that the leader has committed at the time of this call.
+    /// Waits until a server has applied all entries that the leader had committed when this method was
+    /// called.
     ///
     /// # Errors
-    /// If it has not in time.
+    /// Returns an error if the server doesn't catch up in time.
     pub async fn caught_up(&self, server: usize, within: Duration) -> Result {
         let leader = self.leader(within).await?;
         let goal = until("the leader's status", within, async || self.status(leader).await).await?;
@@ -309,10 +328,11 @@ impl Cluster {
         until(&format!("server {} to catch up", server + 1), within, reached).await
     }
 
-    /// Ends all processes, and waits until the guard has removed all files.
+    /// Kills all servers, and waits until the guard process has removed their files.
     ///
     /// # Errors
-    /// If the system refuses, or the guard does not end.
+    /// Returns an error if a process can't be killed, if the guard doesn't exit, or if the files can't be
+    /// removed.
     pub async fn stop(mut self) -> Result {
         self.kill_all().await?;
         drop(self.lease);
@@ -349,10 +369,10 @@ pub(crate) async fn guard(place: &Path) -> Result {
     }
 }
 
-/// Calls `look` again and again until it returns a value.
+/// Calls `look` repeatedly until it returns `Some`, and returns the value.
 ///
 /// # Errors
-/// If there is no value in time.
+/// Returns an error that mentions `what` if there is still no value after the time given by `within`.
 pub async fn until<T>(what: &str, within: Duration, mut look: impl AsyncFnMut() -> Option<T>) -> Result<T> {
     let begin = Instant::now();
     loop {
@@ -374,13 +394,15 @@ fn late(what: &str, within: Duration) -> Failure {
     failure!(Unreachable, "waited {} ms for {what}", within.as_millis())
 }
 
-/// Returns free loopback addresses for servers that this process starts. Each call returns new addresses.
+/// Returns `wanted` free loopback addresses for servers that this process starts. Each call returns new
+/// addresses.
 ///
-/// On Linux, all of 127.0.0.0/8 is loopback, and each process uses another address there. So no process reaches
-/// the servers of another, even while its own are stopped. macOS has only 127.0.0.1.
+/// On Linux, where all of 127.0.0.0/8 is loopback, each process uses a different IP address. That prevents a
+/// process from reaching another process's servers, even while its own servers are stopped. On macOS, only
+/// 127.0.0.1 is available.
 ///
 /// # Errors
-/// If there are not enough free ports.
+/// Returns an error if there aren't enough free ports.
 pub fn free_addresses(wanted: usize) -> io::Result<Vec<String>> {
     static TAKEN: AtomicU16 = AtomicU16::new(0);
     let ephemeral = fs::read_to_string("/proc/sys/net/ipv4/ip_local_port_range").unwrap_or_default();

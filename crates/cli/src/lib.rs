@@ -1,9 +1,11 @@
-//! The binary `atomix`. A program whose servers have their own resources calls [`run`], and is then such a
-//! binary itself.
+//! The `atomix` command-line tool, as a library.
 //!
-//! Only [`run()`], [`run_over`] and [`run_with`] are an interface for programs. To use a cluster, depend on the
-//! crate `atomix`. The commands use its public interface too. The other public modules are for the tests and
-//! benchmarks of this project.
+//! Use this crate to build your own version of the `atomix` binary. Call [`run()`] to add custom resources to
+//! its servers, [`run_over`] to use a custom storage backend, or [`run_with`] to do both.
+//!
+//! Those three functions are the only interface for applications. The public modules exist for the tests and
+//! benchmarks of Atomix itself. If you only want to use a cluster, depend on the `atomix` crate instead,
+//! whose public API the commands also use.
 
 // A module uses only those before it in `LAYERS` of `tests/usage/modules.rs`.
 

@@ -22,11 +22,11 @@ use crate::server::{config, dev, serve};
 use crate::{cluster, job, signals};
 use crate::{demo, etcd, manuals, transfer};
 
-/// Runs the binary `atomix` inside a program that adds its own resources to the servers. It has all commands
-/// of `atomix`.
+/// Runs the `atomix` command-line tool, with your custom resource types added to its servers.
 ///
-/// `register` adds the kinds of resources. All servers of a cluster should have the same kinds. With the
-/// feature `etcd`, they have etcd's key space without it.
+/// Call this function from `main` to get a binary that has all the commands of `atomix`. `register` adds your
+/// resource types to the registry. All servers of a cluster should have the same resource types. If the
+/// `etcd` feature is enabled, the etcd key space is registered automatically.
 ///
 /// ```no_run
 /// # mod atomix_ledger { pub use atomix::resource::Registry; pub fn register(registry: Registry) -> Registry { registry } }
@@ -38,10 +38,13 @@ pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
     start(Box::new(register), Storages::Directories)
 }
 
-/// Runs the binary `atomix` inside a program whose servers use another storage than data directories.
+/// Runs the `atomix` command-line tool, with servers that use a custom storage backend instead of data
+/// directories.
 ///
-/// `open` opens the storage at the path that `--data-dir` names. `atomix restore` and `atomix log` still
-/// expect data directories. [`run_with`] restores into the other storage.
+/// `open` is called with the path from `--data-dir`, and must open the storage at that path.
+///
+/// `atomix restore` and `atomix log` still expect ordinary data directories. If you need to restore into your
+/// storage backend, use [`run_with`].
 ///
 /// ```no_run
 /// # fn open(path: &std::path::Path) -> Result<Box<dyn atomix::Storage>, atomix_cli::exit::Failure> { unimplemented!() }
@@ -55,8 +58,10 @@ pub fn run_over(open: impl FnOnce(&Path) -> Result<Box<dyn Storage>, Failure>) -
     start(Box::new(|registry| registry), Storages::OwnForServers(&once))
 }
 
-/// Runs the binary `atomix` inside a program that has both its own resources and another storage, as [`run`] and
-/// [`run_over`] do. `atomix restore` reads and writes that storage too. `atomix log` still expects data
+/// Runs the `atomix` command-line tool, with both custom resource types and a custom storage backend.
+///
+/// `register` works as it does for [`run`], and `open` as it does for [`run_over`]. In addition,
+/// `atomix restore` reads from and writes to your storage backend. `atomix log` still expects ordinary data
 /// directories.
 ///
 /// ```no_run

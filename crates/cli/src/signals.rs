@@ -1,4 +1,4 @@
-//! Signals, and the end of the parent process.
+//! Helpers for handling signals and for detecting that the parent process has exited.
 
 use std::process::{Command, Stdio};
 use std::task::Poll;
@@ -17,10 +17,10 @@ pub(crate) const INTERRUPTS: &[Signal] = &[Signal::INT, Signal::TERM, Signal::HU
 /// Signals that end a server.
 pub(crate) const ENDINGS: &[Signal] = &[Signal::INT, Signal::TERM];
 
-/// Resolves when SIGINT, SIGTERM or SIGHUP arrives. Under `nohup`, SIGHUP stays ignored.
+/// Waits until the process receives SIGINT, SIGTERM or SIGHUP. Under `nohup`, SIGHUP remains ignored.
 ///
 /// # Errors
-/// If the signals can't be listened for.
+/// Returns an error if the signal handlers can't be installed.
 pub async fn interrupted() -> io::Result<()> {
     Signals::to(INTERRUPTS)?.next().await;
     Ok(())

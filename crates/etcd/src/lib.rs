@@ -1,7 +1,9 @@
-//! etcd's v3 API on Atomix, so that unmodified etcd clients can use a cluster.
+//! An implementation of etcd's v3 API on top of Atomix, which lets unmodified etcd clients use an Atomix
+//! cluster.
 //!
-//! All servers of the cluster [`register`] the key space. Each server that etcd's clients shall reach starts
-//! a [`Gateway`]. It speaks gRPC and etcd's JSON form at one address.
+//! You must [`register`] the etcd key space on every server of the cluster. Then start a [`Gateway`] on each
+//! server that etcd clients should connect to. The gateway serves both gRPC and etcd's JSON API at a single
+//! address.
 //!
 //! ```
 //! use atomix::Replica;
@@ -26,8 +28,9 @@
 //! # }
 //! ```
 //!
-//! The key space is one resource at [`PATH`]. etcd's clients see none of Atomix's maps or locks. [`Import`]
-//! copies a running etcd into it. `docs/reference/etcd.md` lists what differs from etcd.
+//! The key space is stored in a single resource at [`PATH`], so etcd clients can't see Atomix maps or locks.
+//! To copy the data of a running etcd cluster into the key space, use [`Import`]. The differences from etcd
+//! are listed in `docs/reference/etcd.md`.
 
 #![forbid(unsafe_code)]
 
@@ -48,13 +51,15 @@ pub use crate::gateway::{Gateway, GatewayBuilder};
 pub use crate::import::{Import, ImportError, Imported, Progress};
 pub use crate::store::PATH;
 
-/// The setting for the maximum command size with which etcd's longest request of 1.5 MiB fits.
+/// The maximum command size to configure so that etcd's largest request, which is 1.5 MiB, fits in a command.
 pub const COMMAND_BYTES: usize = atomix::resource::limits::COMMAND_BYTES_MAX;
 
 /// The default quota of the key space, as in etcd.
 const QUOTA: u64 = 2 << 30;
 
-/// Adds the key space to the kinds of a server. The [crate's page](crate) has an example.
+/// Adds the etcd key space to a server's resource types.
+///
+/// See the [crate documentation](crate) for an example.
 #[must_use]
 pub fn register(registry: Registry) -> Registry {
     registry.with::<store::Store>()

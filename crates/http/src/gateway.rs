@@ -36,16 +36,17 @@ pub(crate) struct Shared {
     pub(crate) controls: Option<crate::Controls>,
 }
 
-/// The HTTP API of a cluster, with its dashboard. Clones share their sessions and streams.
+/// A gateway that serves the HTTP API and the dashboard of a cluster.
 ///
-/// The [crate's page](crate) has an example.
+/// All clones of a gateway share the same sessions and event streams. See the [crate documentation](crate)
+/// for an example.
 #[derive(Clone)]
 pub struct Gateway {
     pub(crate) shared: Arc<Shared>,
 }
 
 impl Gateway {
-    /// Returns a builder. `cluster` is a `&Atomix`, or a [`Reception`].
+    /// Returns a builder for a gateway to `cluster`, which can be a `&Atomix` or a [`Reception`].
     pub fn builder(cluster: impl Into<Reception>) -> GatewayBuilder {
         GatewayBuilder {
             reception: cluster.into(),
@@ -56,8 +57,9 @@ impl Gateway {
         }
     }
 
-    /// Returns the router, with the API below `/v1` and the dashboard at `/`. It needs a tokio runtime only
-    /// when it answers.
+    /// Returns a router that serves the API under `/v1` and the dashboard at `/`.
+    ///
+    /// You can call this method outside a tokio runtime. The router only needs a runtime to handle requests.
     pub fn router(&self) -> Router {
         let repeatable =
             request::idempotency::repeatable(data::routes().merge(queues::routes()), &self.shared);
@@ -74,9 +76,11 @@ impl Gateway {
             })
     }
 
-    /// Ends all streams and waits, so that a server can stop gracefully. Later requests are *not done*.
+    /// Closes all event streams and ends all waiting requests, so that the HTTP server can shut down
+    /// gracefully.
     ///
-    /// Callers keep their sessions, and go on at another gateway.
+    /// Any later requests fail as *not done*. Callers keep their sessions, and can continue to use them
+    /// through another gateway.
     pub fn stop(&self) {
         self.shared.is_stopping.send_replace(true);
     }
@@ -88,7 +92,7 @@ impl fmt::Debug for Gateway {
     }
 }
 
-/// Settings of a [`Gateway`].
+/// A builder for a [`Gateway`].
 #[derive(Debug)]
 #[must_use]
 pub struct GatewayBuilder {
@@ -100,30 +104,33 @@ pub struct GatewayBuilder {
 }
 
 impl GatewayBuilder {
-    /// Adds a host name under which callers reach the gateway.
+    /// Adds a host name that callers may use to reach the gateway.
     ///
-    /// Without HTTPS, the gateway answers only at IP addresses, at `localhost` and at these names. Otherwise
-    /// a web page could bind its own name to the gateway's address, and use the API from a browser.
+    /// Without HTTPS, the gateway only accepts requests that are addressed to an IP address, to `localhost`,
+    /// or to a name that you add here. This prevents DNS rebinding, in which a web page points its own host
+    /// name at the gateway's address in order to use the API from a visitor's browser.
     pub fn host(mut self, name: &str) -> Self {
         self.hosts.add(name);
         self
     }
 
-    /// Adds the routes below `/v1/dev` and the dashboard's buttons, which kill, freeze and isolate the servers
-    /// of a cluster in this process. With rules, a caller needs the right `manage` at `/` for them.
+    /// Enables the routes under `/v1/dev` and the dashboard buttons that kill, freeze and isolate the servers
+    /// of a cluster in this process.
+    ///
+    /// If the cluster has ACL rules, a caller needs the `manage` permission at `/` to use these controls.
     #[cfg(unix)]
     pub fn controls(mut self, controls: crate::Controls) -> Self {
         self.controls = Some(controls);
         self
     }
 
-    /// Sets the limits.
+    /// Sets the gateway's limits on requests, sessions and event streams.
     pub fn limits(mut self, limits: Limits) -> Self {
         self.limits = limits;
         self
     }
 
-    /// Returns the gateway. It connects to the cluster at the first request.
+    /// Builds the gateway. The gateway doesn't connect to the cluster until it receives its first request.
     #[must_use]
     pub fn build(self) -> Gateway {
         let GatewayBuilder { reception, limits, hosts, .. } = self;

@@ -1,6 +1,6 @@
-//! The HTTP API and the dashboard of Atomix, as an axum [`Router`](axum::Router).
+//! The Atomix HTTP API and dashboard, provided as an axum [`Router`](axum::Router).
 //!
-//! `atomix serve --http` and `atomix dev` serve this router. A program can also nest it in its own service:
+//! `atomix serve --http` and `atomix dev` serve this router. You can also nest it in your own service:
 //!
 //! ```no_run
 //! use atomix::Atomix;
@@ -15,11 +15,11 @@
 //! # }
 //! ```
 //!
-//! The gateway takes addresses, CA and transport from `atomix`, but never its rights. Each caller gets a
-//! client of its own, with the token or the certificate that it has shown.
+//! The gateway uses the addresses, certificate authority and transport of the `atomix` client that you pass
+//! in, but never that client's permissions. Instead, each HTTP caller gets a separate client that
+//! authenticates with the access token or certificate that the caller presented.
 //!
-//! `GET /v1/openapi.json` describes all routes. The manual has the rules that they share, in
-//! `docs/guide/http.md`.
+//! `GET /v1/openapi.json` describes all routes. For an introduction to the API, see `docs/guide/http.md`.
 
 #![allow(unused_qualifications, reason = "`utoipa::path` generates them")]
 

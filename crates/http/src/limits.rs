@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-/// The limits of a gateway. A request beyond one gets a problem that names it.
+/// The limits that a gateway places on requests, sessions and event streams.
+///
+/// If a request exceeds a limit, the error response says which limit it was.
 ///
 /// ```
 /// let mut limits = atomix_http::Limits::default();
@@ -11,36 +13,52 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Limits {
-    /// Maximum bytes of a request's body: 4 MiB. After encoding, it must fit into a command of the gateway's
-    /// client: see [`AtomixBuilder::command_bytes`](atomix::AtomixBuilder::command_bytes).
+    /// The maximum size of a request body, in bytes. Defaults to 4 MiB.
+    ///
+    /// Once encoded, the body must also fit in a command of the gateway's client. See
+    /// [`AtomixBuilder::command_bytes`](atomix::AtomixBuilder::command_bytes).
     pub body_bytes: usize,
-    /// Maximum bytes of all bodies that arrive, or that wait for the cluster: 256 MiB.
+    /// The maximum total size of the request bodies that are being received or are waiting for the cluster,
+    /// in bytes. Defaults to 256 MiB.
     pub arriving_bytes: usize,
-    /// Maximum time in which a body must arrive: 30 s.
+    /// How long a caller can take to send a request body. Defaults to 30 seconds.
     pub body_time: Duration,
-    /// Maximum wait for one answer of the cluster: 10 s. A write is then *unknown*, if it was sent. A request
-    /// may first need answers for its session and its resource.
+    /// How long the gateway waits for each response from the cluster. Defaults to 10 seconds.
+    ///
+    /// If a write times out after it was sent, its effect is *unknown*. An HTTP request can take longer than
+    /// this in total, because the gateway may first have to open a session and the resource.
     pub operation_time: Duration,
-    /// Maximum number of callers with different tokens or certificates: 1,024. Each has a session in the cluster.
-    /// Until an upgrade from 0.1.2 is final, it also limits `sessions`, but not below 128: each then has a connection.
+    /// The maximum number of callers with distinct access tokens or certificates. Defaults to 1,024.
+    ///
+    /// The gateway opens a session in the cluster for each caller.
+    ///
+    /// Until an upgrade from version 0.1.2 is finished, each of the callers' own sessions needs a separate
+    /// connection. During that time, this value or 128, whichever is higher, also limits `sessions`.
     pub callers: usize,
-    /// Maximum number of sessions of callers that this gateway has opened: 8,192. One token or certificate gets half
-    /// of them, and one program without either seven eighths. Each is a session in the cluster.
+    /// The maximum number of sessions that callers can open through this gateway. Defaults to 8,192.
+    ///
+    /// Each of these is a session in the cluster. A single access token or certificate can use half of the
+    /// limit, and a single anonymous caller can use seven eighths of it.
     pub sessions: usize,
-    /// Maximum number of grants that one session holds or waits for: 1,024.
+    /// The maximum number of locks, permits and similar items that one session can hold or wait for. Defaults
+    /// to 1,024.
     pub session_grants: usize,
-    /// Minimum time to live of a session: 500 ms.
+    /// The minimum TTL of a session. Defaults to 500 ms.
     #[doc(alias = "min_ttl")]
     pub shortest_ttl: Duration,
-    /// Maximum time to live of a session: 1 h.
+    /// The maximum TTL of a session. Defaults to 1 hour.
     #[doc(alias = "max_ttl")]
     pub longest_ttl: Duration,
-    /// Maximum time for which one request waits for a grant or for the outcome of a task: 30 s.
+    /// The maximum time that one request can wait to acquire something, such as a lock, or to get the outcome
+    /// of a task. Defaults to 30 seconds.
     pub wait_time: Duration,
-    /// Maximum number of open streams of events: 8,192.
+    /// The maximum number of open event streams. Defaults to 8,192.
     pub streams: usize,
-    /// Maximum bytes of events that all streams keep for slow readers: 32 MiB. The newest event of each
-    /// subscription stays beyond that. At twice the limit, new subscriptions are refused.
+    /// The maximum size of the events that all streams together buffer for slow readers, in bytes. Defaults
+    /// to 32 MiB.
+    ///
+    /// The newest event of each subscription is kept even if that exceeds the limit. At twice the limit, the
+    /// gateway rejects new subscriptions.
     pub event_bytes: usize,
 }
 

@@ -1,4 +1,4 @@
-//! Rights and limits of clients, and the refusals that enforce them.
+//! Client permissions and limits, and the errors that a server returns to enforce them.
 
 use alloc::string::String;
 use core::fmt;
@@ -6,33 +6,37 @@ use core::fmt;
 use serde::{Deserialize, Serialize};
 use thiserror::Error;
 
-/// Name under which rules know clients without a certificate and without a token.
+/// The client name that ACL rules use for clients that present neither a certificate nor an access token.
 pub const ANONYMOUS: &str = "anonymous";
 
-/// What a rule lets a client do at a path and below it. Every right includes [`Right::Read`].
+/// A permission that an ACL rule gives to a client for a path and everything below it.
+///
+/// Every permission includes [`Right::Read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Right {
-    /// Open, query and watch resources.
+    /// Allows opening, querying and watching resources.
     Read,
-    /// Create and change resources that hold data or carry messages.
+    /// Allows creating and changing resources that store data or carry messages.
     Write,
-    /// Create and hold locks, leaderships, permits and memberships of groups.
+    /// Allows creating and holding locks, leaderships, permits and group memberships.
     Own,
-    /// All other rights, and delete or resume resources. At `/` it also covers members, backups and rules.
+    /// Includes all other permissions, and allows deleting and resuming resources.
+    ///
+    /// At the path `/`, this permission also allows managing cluster members, backups and ACL rules.
     Manage,
 }
 
 impl Right {
-    /// All rights.
+    /// All permissions.
     pub const ALL: [Right; 4] = [Right::Read, Right::Write, Right::Own, Right::Manage];
 
-    /// Returns whether a client with this right may do what `needed` allows.
+    /// Returns `true` if this permission allows everything that `needed` allows.
     #[must_use]
     pub fn includes(self, needed: Right) -> bool {
         self == needed || self == Right::Manage || needed == Right::Read
     }
 
-    /// Returns the name on the command line.
+    /// Returns the name of the permission as it is written on the command line, such as `read`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -50,23 +54,26 @@ impl fmt::Display for Right {
     }
 }
 
-/// The secret by which a cluster knows a client. `Debug` does not print it.
+/// A secret that identifies a client to the cluster.
+///
+/// The `Debug` output hides the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessToken(String);
 
 impl AccessToken {
-    /// Maximum length of a token in bytes.
+    /// The maximum length of an access token, in bytes.
     #[doc(alias = "MAX_BYTES")]
     pub const LONGEST: usize = 256;
 
-    /// Reads a token from a text, such as the content of a file. Ignores blanks, line ends and a byte order
-    /// mark around it.
+    /// Creates an access token from a string, such as the contents of a token file.
+    ///
+    /// Leading and trailing whitespace, including newlines, is ignored. So is a byte order mark.
     #[must_use]
     pub fn new(text: &str) -> Self {
         AccessToken(text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}').into())
     }
 
-    /// Returns the secret.
+    /// Returns the secret as a string.
     #[must_use]
     pub fn expose(&self) -> &str {
         &self.0
@@ -79,32 +86,44 @@ impl fmt::Debug for AccessToken {
     }
 }
 
-/// A limit that keeps one client from using up a server. Clients without a name count as one client per host.
+/// A limit that prevents a client from exhausting a server's capacity.
+///
+/// For these limits, all anonymous clients on the same host count as one client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Limit {
-    /// Connections of one server, from all clients and servers together.
+    /// The total number of connections to one server, from clients and other servers combined.
     AllConnections,
-    /// Connections of one client to one server.
+    /// The number of connections from one client to one server.
     Connections,
-    /// Open sessions of one client.
+    /// The number of sessions that one client has open.
     Sessions,
-    /// Resources below the prefix of the rule by which a client creates them.
+    /// The number of resources below the path prefix of the ACL rule that allows a client to create them.
     Resources,
-    /// Resources that one session has open.
+    /// The number of resources that one session has open.
     Handles,
-    /// Bytes of one client's commands and queries that wait for their answers at one server.
+    /// The size of one client's commands and queries that are waiting for a response from one server, in
+    /// bytes.
     BytesInFlight,
-    /// Bytes per second that one client adds to the log.
+    /// The rate at which one client adds data to the log, in bytes per second.
     LogRate,
-    /// Add this quota to [`Limit::StateMemory`] only if the disk is smaller than three times that quota. This
-    /// one limits the bytes of all resources in a snapshot. By default there is none.
-    StateBytes,
-    /// The usual quota: the memory of all resources together, by an estimate that is equal on all servers. By
-    /// default there is none. At either quota, the leader refuses commands that may add data, from every
-    /// client. This quota also refuses small things that outlast their session.
+    /// A quota on the size that all resources together have in a snapshot, in bytes. By default, there is no
+    /// quota.
     ///
-    /// Clients are told of [`Limit::StateBytes`] for both quotas, because earlier ones can't decode this one.
+    /// You should normally use [`Limit::StateMemory`]. Set this quota as well only if the disk is smaller
+    /// than three times the memory quota.
+    StateBytes,
+    /// A quota on the memory that all resources use together, in bytes. By default, there is no quota.
+    ///
+    /// This is the quota that you should normally set. Memory use is an estimate, which is the same on every
+    /// server.
+    ///
+    /// When either this quota or [`Limit::StateBytes`] is reached, the leader rejects commands that could add
+    /// data, whichever client sends them. The memory quota also rejects commands that add only a small amount
+    /// of state, if that state would outlive their session.
+    ///
+    /// Servers report both quotas to clients as [`Limit::StateBytes`], because older clients can't decode
+    /// this variant.
     StateMemory,
 }
 
@@ -129,14 +148,16 @@ impl Limit {
         matches!(self, Limit::StateBytes | Limit::StateMemory)
     }
 
-    /// Returns the name of the setting.
+    /// Returns the name of the server setting for this limit, such as `max-connections`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         self.row().0
     }
 
-    /// Returns the default. Only that of [`Limit::AllConnections`] applies in a cluster without TLS and
-    /// without rules.
+    /// Returns the default value of the limit.
+    ///
+    /// In a cluster that has neither TLS nor ACL rules, only the default of [`Limit::AllConnections`] is
+    /// enforced.
     #[must_use]
     pub const fn default_value(self) -> u64 {
         self.row().1
@@ -163,26 +184,29 @@ impl fmt::Display for Limit {
     }
 }
 
-/// Why a server does not serve a client. It reveals nothing about the cluster's state.
+/// The reason why a server refused to serve a client.
+///
+/// A denial doesn't reveal anything about the cluster's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Denial {
-    /// The client has shown neither a certificate nor a token.
+    /// The client presented neither a certificate nor an access token.
     #[error("the cluster allows this only to clients that it knows: give a certificate or a token")]
     Anonymous,
-    /// The token is wrong, or was removed.
+    /// The access token is wrong, or was removed.
     #[error("the cluster does not know this token: an operator creates one with `atomix permit token add`")]
     UnknownToken,
-    /// No rule allows the request.
+    /// No ACL rule allows the request.
     #[error(
         "no rule allows this client to do that: the server's log names what it lacks, and an operator adds that with `atomix permit add`"
     )]
     Forbidden,
-    /// The client has reached a limit.
+    /// The client reached the given limit.
     #[error("the client has reached the servers' limit `{0}`: use less, or have an operator raise it")]
     Limit(Limit),
-    /// The client has shown the certificate of a server that is no member. Earlier clients get
-    /// [`Denial::Forbidden`].
+    /// The client presented the certificate of a server that isn't a cluster member.
+    ///
+    /// Older clients receive [`Denial::Forbidden`] instead.
     #[error(
         "the certificate names a server that is no member of the cluster: use the certificate of a client, or of a member"
     )]

@@ -1,4 +1,4 @@
-//! Membership changes that operators request (§4.2–§4.4).
+//! Membership changes that an operator can request, and their possible results.
 
 use alloc::vec::Vec;
 
@@ -9,170 +9,193 @@ use crate::ids::{Address, Incarnation, Index, ServerId};
 use crate::limits;
 use crate::member::{Configuration, MemberKind};
 
-/// A server that joins. The leader assigns its id, which is never reused.
+/// A server that is being added to the cluster.
+///
+/// The leader assigns the server an ID that has never been used before.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewMember {
-    /// Identifies its data directory.
+    /// The ID of the server's data directory.
     pub incarnation: Incarnation,
-    /// Address for other servers.
+    /// The address at which other servers reach the server.
     pub peer_address: Address,
-    /// Address for clients.
+    /// The address at which clients reach the server.
     pub client_address: Address,
-    /// In a [`Change`]: [`Learner`](MemberKind::Learner) or [`Reserve`](MemberKind::Reserve), because a voter
-    /// is promoted only after it has caught up. In the request of a joining server: the role that it is to
-    /// have in the end.
+    /// The role of the new member.
+    ///
+    /// In a [`Change`], the role must be [`Learner`](MemberKind::Learner) or
+    /// [`Reserve`](MemberKind::Reserve), because a server can only become a voter after it has caught up with
+    /// the log. In a server's own request to join, this is the role that the server should eventually have.
     pub kind: MemberKind,
-    /// Priority as leader: voters with a greater value are preferred.
+    /// The server's priority as leader. Voters with a higher priority are preferred.
     pub priority: u8,
 }
 
 impl NewMember {
-    /// Returns its first address that is longer than [`limits::ADDRESS_BYTES`].
+    /// Returns the first of the server's addresses that is longer than [`limits::ADDRESS_BYTES`], if any.
     #[must_use]
     pub fn address_too_long(&self) -> Option<&Address> {
         [&self.peer_address, &self.client_address].into_iter().find(|address| address.is_too_long())
     }
 }
 
-/// One change of the configuration, applied as a whole or not at all. It passes through joint consensus if
-/// the voters change.
+/// A membership change, which is applied either completely or not at all.
+///
+/// If the set of voters changes, the cluster goes through joint consensus, during which it needs a quorum of
+/// both the old and the new voters.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Change {
-    /// Index of the configuration to change. The leader refuses the change if it has another one
-    /// (compare-and-set).
+    /// The index of the configuration that this change is based on.
+    ///
+    /// The leader rejects the change if its latest configuration has a different index, which makes the
+    /// change a compare-and-swap.
     pub expected: Index,
-    /// Servers that join.
+    /// The servers to add.
     pub add: Vec<NewMember>,
-    /// Members that get another kind.
+    /// The members whose role should change, each with its new role.
     pub set_kind: Vec<(ServerId, MemberKind)>,
-    /// Members that get another priority.
+    /// The members whose priority should change, each with its new priority.
     pub set_priority: Vec<(ServerId, u8)>,
-    /// Members that leave. Their ids are never reused.
+    /// The members to remove. Their IDs are never reused.
     pub remove: Vec<ServerId>,
 }
 
-/// Why the leader refused a change. The configuration stays as it was.
+/// The reason why a membership change was rejected. The cluster's configuration is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum ChangeRefused {
-    /// The receiving server is not the leader.
+    /// The server that received the request isn't the leader.
     #[error("not the leader")]
     NotLeader {
-        /// Client address of the presumed leader.
+        /// The client address of the server that is believed to be the leader, if known.
         leader: Option<Address>,
     },
-    /// The leader has not committed an entry of its own term yet. Without this check, changes of two terms
-    /// could overlap (§4.1, the single-server bug of 2015).
+    /// The leader hasn't committed an entry in its own term yet.
+    ///
+    /// The leader must wait for such an entry, because otherwise its change could overlap with a change from
+    /// a previous term.
     #[error("the leader has committed nothing in its term yet")]
     NotEstablished,
-    /// Another change is in progress.
+    /// Another membership change, at the given log index, is still in progress.
     #[error("the change at index {0} is not complete yet")]
     Pending(Index),
-    /// Another change came first: the expected configuration is no longer the latest one.
+    /// Another membership change happened first, so the expected configuration is no longer the latest.
+    /// Contains the index of the latest configuration.
     #[error("the configuration has changed since: the latest is that of index {0}")]
     Changed(Index),
     /// The leader is transferring its leadership.
     #[error("the leader is transferring its leadership")]
     HandingOver,
-    /// The log in the leader's memory has reached its bound.
+    /// The leader's in-memory log is full.
     #[error("the leader is busy: its log in memory is full")]
     Busy,
-    /// The change changes nothing, or names a member twice.
+    /// The change would have no effect, or it mentions the same member twice.
     #[error("the change is empty, or contradicts itself")]
     Malformed,
-    /// The configuration has no member with this id.
+    /// The cluster has no member with the given ID.
     #[error("server {0} is not a member")]
     UnknownMember(ServerId),
-    /// The data directory belongs to a member, or did so once. A directory never gets a second id.
+    /// The new server's data directory belongs to a current or former member with the given ID. A data
+    /// directory can never be assigned a second ID.
     #[error("that data directory belongs to server {0}, which is or was a member")]
     AlreadyMember(ServerId),
-    /// Another member that stays has the same address.
+    /// The member with the given ID already uses the address, and isn't being removed.
     #[error("server {0} already has that address")]
     AddressInUse(ServerId),
-    /// A new member must be a learner or a reserve, and only learners become voters (§4.2.1).
+    /// The change would make a server a voter without it being a standby (learner) first.
+    ///
+    /// A new member must be added as a standby or a reserve member, and only a standby can be promoted to
+    /// voter.
     #[error("a server must be a learner before it becomes a voter")]
     NotALearner,
-    /// The learner to promote has not caught up with the log.
+    /// The standby (learner) that should be promoted hasn't caught up with the log.
     #[error("server {server} has not caught up: {behind} entries behind")]
     NotCaughtUp {
-        /// The learner.
+        /// The ID of the standby.
         server: ServerId,
-        /// Number of entries that its log lacks.
+        /// The number of entries that are missing from the standby's log.
         behind: u64,
     },
-    /// The members that respond now are no quorum of the new configuration.
+    /// Too few voters of the new configuration are currently responding to form a quorum.
     #[error("only {answering} of {voters} voters of the new configuration respond, which is no quorum")]
     NoQuorum {
-        /// Voters of the new configuration that respond now.
+        /// The number of voters in the new configuration that are currently responding.
         answering: u32,
-        /// All voters of the new configuration.
+        /// The total number of voters in the new configuration.
         voters: u32,
     },
-    /// The new configuration would have no voters, or more than [`limits::VOTERS`].
+    /// The new configuration would have the given number of voters, which is either zero or more than
+    /// [`limits::VOTERS`].
     #[error("the cluster would have {0} voters; 1 to 7 are allowed")]
     Voters(u32),
-    /// The new configuration would have more than [`limits::MEMBERS`] members.
+    /// The new configuration would have the given number of members, which is more than [`limits::MEMBERS`].
     #[error("the cluster would have {0} members; at most {max} are allowed", max = limits::MEMBERS)]
     Members(u32),
-    /// An address has this many bytes, more than [`limits::ADDRESS_BYTES`].
+    /// An address is longer than [`limits::ADDRESS_BYTES`]. Contains the length of the address in bytes.
     #[error("an address has {0} bytes; at most {max} are allowed", max = limits::ADDRESS_BYTES)]
     AddressTooLong(u32),
 }
 
-/// How many failures a set of voters survives.
+/// The fault tolerance of a set of voters.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tolerance {
-    /// Number of voters.
+    /// The number of voters.
     pub voters: u32,
-    /// Size of a quorum.
+    /// The number of voters that form a quorum.
     pub quorum: u32,
-    /// Number of servers that may fail, whichever they are. During a change, a quorum of both configurations
-    /// remains.
+    /// The number of servers that can fail without the cluster losing its quorum, no matter which servers
+    /// they are.
+    ///
+    /// During a membership change, this is the number of failures that leave a quorum in both the old and the
+    /// new configuration.
     pub failures: u32,
-    /// Number of voters that respond to the leader now, itself included.
+    /// The number of voters that are currently responding to the leader, including the leader itself.
     pub answering: u32,
 }
 
-/// Preview of a change.
+/// A preview of a membership change, which shows how the change would affect fault tolerance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Plan {
-    /// Members after the change.
+    /// The configuration that would result from the change.
     pub configuration: Configuration,
-    /// Tolerance before the change.
+    /// The fault tolerance before the change.
     pub before: Tolerance,
-    /// Tolerance while quorums of both configurations must agree. `None` if the voters stay the same.
+    /// The fault tolerance during the change, while the cluster needs a quorum of both the old and the new
+    /// voters. `None` if the voters don't change.
     pub during: Option<Tolerance>,
-    /// Tolerance after the change.
+    /// The fault tolerance after the change.
     pub after: Tolerance,
-    /// Why the leader would refuse the change now. `None` if it would accept it.
+    /// The reason why the leader would currently reject the change, or `None` if the leader would accept it.
     pub refused: Option<ChangeRefused>,
 }
 
-/// Why leadership was not transferred. The leader stays, except after
-/// [`TimedOut`](TransferRefused::TimedOut).
+/// The reason why a leadership transfer failed.
+///
+/// The current leader remains in place, except that after [`TimedOut`](TransferRefused::TimedOut) the
+/// transfer may still happen.
 #[derive(Clone, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum TransferRefused {
-    /// The receiving server is not the leader.
+    /// The server that received the request isn't the leader.
     #[error("not the leader")]
     NotLeader {
-        /// Client address of the presumed leader.
+        /// The client address of the server that is believed to be the leader, if known.
         leader: Option<Address>,
     },
-    /// The chosen server is not a voter, or is the leader itself.
+    /// The chosen server isn't a voter, or is already the leader.
     #[error("server {0} can't take over: it is not a voter, or is the leader already")]
     NotATarget(ServerId),
-    /// No other voter responds.
+    /// No other voter is responding, so no server can take over.
     #[error("no other voter responds, so no server can take over")]
     Nobody,
-    /// Another transfer is in progress.
+    /// Another leadership transfer is in progress.
     #[error("another transfer of leadership is in progress")]
     Pending,
-    /// The latest configuration is not committed yet. The leader that proposed it must complete it.
+    /// A membership change isn't committed yet, and the leader that proposed the change must complete it
+    /// first.
     #[error("a membership change is in progress")]
     Changing,
-    /// The chosen server did not take over in time. It may still do so, because it may have received the
-    /// request to campaign.
+    /// The chosen server didn't take over in time. It may still become the leader, because it may already
+    /// have received the request to start an election.
     #[error("the chosen server did not take over in time, but may do so later")]
     TimedOut,
 }

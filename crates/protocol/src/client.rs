@@ -120,17 +120,22 @@ pub struct Attach {
     pub read_only: bool,
 }
 
-/// How recent the state must be that a read sees. That also decides which servers may answer.
+/// The consistency level of a read, which determines how recent the data must be and which servers can
+/// answer.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Consistency {
-    /// The read sees every command that any client completed before it began.
+    /// The read sees every write that any client completed before the read started. This is the default.
     #[default]
     Linearizable,
-    /// The read sees every earlier command of this session, also those still in flight. Successive reads
-    /// never go back in time.
+    /// The read sees every earlier write of its own session, including writes that are still in flight, but
+    /// may miss recent writes by other clients.
+    ///
+    /// A read never sees older data than a previous read did.
     Sequential,
-    /// The read sees everything that this session has seen in replies, answers and events. Successive reads
-    /// never go back in time.
+    /// The read sees everything that its session has already observed in responses and events, but may miss
+    /// writes that are still in flight.
+    ///
+    /// A read never sees older data than a previous read did.
     Causal,
 }
 
@@ -261,15 +266,15 @@ pub struct Manage {
     pub action: ManageAction,
 }
 
-/// An action that an operator can request.
+/// A request from an operator to change the cluster's membership or its leader.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManageAction {
-    /// Preview this change.
+    /// Previews a membership change without applying it.
     Plan(Change),
-    /// Change the configuration. The leader answers when the whole change is committed.
+    /// Applies a membership change. The leader responds once the whole change is committed.
     Change(Change),
-    /// Transfer leadership to this server, or to the best candidate if `None`. The old leader answers when it
-    /// knows the new one.
+    /// Transfers leadership to the given server, or to the best candidate if the server is `None`. The old
+    /// leader responds once it knows who the new leader is.
     Transfer(Option<ServerId>),
 }
 
@@ -282,21 +287,21 @@ pub struct Managed {
     pub outcome: ManageOutcome,
 }
 
-/// Result of a [`ManageAction`].
+/// The result of a [`ManageAction`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ManageOutcome {
-    /// The preview of the change.
+    /// The requested preview of a membership change.
     Planned(Box<Plan>),
-    /// The change is complete, and this configuration is committed.
+    /// The membership change is complete. Contains the committed configuration.
     Changed(Configuration),
-    /// This server is the new leader.
+    /// Leadership was transferred. Contains the ID of the new leader.
     Transferred(ServerId),
-    /// The leader refused the change.
+    /// The leader rejected the membership change.
     ChangeRefused(ChangeRefused),
-    /// Leadership was not transferred. After [`TransferRefused::TimedOut`] it may still be.
+    /// The leadership transfer failed. After [`TransferRefused::TimedOut`], the transfer may still happen.
     TransferRefused(TransferRefused),
-    /// The leader was deposed before the change was complete. The latest configuration shows whether it took
-    /// effect.
+    /// The leader lost its leadership before the membership change was complete. To find out whether the
+    /// change took effect, check the latest configuration.
     Unknown,
 }
 

@@ -1,4 +1,4 @@
-//! Data that consensus gives to storage to make durable.
+//! The data that Raft passes to the storage to be written durably.
 
 use alloc::vec::Vec;
 
@@ -8,51 +8,59 @@ use crate::entry::{Entry, EntryId};
 use crate::ids::{GroupId, Incarnation, Index, ServerId, Term};
 use crate::member::Configuration;
 
-/// Identity of a data directory, drawn at random at its first use.
+/// The identity of a data directory, which is chosen randomly when the directory is first used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Identity {
-    /// The random number.
+    /// The random ID of the data directory.
     pub incarnation: Incarnation,
 }
 
-/// Current term and vote (Figure 3.1: persistent state). The term never decreases.
+/// A server's current Raft term and vote, which must survive a restart. The term never decreases.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HardState {
-    /// Latest term seen.
+    /// The latest term that the server has seen.
     pub term: Term,
-    /// The candidate that got this server's vote in that term.
+    /// The candidate that the server voted for in that term, if any.
     pub voted_for: Option<ServerId>,
 }
 
-/// Everything that one write makes durable. After a crash, all of it or a prefix is there, in the order of
-/// the fields.
+/// The data that the storage must make durable in a single write.
+///
+/// If the server crashes during the write, the storage must afterward contain either the whole batch or a
+/// prefix of it, in the order in which the fields are listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 // Implements D1, D4 of protocol.md.
 pub struct WriteBatch {
-    /// The Raft group.
+    /// The Raft group that the batch belongs to.
     pub group: GroupId,
-    /// Identity of the directory, written once, when it is empty.
+    /// The identity of the data directory. It is written only once, while the directory is still empty.
     pub identity: Option<Identity>,
-    /// The current configuration: the latest one in the log, or the initial one.
+    /// The current cluster configuration, which is the latest one in the log or else the initial one.
     pub configuration: Option<Configuration>,
-    /// Index through which the server gives no votes, because it has lost a part of its log (D4).
-    /// `Some(Some)` sets it, `Some(None)` clears it. It may be [`REACH_UNKNOWN`].
+    /// A change to the index that the log must reach before the server votes again, after it lost part of its
+    /// log.
+    ///
+    /// `Some(Some(index))` sets the index, `Some(None)` clears it, and `None` leaves it unchanged. The index
+    /// may be [`REACH_UNKNOWN`].
     pub abstention: Option<Option<Index>>,
-    /// Term and vote. They become durable no later than the entries of that term.
+    /// The server's term and vote. They must become durable no later than the entries of that term.
     pub hard_state: Option<HardState>,
-    /// Truncates the log so that it ends with this entry. If the log does not contain the entry, because a
-    /// snapshot was installed, the log becomes empty and continues after the entry.
+    /// The entry after which to truncate the log, so that the log ends with this entry.
+    ///
+    /// The log may not contain the entry if a snapshot was installed. In that case, the log becomes empty,
+    /// and the next entry to be appended follows this one.
     pub truncate_after: Option<EntryId>,
-    /// Consecutive entries to append.
+    /// The consecutive entries to append to the log.
     pub entries: Vec<Entry>,
 }
 
-/// Value of [`WriteBatch::abstention`] if the length of the lost log is unknown. The server then gives no
-/// votes until its log is as long as a leader's.
+/// The value of [`WriteBatch::abstention`] when a server doesn't know how much of its log it lost.
+///
+/// The server then doesn't vote until its log is as long as a leader's.
 pub const REACH_UNKNOWN: Index = Index(u64::MAX);
 
 impl WriteBatch {
-    /// Returns whether there is nothing to write.
+    /// Returns `true` if the batch contains nothing to write.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.identity.is_none()

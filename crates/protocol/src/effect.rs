@@ -4,22 +4,24 @@ use crate::access::Denial;
 use crate::change::{ChangeRefused, TransferRefused};
 use crate::client::ManageOutcome;
 
-/// What a call has changed, although it returned an error.
+/// Whether a call that returned an error changed anything.
+///
+/// Use the effect to decide whether it is safe to retry the call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Effect {
-    /// The call has changed nothing, and never will. It is safe to repeat.
+    /// The call didn't change anything, and it can't take effect later. You can safely retry it.
     NotDone,
-    /// The call may have taken effect, wholly or in part, or may still do so. Check before you repeat it.
+    /// The call may have taken effect, wholly or in part, or it may still do so. Retrying could apply it
+    /// twice, so you should check what happened first.
     Unknown,
-    /// The call has taken effect, but its result is missing. A repetition would take effect a second time.
+    /// The call took effect, but its result is missing. Retrying would apply it a second time.
     Done,
 }
 
-/// An error that tells *not done*, *unknown* and *done* apart. A conversion to another error type keeps the
-/// effect.
+/// An error that can tell you whether the failed call took effect.
 ///
-/// Implement it in the crate that defines the error, with a `match` that names every variant. Then a new
-/// variant does not compile until it has an effect.
+/// The [`Effect`] is *not done*, *unknown* or *done*. Converting an error to another error type preserves its
+/// effect.
 ///
 /// ```
 /// use atomix_protocol::change::TransferRefused;
@@ -32,16 +34,20 @@ pub enum Effect {
 /// assert!(may_repeat(&TransferRefused::Pending));
 /// assert!(!may_repeat(&TransferRefused::TimedOut));
 /// ```
+///
+/// You should implement this trait in the crate that defines the error, using a `match` that lists every
+/// variant. That way, the compiler makes you choose an effect whenever you add a variant.
 pub trait HasEffect {
-    /// Returns what the call has changed.
+    /// Returns whether the failed call changed anything.
     fn effect(&self) -> Effect;
 
-    /// Returns whether the call certainly was not done, and never will be.
+    /// Returns `true` if the call definitely didn't take effect and can't do so later, which makes it safe to
+    /// retry.
     fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns whether it is unknown if the call was done, or may yet be.
+    /// Returns `true` if the call may have taken effect, or may still do so.
     fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
     }

@@ -1,4 +1,4 @@
-//! One entry of the replicated log.
+//! Entries of the replicated log.
 
 use core::fmt;
 
@@ -8,13 +8,15 @@ use serde::{Deserialize, Serialize};
 use crate::ids::{Index, Term};
 use crate::time::ClusterTime;
 
-/// Identifies an entry. The order is by term, then index: the log with the greater last id is more up to date
-/// (§3.6.1).
+/// The term and index that together identify a log entry.
+///
+/// IDs are ordered by term and then by index. Of two logs, the one whose last entry has the greater ID is
+/// more up to date.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct EntryId {
-    /// Term of the leader that created the entry.
+    /// The term of the leader that created the entry.
     pub term: Term,
-    /// Position in the log.
+    /// The position of the entry in the log.
     pub index: Index,
 }
 
@@ -22,7 +24,7 @@ impl EntryId {
     /// The position before the first entry.
     pub const ZERO: EntryId = EntryId { term: Term(0), index: Index(0) };
 
-    /// Creates an id from its parts.
+    /// Creates an entry ID from a term and an index.
     #[must_use]
     pub const fn new(term: Term, index: Index) -> Self {
         EntryId { term, index }
@@ -41,21 +43,28 @@ impl fmt::Display for EntryId {
     }
 }
 
-/// Type of an entry's payload. The numbers are part of the wire and file formats: new ones are only added at
-/// the end.
+/// The type of a log entry's payload.
+///
+/// The numeric values are part of the wire and file formats, so new variants are only ever added at the end.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 #[repr(u8)]
 pub enum EntryKind {
-    /// The first entry of a leader's term. The payload is a random number of the leader's process, or empty.
+    /// The first entry of a leader's term. The payload is either empty or a random number that the leader's
+    /// process chose.
     NoOp = 1,
-    /// A [`Configuration`](crate::Configuration), encoded by [`codec::to_bytes`](crate::codec::to_bytes).
+    /// A membership change. The payload is a [`Configuration`](crate::Configuration), encoded with
+    /// [`codec::to_bytes`](crate::codec::to_bytes).
     Configuration = 2,
-    /// A [`SessionEntry`](crate::session::SessionEntry). Consensus does not interpret it.
+    /// An entry of the session layer. The payload is a [`SessionEntry`](crate::session::SessionEntry), which
+    /// Raft doesn't interpret.
     Session = 3,
 }
 
 impl EntryKind {
-    /// Returns the kind with this number. `None` if this version does not know it; a replica must then stop.
+    /// Returns the entry type with the given numeric value.
+    ///
+    /// Returns `None` if this version of Atomix doesn't know the value. A server that encounters such an
+    /// entry must stop.
     #[must_use]
     pub const fn from_number(number: u8) -> Option<Self> {
         match number {
@@ -67,22 +76,25 @@ impl EntryKind {
     }
 }
 
-/// One entry of the replicated log. Clones share the payload.
+/// An entry in the replicated log.
+///
+/// Cloning an entry is cheap, because clones share the payload.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Entry {
-    /// Term and index.
+    /// The entry's term and index.
     pub id: EntryId,
-    /// Cluster time at which the leader appended the entry. It is never earlier than that of the entry
-    /// before.
+    /// The cluster time at which the leader appended the entry. It is never earlier than the time of the
+    /// previous entry.
     pub time: ClusterTime,
-    /// Type of the payload.
+    /// The type of the payload.
     pub kind: EntryKind,
-    /// The payload. Consensus interprets only configurations.
+    /// The contents of the entry. Raft itself only interprets configurations.
     pub payload: Bytes,
 }
 
 impl Entry {
-    /// Returns the bytes that count towards every byte bound: the payload and a flat charge for the header.
+    /// Returns the number of bytes that the entry counts toward size limits, which is the length of its
+    /// payload plus a fixed amount for its header.
     #[must_use]
     pub fn weight(&self) -> u64 {
         self.payload.len() as u64 + 64

@@ -60,32 +60,33 @@ pub enum DeleteReply {
     Revoking,
 }
 
-/// Whether opening a resource reuses the session's instance, or makes another one.
+/// Whether opening a resource reuses the session's existing instance of the resource or creates a new
+/// instance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Sharing {
-    /// The instance that this session already has at the path, or a new one.
+    /// Reuses the instance that the session already has at the path, or creates one if there is none.
     Shared,
-    /// Always a new instance.
+    /// Always creates a new instance.
     Own,
 }
 
-/// The reply to [`OpenResource`].
+/// The response to an [`OpenResource`] command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpenReply {
-    /// The resource is open.
+    /// The resource was opened.
     Opened {
-        /// Id of the new or shared instance.
+        /// The ID of the new or reused instance.
         instance: InstanceId,
-        /// Id of the resource.
+        /// The ID of the resource.
         resource: ResourceId,
     },
-    /// A resource of another kind exists at the path. The string is its kind.
+    /// A resource of a different type already exists at the path. Contains the name of that type.
     WrongKind(String),
-    /// No server supports the kind.
+    /// The resource type isn't enabled in the cluster.
     UnknownKind,
     /// The path is malformed or too long.
     BadPath,
-    /// The configuration is malformed.
+    /// The resource's configuration is malformed.
     BadConfiguration,
 }
 
@@ -98,18 +99,19 @@ pub struct Operation {
     pub number: u16,
 }
 
-/// First part of the reply to an [`Operation`].
+/// The status at the start of the response to an [`Operation`], which tells whether the operation reached its
+/// resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OperationStatus {
-    /// The resource's own reply follows.
+    /// The operation reached the resource. The resource's own response follows the status.
     Ok,
-    /// The session has no such instance.
+    /// The session has no resource instance with the given ID.
     UnknownInstance,
-    /// The resource has been deleted.
+    /// The resource was deleted.
     Deleted,
-    /// The kind has no such operation at its committed level.
+    /// The resource type has no such operation in the version that the cluster has enabled.
     UnknownOperation,
-    /// The body does not decode.
+    /// The body of the operation couldn't be decoded.
     Malformed,
 }
 

@@ -1,4 +1,4 @@
-//! A newtype for each kind of identifier, so that the compiler keeps them apart.
+//! A newtype for each sort of ID, so that the compiler catches you if you mix them up.
 
 use alloc::string::{String, ToString};
 use core::fmt;
@@ -36,29 +36,31 @@ macro_rules! counter {
         number! { $(#[$doc])* $name(u64) }
 
         impl $name {
-            /// The value before the first.
+            /// Zero, which comes before the first value.
             pub const ZERO: $name = $name(0);
 
-            /// Returns the next value. The greatest value stays as it is, so that hostile input can't wrap it
+            /// Returns the next value.
+            ///
+            /// The result saturates at `u64::MAX`, so that malicious input can't make the counter wrap
             /// around.
             #[must_use]
             pub const fn next(self) -> $name {
                 $name(self.0.saturating_add(1))
             }
 
-            /// Returns the previous value, or zero.
+            /// Returns the previous value, saturating at zero.
             #[must_use]
             pub const fn previous(self) -> $name {
                 $name(self.0.saturating_sub(1))
             }
 
-            /// Returns the value `n` further on, saturating.
+            /// Returns this value plus `n`, saturating at `u64::MAX`.
             #[must_use]
             pub const fn plus(self, n: u64) -> $name {
                 $name(self.0.saturating_add(n))
             }
 
-            /// Returns how far this value is past `other`; zero if it is not.
+            /// Returns how far this value is ahead of `other`, or zero if it isn't ahead.
             #[must_use]
             pub const fn since(self, other: $name) -> u64 {
                 self.0.saturating_sub(other.0)
@@ -74,15 +76,19 @@ macro_rules! token {
 }
 
 counter! {
-    /// Number of a Raft term, which has at most one leader. Zero is before the first election.
+    /// The number of a Raft term.
+    ///
+    /// A term has at most one leader. Zero means that no election has taken place yet.
     Term
 }
 counter! {
-    /// A position in the replicated log, counted from one. Zero is before the first entry.
+    /// The position of an entry in the replicated log.
+    ///
+    /// The first entry has index one. Zero is the position before the first entry.
     Index
 }
 counter! {
-    /// The position of a command in its session, counted from one.
+    /// The sequence number of a command within its session, starting at one.
     Sequence
 }
 counter! {
@@ -90,29 +96,39 @@ counter! {
     Round
 }
 number! {
-    /// Id of a server in its cluster. Ids come from a counter in the configuration and are never reused.
+    /// The ID of a server within its cluster.
+    ///
+    /// Server IDs come from a counter in the cluster's configuration, and are never reused.
     ServerId(u64)
 }
 number! {
-    /// A Raft group. Always [`GroupId::DEFAULT`] today, but part of the wire and disk formats.
+    /// The ID of a Raft group.
+    ///
+    /// The ID is part of the wire and disk formats, but its value is currently always [`GroupId::DEFAULT`].
     // Implements I6 of protocol.md.
     GroupId(u32)
 }
 number! {
-    /// Id of a session: the index of the entry that opened it.
+    /// The ID of a session, which is the index of the log entry that opened the session.
     SessionId(u64)
 }
 number! {
-    /// An instance of a resource in one session: the index of the entry that opened it.
+    /// The ID of a resource instance, which is what a session gets when it opens a resource.
+    ///
+    /// The ID is the index of the log entry that opened the instance.
     InstanceId(u64)
 }
 number! {
-    /// A resource: the index of the entry that created it. A later resource at the same path has another id.
+    /// The ID of a resource, which is the index of the log entry that created the resource.
+    ///
+    /// If you delete a resource and create another one at the same path, the new resource has a different ID.
     ResourceId(u64)
 }
 number! {
-    /// A connection. The driver that owns it chooses the number, never reuses it in the process, and never
-    /// sends it.
+    /// The ID of a connection within one process.
+    ///
+    /// The driver that owns the connection chooses the ID. The ID is never reused within the process, and is
+    /// never sent over the network.
     LinkId(u64)
 }
 number! {
@@ -121,20 +137,25 @@ number! {
     BootNonce(u64)
 }
 token! {
-    /// Id of a cluster, drawn at random at bootstrap.
+    /// The ID of a cluster, which is chosen randomly when the cluster is formed.
     ClusterId
 }
 token! {
-    /// Id of a data directory, drawn at random at its first use. A wiped directory gets another one.
+    /// The ID of a data directory, which is chosen randomly when the directory is first used.
+    ///
+    /// A directory that is wiped gets a new ID.
     Incarnation
 }
 token! {
-    /// Id of a client. It stays the same across its sessions, unless the client chooses a new one.
+    /// The ID of a client.
+    ///
+    /// A client keeps the same ID from one session to the next, unless it chooses a new one.
     ClientId
 }
 
-/// Secret that each connection of a session presents. `Debug` hides it, so types that hold it can derive
-/// `Debug`.
+/// The secret that a client must present on each connection to prove that it owns a session.
+///
+/// The `Debug` output hides the secret, so types that contain it can safely derive `Debug`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct SessionKey(pub u128);
 
@@ -151,28 +172,30 @@ impl fmt::Display for SessionKey {
 }
 
 impl GroupId {
-    /// The only group that exists today.
+    /// The default group, which is currently the only one.
     pub const DEFAULT: GroupId = GroupId(0);
 }
 
-/// Address of a server in the form that its transport understands (`host:port` over TCP).
+/// The address of a server, in the format that its transport uses. For TCP, the format is `host:port`.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Address(pub String);
 
 impl Address {
-    /// Creates an address from its text.
+    /// Creates an address from a string, without validating it.
     pub fn new(text: impl Into<String>) -> Self {
         Address(text.into())
     }
 
-    /// Returns the text.
+    /// Returns the address as a string slice.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// Returns whether it is longer than [`ADDRESS_BYTES`]. The limit exists because every configuration
-    /// contains the addresses of all members.
+    /// Returns `true` if the address is longer than [`ADDRESS_BYTES`].
+    ///
+    /// Addresses are limited in length because every cluster configuration contains the addresses of all
+    /// members.
     #[must_use]
     pub fn is_too_long(&self) -> bool {
         self.0.len() > ADDRESS_BYTES
@@ -197,7 +220,7 @@ impl From<&str> for Address {
     }
 }
 
-/// The item of a borrowed list of literals.
+/// Lets you use a borrowed array or slice of string literals as a list of addresses.
 impl From<&&str> for Address {
     fn from(text: &&str) -> Self {
         Address::new(*text)

@@ -1,7 +1,8 @@
-//! How a cluster learns which client has a session, and how busy that client is.
+//! The messages that tell the cluster which client owns a session, and how busy that client is.
 //!
-//! A client sends an [`Introduction`] after the handshake. The leader adds what it knows itself, and logs a
-//! [`Description`]. A server that answers queries beside the leader sends it a [`QueryCount`].
+//! A client sends an [`Introduction`] after the handshake. The leader adds its own information and writes the
+//! result to the log as a [`Description`]. A follower that answers a session's queries reports them to the
+//! leader in a [`QueryCount`].
 
 use alloc::string::String;
 use core::fmt;
@@ -16,13 +17,16 @@ use crate::{codec, kinds};
 /// Tag of a [`Description`]. Lower values belong to [`SessionEntry`](crate::session::SessionEntry).
 const DESCRIPTION: u8 = 11;
 
-/// Maximum length of a text in an [`Introduction`], in bytes. Clients and servers cut off the rest.
+/// The maximum length of each string in an [`Introduction`], in bytes. Clients and servers truncate longer
+/// strings.
 pub const TEXT_BYTES: usize = 200;
 
 /// Room for the fields of later versions, which this version skips. Postcard has no optional fields.
 pub(crate) type Extension = Bytes;
 
-/// What a client reports of itself. No server can verify it. A text is empty if the client does not know it.
+/// The information that a client reports about itself, so that operators can identify it.
+///
+/// Servers can't verify this information. A string is empty if the client doesn't know its value.
 ///
 /// ```
 /// let mut introduction = atomix_protocol::introduction::Introduction::default();
@@ -33,21 +37,22 @@ pub(crate) type Extension = Bytes;
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Introduction {
-    /// Name of the program's file, without its directory and its arguments.
+    /// The file name of the client's executable, without its directory or arguments.
     pub program: String,
-    /// Name of its machine.
+    /// The host name of the client's machine.
     pub host: String,
-    /// Id of its process.
+    /// The client's process ID.
     pub pid: Option<u32>,
-    /// Version of its Atomix library.
+    /// The version of the Atomix library that the client uses.
     pub version: String,
-    /// A text of the program's choice.
+    /// A free-form label that the application chose.
     pub label: String,
     extension: Extension,
 }
 
 impl Introduction {
-    /// Returns the fields that this version knows, with at most [`TEXT_BYTES`] of each text.
+    /// Returns a copy in which each string is truncated to [`TEXT_BYTES`], and any fields from newer versions
+    /// are dropped.
     #[must_use]
     pub fn bounded(&self) -> Self {
         Introduction {
@@ -60,20 +65,25 @@ impl Introduction {
         }
     }
 
-    /// Encodes the frame. Only a server with the level [`OPERATORS`](crate::handshake::OPERATORS) reads it.
+    /// Encodes the introduction as a frame.
+    ///
+    /// Only servers with feature version [`OPERATORS`](crate::handshake::OPERATORS) or newer understand this
+    /// frame.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::frame(kinds::INTRODUCTION, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame, and bounds its texts. `None` if it is another frame, or malformed.
+    /// Decodes an introduction from a frame, truncating strings that are too long.
+    ///
+    /// Returns `None` if the frame is malformed or has a different type.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         header_of::<Self>(kinds::INTRODUCTION, frame).map(|introduction| introduction.bounded())
     }
 }
 
-/// Prints the known fields but the version, in one line.
+/// Formats the program, host, process ID and label on one line, omitting any that are unknown.
 impl fmt::Display for Introduction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "";
@@ -102,8 +112,10 @@ pub fn cut(text: &str) -> &str {
     &text[..text.floor_char_boundary(TEXT_BYTES)]
 }
 
-/// Formats a client's text as one word. Any other text than a simple name gets quotes and escapes, so that it
-/// can't pass for another field, column or line.
+/// Formats a string from a client so that it appears as a single word in the output.
+///
+/// Anything other than a simple name is quoted and escaped, so that it can't be mistaken for another field,
+/// column or line.
 ///
 /// ```
 /// use atomix_protocol::introduction::quoted;

@@ -1,41 +1,46 @@
-//! The data that Atomix servers and clients exchange or store: identifiers, log entries, messages and their
-//! encoding.
+//! The data types that Atomix servers and clients exchange or store, such as IDs, log entries and messages,
+//! along with their encoding.
 //!
-//! Every type is plain data. The crate has no consensus, sessions, sockets, files, clocks or threads.
-//! Decoders accept any input: bytes from outside become a value or a [`DecodeError`], never a panic.
+//! Applications don't normally depend on this crate directly, because the `atomix` crate re-exports the types
+//! that they need.
 //!
-//! | module | contents |
+//! Every type here is plain data. The crate doesn't implement consensus or sessions, and it doesn't use
+//! sockets, files, clocks or threads. Its decoders are safe to call on untrusted input: they return a value
+//! or a [`DecodeError`], and never panic.
+//!
+//! | Module | Contents |
 //! |---|---|
-//! | [`ids`] | a newtype for each kind of identifier |
-//! | [`time`] | the clock of one process, and cluster time |
-//! | [`member`] | member records and configurations |
-//! | [`change`] | membership changes, and the reasons to refuse them |
-//! | [`entry`] | one entry of the replicated log |
-//! | [`durable`] | what a server writes to disk |
-//! | [`peer`] | messages between servers |
-//! | [`election`] | why a term began |
-//! | [`handshake`] | the first frame in each direction |
-//! | [`access`] | rights and limits of clients |
-//! | [`bootstrap`] | messages that form a cluster of empty servers |
-//! | [`session`] | log entries of the session layer |
-//! | [`envelope`] | how a command names its resource |
-//! | [`question`] | queries that the session layer or the registry answers |
-//! | [`introduction`] | what a client reports of itself |
-//! | [`overview`] | queries for sessions, holders and waiters |
-//! | [`client`] | frames between clients and servers |
-//! | [`relay`] | frames with which a server relays a client to another one |
-//! | [`status`] | the status report of a server |
-//! | [`stop`] | replies of a resource that has stopped after a panic |
-//! | [`oversize`] | what replaces a reply that fits no frame |
-//! | [`expulsion`] | what a client learns when an operator takes its session away |
-//! | [`setup`], [`trouble`] | what operators ask: a server's version and settings, and resources that need them |
-//! | [`upgrade`] | how operators hold and finish an upgrade |
-//! | [`text`] | text from outside in errors, logs and lists |
-//! | [`digest`] | hashes by which servers compare their copies of a resource |
-//! | [`codec`] | frame layout and encoding |
-//! | [`limits`] | default values of all limits |
+//! | [`ids`] | A newtype for each sort of ID |
+//! | [`time`] | The local clock of a process, and cluster time |
+//! | [`member`] | Cluster members and configurations |
+//! | [`change`] | Membership changes, and the reasons for rejecting them |
+//! | [`entry`] | Entries of the replicated log |
+//! | [`durable`] | The data that a server writes to disk |
+//! | [`peer`] | Messages between servers |
+//! | [`election`] | The reasons why a new term started |
+//! | [`handshake`] | The first frame that each side of a connection sends |
+//! | [`access`] | Client permissions and limits |
+//! | [`bootstrap`] | Messages that empty servers exchange to form a cluster |
+//! | [`session`] | Log entries of the session layer |
+//! | [`envelope`] | The wrapper that tells the server which resource a command is for |
+//! | [`question`] | Queries that the session layer or the resource registry answers |
+//! | [`introduction`] | The information that a client reports about itself |
+//! | [`overview`] | Queries that list sessions, holders and waiters |
+//! | [`client`] | Frames between clients and servers |
+//! | [`relay`] | Frames that a server uses to relay a client's connection to another server |
+//! | [`status`] | A server's status report |
+//! | [`stop`] | Responses from a resource that was stopped after a panic |
+//! | [`oversize`] | The substitute for a response that is too large for a frame |
+//! | [`expulsion`] | What a client is told when an operator ends its session |
+//! | [`setup`] | A server's version and settings |
+//! | [`trouble`] | The query for resources that need an operator's attention |
+//! | [`upgrade`] | Requests to hold or finish an upgrade |
+//! | [`text`] | Formatting of untrusted strings for errors, logs and lists |
+//! | [`digest`] | Hashes that servers use to compare their copies of a resource |
+//! | [`codec`] | Frame layout and encoding |
+//! | [`limits`] | The default values of all limits |
 //!
-//! `docs/internals/protocol.md` has the rules behind these types, each with a code.
+//! The protocol rules behind these types are described in `docs/internals/protocol.md`.
 
 #![no_std]
 #![forbid(unsafe_code)]

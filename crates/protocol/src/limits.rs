@@ -1,135 +1,175 @@
-//! Default values of all limits that clients, servers or users care about. Most are settings of a higher
-//! layer.
+//! The default values of the limits that apply to clients and servers.
+//!
+//! Most of these values can be changed through a client or server setting.
 
 use core::time::Duration;
 
-/// Maximum number of voters of a cluster.
+/// The maximum number of voters in a cluster.
 pub const VOTERS: usize = 7;
-/// Maximum number of members, of any kind. Each costs every other member two links and a record in every configuration.
+/// The maximum number of cluster members, whatever their roles.
+///
+/// Each member costs every other member two connections, and adds a record to every configuration.
 pub const MEMBERS: usize = 64;
-/// Maximum length of an address in bytes. A host name has at most 253. With this bound, a configuration of
-/// all members fits in a frame.
+/// The maximum length of an address, in bytes.
+///
+/// For comparison, a host name has at most 253 bytes. The limit ensures that a configuration with all its
+/// members fits in a frame.
 pub const ADDRESS_BYTES: usize = 512;
-/// Maximum number of kinds of resources that one server may announce to others.
+/// The maximum number of resource types that a server may announce to other servers.
 pub const KINDS: usize = 1_024;
-/// Interval between heartbeats of a leader.
+/// The interval at which the leader sends heartbeats.
 pub const HEARTBEAT: Duration = Duration::from_millis(50);
-/// Minimum and maximum election timeout. Each timer is drawn at random from this range.
+/// The minimum and maximum election timeout. Each timeout is chosen randomly from this range.
 pub const ELECTION_TIMEOUT: (Duration, Duration) = (Duration::from_millis(300), Duration::from_millis(600));
-/// Session timeout unless the client chooses one.
+/// The session timeout that a client requests by default.
 pub const SESSION_TIMEOUT: Duration = Duration::from_secs(5);
-/// Minimum session timeout that a server grants.
+/// The shortest session timeout that a server allows.
 pub const SESSION_TIMEOUT_MIN: Duration = Duration::from_millis(200);
-/// Maximum session timeout that a server grants.
+/// The longest session timeout that a server allows.
 pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
-/// Maximum session timeout of a client that may only read, and so the maximum time for which it delays a
-/// writer.
+/// The longest session timeout for a client that only has permission to read.
+///
+/// This is also the longest time for which such a client can delay a writer.
 pub const READER_SESSION_TIMEOUT: Duration = SESSION_TIMEOUT;
-/// Bound on how much faster or slower than real time any clock runs (ρ).
+/// The maximum rate at which a clock is assumed to run faster or slower than real time, as a fraction.
 pub const CLOCK_DRIFT: f64 = 0.05;
-/// The same bound in parts per million.
+/// The maximum clock drift, [`CLOCK_DRIFT`], in parts per million.
 pub const CLOCK_DRIFT_PPM: u32 = 50_000;
-/// Timeout for a handshake.
+/// The timeout for the handshake on a new connection.
 pub const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Timeout for a connection attempt.
+/// The timeout for a connection attempt.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Maximum frame size in bytes.
+/// The maximum size of a frame, in bytes.
 pub const FRAME_BYTES: usize = 4 << 20;
-/// Maximum size of the body of a command or query in bytes.
+/// The maximum size of the body of a command or query, in bytes.
 pub const COMMAND_BYTES: usize = 1 << 20;
-/// Highest setting for the maximum command size. An event with two such values, the old and the new one,
-/// still fits into [`ROOM_ENTRY_BYTES`].
+/// The highest value to which you can set the maximum command size.
+///
+/// An event that carries two values of this size, the old one and the new one, still fits within
+/// [`ROOM_ENTRY_BYTES`].
 pub const COMMAND_BYTES_MAX: usize = 1_664 << 10;
-/// Lowest setting for the maximum command size. The library's own commands fit into it.
+/// The lowest value to which you can set the maximum command size.
+///
+/// The commands that Atomix itself sends fit within this size.
 pub const COMMAND_BYTES_MIN: usize = COMMAND_BYTES;
-/// Maximum size of a reply to a command or query in bytes, unless the transport has longer frames.
+/// The maximum size of a response to a command or query, in bytes. A transport with larger frames allows
+/// larger responses.
 pub const REPLY_BYTES: usize = FRAME_BYTES - crate::oversize::HEADER_BYTES;
-/// Maximum number of levels of options, lists, maps and variants in postcard that a client sends or reads.
+/// The maximum nesting depth of options, lists, maps and enum variants in postcard data that a client sends
+/// or reads.
 pub const NESTING: usize = 20_000;
-/// Maximum number of items without bytes, such as `()`, in the lists and maps of postcard that a client sends or reads.
+/// The maximum number of zero-sized items, such as `()`, in the lists and maps of postcard data that a client
+/// sends or reads.
 pub const EMPTY_ITEMS: u64 = 1 << 22;
-/// Maximum length of a key in bytes.
+/// The maximum length of a key, in bytes.
 pub const KEY_BYTES: usize = 64 << 10;
-/// Maximum length of a path in bytes.
+/// The maximum length of a resource path, in bytes.
 pub const PATH_BYTES: usize = 512;
-/// Maximum bytes of entries in one AppendEntries. A single larger entry is sent alone.
+/// The maximum size of the log entries in one `AppendEntries` message, in bytes. An entry that is larger than
+/// this is sent in a message by itself.
 pub const APPEND_BYTES: u64 = 1 << 20;
-/// Maximum number of AppendEntries in flight to one follower.
+/// The maximum number of `AppendEntries` messages in flight to one follower.
 pub const APPENDS_IN_FLIGHT: usize = 64;
-/// Maximum entry bytes in flight to one follower.
+/// The maximum size of the log entries in flight to one follower, in bytes.
 pub const APPEND_BYTES_IN_FLIGHT: u64 = 8 << 20;
-/// Size of an InstallSnapshot chunk in bytes.
+/// The size of the chunks in which a leader sends a snapshot, in bytes.
 pub const SNAPSHOT_CHUNK_BYTES: usize = 256 << 10;
-/// Maximum snapshot bytes in flight to one follower.
+/// The maximum amount of snapshot data in flight to one follower, in bytes.
 pub const SNAPSHOT_BYTES_IN_FLIGHT: u64 = 2 << 20;
-/// Maximum number of commands in flight per session.
+/// The maximum number of commands that a session can have in flight.
 pub const COMMANDS_IN_FLIGHT: u64 = 1_024;
-/// Additional commands in flight, reserved for releases and cancels that are sent from `Drop`.
+/// The number of additional in-flight commands that are reserved for the releases and cancellations that are
+/// sent from `Drop`.
 pub const COMMANDS_RESERVED: u64 = 64;
-/// A client sends no further command while this many bytes of commands are in flight. The same holds for
-/// queries.
+/// The number of bytes of in-flight commands at which a client pauses before sending more. The same limit
+/// applies to queries.
 pub const REQUEST_BYTES_IN_FLIGHT: usize = 4 << 20;
-/// Pause between two comparisons of all members' copies of the resources.
+/// The pause between two checks that all members have identical copies of the resources.
 pub const COMPARE_INTERVAL: Duration = Duration::from_secs(60);
-/// Maximum bytes of calls that wait at a client for their turn. Beyond it, calls end as *not done*.
+/// The maximum size of the calls that are queued in a client, waiting to be sent, in bytes. Calls beyond this
+/// limit fail as *not done*.
 pub const WAITING_BYTES: usize = 1 << 30;
-/// Bytes that a waiting call counts beside its body.
+/// The overhead that is counted for each queued call in addition to its body, in bytes.
 pub const WAITING_CALL_BYTES: usize = 256;
-/// A server holds back answers and large replies while a client has not confirmed this many bytes of them.
+/// The number of unacknowledged response bytes at which a server pauses sending query responses and large
+/// command responses to a client.
 pub const RESULT_BYTES_IN_FLIGHT: u64 = 8 << 20;
-/// Maximum number of unacknowledged events of a session. Beyond it, the session ends. A server adds most of
-/// [`ROOM_EVENTS`].
+/// The base limit on the number of unacknowledged events in a session.
+///
+/// A server adds most of [`ROOM_EVENTS`] to this number, and ends a session that exceeds the total.
 pub const OUTBOX_EVENTS: u64 = 10_000;
-/// Maximum bytes of unacknowledged events of a session. A server adds most of [`ROOM_BYTES`].
+/// The base limit on the size of the unacknowledged events in a session, in bytes.
+///
+/// A server adds most of [`ROOM_BYTES`] to this number.
 pub const OUTBOX_BYTES: u64 = 16 << 20;
-/// Maximum bytes of events that one entry publishes to one session. They travel in one frame. Equal bodies count
-/// once.
+/// The maximum size of the events that one log entry publishes to one session, in bytes.
+///
+/// These events are sent in a single frame. Identical event bodies are counted only once.
 pub const EVENT_BYTES: usize = 3 << 20;
-/// With this many unacknowledged events, a session gets no more events that clients may miss. The value is
-/// below [`OUTBOX_EVENTS`], so that a client that is slow to read such events keeps its session. All replicas
-/// must decide alike, so the value never changes.
+/// The number of unacknowledged events at which a session stops receiving optional events, which are the
+/// events that a client is allowed to miss.
+///
+/// The value is lower than [`OUTBOX_EVENTS`], so that a client that reads optional events slowly doesn't lose
+/// its session. Every server must make the same decision, so the value will never change.
 pub const OPTIONAL_EVENTS: u64 = OUTBOX_EVENTS / 2;
-/// The same threshold in bytes.
+/// The size of the unacknowledged events at which a session stops receiving optional events, in bytes. See
+/// [`OPTIONAL_EVENTS`].
 pub const OPTIONAL_EVENTS_BYTES: u64 = OUTBOX_BYTES / 2;
-/// Maximum bytes of events that a client may miss in one entry. The other half of the frame is for the events
-/// that it must get.
+/// The maximum size of the optional events that one log entry publishes to a session, in bytes.
+///
+/// The other half of [`EVENT_BYTES`] is reserved for events that the client must receive.
 pub const OPTIONAL_ENTRY_BYTES: u64 = EVENT_BYTES as u64 / 2;
-/// Takes the place of [`OPTIONAL_EVENTS`] once all servers have the level `(event room)`. Writes in flight
-/// count too, because the acknowledgements follow them in the log. All replicas must decide alike, so the
-/// value never changes.
+/// The number of unacknowledged events at which a session stops receiving optional events, once all servers
+/// support the `(event room)` feature.
+///
+/// This value then replaces [`OPTIONAL_EVENTS`]. The events of in-flight writes count too, because their
+/// acknowledgments come after those writes in the log. Every server must make the same decision, so the value
+/// will never change.
 pub const ROOM_EVENTS: u64 = 16_384;
-/// Takes the place of [`OPTIONAL_EVENTS_BYTES`] at that level.
+/// The limit that replaces [`OPTIONAL_EVENTS_BYTES`] once all servers support the `(event room)` feature.
 pub const ROOM_BYTES: u64 = 32 << 20;
-/// Takes the place of [`OPTIONAL_ENTRY_BYTES`] at that level. It holds the old and the new value of a write,
-/// and the values that expire in the same entry.
+/// The limit that replaces [`OPTIONAL_ENTRY_BYTES`] once all servers support the `(event room)` feature.
+///
+/// The limit is large enough for the old and new values of a write, plus the values that expire in the same
+/// log entry.
 pub const ROOM_ENTRY_BYTES: u64 = 7 << 19;
-/// Takes the place of [`EVENT_BYTES`] at that level.
+/// The limit that replaces [`EVENT_BYTES`] once all servers support the `(event room)` feature.
 pub const ROOM_FRAME_BYTES: usize = FRAME_BYTES - (64 << 10);
-/// Capacity for a short queue between a handle and the program. The streams of handles have
-/// [`STREAM_EVENTS`].
+/// A capacity for a short queue between a handle and the application.
+///
+/// The event streams that handles return use [`STREAM_EVENTS`] instead.
 pub const HANDLE_QUEUE: usize = 1_024;
-/// Maximum number of events that wait in a stream for the program. The next event ends the stream as lagged.
+/// The maximum number of events that a stream buffers for the application.
+///
+/// If another event arrives while the buffer is full, the stream closes and reports that it lagged.
 pub const STREAM_EVENTS: usize = 65_536;
-/// Maximum bytes of encoded events that wait in a stream for the program. An event that exceeds it ends the
-/// stream as lagged.
+/// The maximum size of the encoded events that a stream buffers for the application, in bytes.
+///
+/// If an event would exceed this limit, the stream closes and reports that it lagged.
 pub const STREAM_BYTES: usize = 64 << 20;
-/// Maximum number of requests that wait for one lock.
+/// The maximum number of requests that can wait for one lock.
 pub const LOCK_WAITERS: usize = 10_000;
-/// Maximum number of open sessions.
+/// The maximum number of open sessions in a cluster.
 pub const SESSIONS: usize = 65_536;
-/// Bytes of log that consensus keeps in memory.
+/// The amount of the log that a server keeps in memory, in bytes.
 pub const LOG_MEMORY_BYTES: u64 = 64 << 20;
-/// Bytes of entries kept before the newest snapshot's index, for followers that are a little behind.
+/// The amount of the log that a server keeps from before its newest snapshot, in bytes.
+///
+/// These entries let a follower that is slightly behind catch up without receiving the snapshot.
 pub const LOG_TAIL_BYTES: u64 = 16 << 20;
-/// Size of a log segment file in bytes.
+/// The size of a log segment file, in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
-/// A snapshot is due when the log since the last one is longer than both this and the last snapshot.
+/// The minimum amount of log that is written between two snapshots, in bytes.
+///
+/// A server takes a snapshot when the log since the previous snapshot is larger than both this value and that
+/// snapshot.
 pub const SNAPSHOT_LOG_BYTES: u64 = 64 << 20;
-/// Default port of a server.
+/// The port on which a server listens by default.
 pub const PORT: u16 = 8_700;
-/// Maximum time that a read waits until the server has applied the index or command that it names.
+/// The maximum time that a read waits for the server to apply the log entry or command that the read depends
+/// on.
 pub const READ_WAIT: Duration = Duration::from_secs(5);
-/// Time after which a server regards a call of a resource as hung.
+/// How long a call into a resource's code can run before the server considers it hung.
 pub const RESOURCE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Returns the size of the longest command that a server accepts with this setting: 8 KiB more for each MiB. An

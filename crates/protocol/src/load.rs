@@ -7,24 +7,26 @@ use serde::{Deserialize, Serialize};
 
 use crate::overview::ClientInfo;
 
-/// A client with the requests of all its sessions, also of those that have ended. Processes with the same name,
-/// address, program, reported host and label count as one client.
+/// A client that sends many requests, along with its request rate.
+///
+/// The rate covers all of the client's sessions, including those that have ended. Processes count as the same
+/// client if they have the same name, address, program, reported host and label.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BusyClient {
-    /// The client of one of these sessions.
+    /// Information about the client, taken from one of its sessions.
     pub client: ClientInfo,
-    /// Commands and queries, estimated from a sample of the last five to ten seconds.
+    /// The client's commands and queries per second, estimated from a sample of the last 5 to 10 seconds.
     pub requests_per_second: u64,
 }
 
-/// A resource with the requests of all clients.
+/// A resource that receives many requests, along with its request rate from all clients.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct BusyResource {
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
-    /// Commands and queries, estimated as for a [`BusyClient`].
+    /// The resource's commands and queries per second, estimated in the same way as for a [`BusyClient`].
     pub requests_per_second: u64,
 }
 

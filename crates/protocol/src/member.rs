@@ -6,74 +6,78 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::{Address, ClusterId, Incarnation, Index, ServerId};
 
-/// Role of a member.
+/// The role of a cluster member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub enum MemberKind {
-    /// Counts towards quorums and may lead.
+    /// A member that counts toward quorums and can become the leader.
     Voter,
-    /// Receives the log, but never counts towards quorums (§4.2.1).
+    /// A standby, which receives the log but never counts toward quorums.
     Learner,
-    /// Holds no log. The leader sends it the committed configuration.
+    /// A reserve member, which has no copy of the log. The leader only sends it the committed configuration.
     Reserve,
-    /// A voter of the old configuration that is not a member of the new one. It keeps its vote and its links
-    /// until the change is complete (§4.3).
+    /// A voter that is being removed by the current membership change.
+    ///
+    /// The server keeps its vote and its connections until the change is complete.
     Leaving,
 }
 
-/// The record of one server in a cluster's configuration: its id, its addresses, and whether it votes.
+/// A server's record in the cluster configuration, with its ID, addresses and role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 // Implements I4 of protocol.md.
 pub struct Member {
-    /// The server's id, never reused (I3).
+    /// The server's ID, which is never reused.
     pub id: ServerId,
-    /// Data directory that holds this member's vote.
+    /// The ID of the data directory in which the server stores its votes.
     pub incarnation: Incarnation,
-    /// Address for other servers.
+    /// The address at which other servers reach the server.
     pub peer_address: Address,
-    /// Address for clients.
+    /// The address at which clients reach the server.
     pub client_address: Address,
-    /// Role of the member.
+    /// The member's role.
     pub kind: MemberKind,
-    /// Priority as leader. A leader transfers leadership to a voter with a greater priority once that voter
-    /// has caught up.
+    /// The member's priority as leader.
+    ///
+    /// If another voter has a higher priority than the leader, the leader transfers leadership to that voter
+    /// once the voter has caught up.
     pub priority: u8,
 }
 
-/// The members of a cluster as of one log entry.
+/// The membership of a cluster as of one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Configuration {
-    /// Cluster id.
+    /// The ID of the cluster.
     pub cluster: ClusterId,
-    /// Index of the entry that carries this configuration; zero for the initial one. It is independent of any
-    /// snapshot's index.
+    /// The index of the log entry that contains this configuration, or zero for the initial configuration.
+    /// This index is independent of the index of any snapshot.
     pub index: Index,
-    /// Members in ascending order of id, each id once.
+    /// The members, sorted by ID. Each ID appears only once.
     pub members: Vec<Member>,
-    /// Voters of the old configuration while a change is in progress (joint consensus, §4.3).
+    /// The voters of the previous configuration while a membership change is in joint consensus, and `None`
+    /// otherwise.
     pub outgoing_voters: Option<Vec<ServerId>>,
-    /// Id of the next new member. It is greater than every id assigned so far.
+    /// The ID that the next new member will get, which is greater than every ID assigned so far.
     pub next_server_id: u64,
 }
 
 impl Configuration {
-    /// Returns the ids of the voters in ascending order.
+    /// Returns the IDs of the voters in ascending order.
     pub fn voters(&self) -> impl Iterator<Item = ServerId> + '_ {
         self.members.iter().filter(|m| m.kind == MemberKind::Voter).map(|m| m.id)
     }
 
-    /// Returns the record of a member.
+    /// Returns the member with the given ID, if there is one.
     #[must_use]
     pub fn member(&self, id: ServerId) -> Option<&Member> {
         self.members.iter().find(|m| m.id == id)
     }
 
-    /// Returns the record of the member with this data directory.
+    /// Returns the member that has the given data directory ID, if there is one.
     #[must_use]
     pub fn member_by_incarnation(&self, incarnation: Incarnation) -> Option<&Member> {
         self.members.iter().find(|m| m.incarnation == incarnation)
     }
 
-    /// Returns whether the server is a voter of this configuration.
+    /// Returns `true` if the server with the given ID is a voter in this configuration.
     #[must_use]
     pub fn is_voter(&self, id: ServerId) -> bool {
         self.member(id).is_some_and(|m| m.kind == MemberKind::Voter)

@@ -1,4 +1,4 @@
-//! The right that a refused request lacked.
+//! Details of the permission that a rejected request was missing.
 
 use alloc::string::String;
 use core::fmt;
@@ -11,10 +11,9 @@ use crate::kinds::MISSING_RIGHT;
 use crate::text::{shell_word, shortened};
 use crate::{GroupId, codec, limits};
 
-/// A right that a client lacks at a path. Its text names the command that adds the rule.
+/// A permission that a client needed at a path but didn't have.
 ///
-/// A server sends it as a frame before the refusal itself, to clients with the feature level
-/// [`OPERATORS`](crate::handshake::OPERATORS). It has only names that the client has used.
+/// The `Display` output includes the command that an operator can run to add the missing ACL rule.
 ///
 /// ```
 /// use atomix_protocol::access::Right;
@@ -23,6 +22,10 @@ use crate::{GroupId, codec, limits};
 /// let missing = MissingRight::new("billing", Right::Own, "/billing/nightly");
 /// assert!(missing.to_string().ends_with("`atomix permit add billing own /billing/nightly`"));
 /// ```
+///
+/// A server sends this information in a separate frame just before the rejection, if the client has feature
+/// version [`OPERATORS`](crate::handshake::OPERATORS) or newer. The information only contains names that the
+/// client itself used.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MissingRight {
     client: String,
@@ -32,52 +35,59 @@ pub struct MissingRight {
 }
 
 impl MissingRight {
-    /// Describes a missing right. Shortens a path that is too long for a resource, and escapes control
-    /// characters.
+    /// Creates a description of a missing permission.
+    ///
+    /// A path that is too long for a resource is shortened, and control characters are escaped.
     #[must_use]
     pub fn new(client: &str, right: Right, path: &str) -> Self {
         let bounded = |text| shortened(text, limits::PATH_BYTES, 0);
         MissingRight { client: bounded(client), right, path: bounded(path), right_to_change: None }
     }
 
-    /// Sets the result of [`MissingRight::right_to_change`].
+    /// Sets the permission that [`MissingRight::right_to_change`] returns, unless it is the same as the
+    /// missing permission.
     #[must_use]
     pub fn with_right_to_change(self, right: Right) -> Self {
         MissingRight { right_to_change: Some(right).filter(|right| *right != self.right), ..self }
     }
 
-    /// Returns the name under which rules know the client.
+    /// Returns the client's name, as it appears in ACL rules.
     #[must_use]
     pub fn client(&self) -> &str {
         &self.client
     }
 
-    /// Returns the least right that the request needs.
+    /// Returns the minimum permission that the request needs.
     #[must_use]
     pub fn right(&self) -> Right {
         self.right
     }
 
-    /// Returns the path at which the request needs the right.
+    /// Returns the path at which the request needs the permission.
     #[must_use]
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Returns the right that creates, changes or holds the resource, if the client may not even open it. An
-    /// opening does not show whether the client will only read.
+    /// Returns the permission that is needed to create, change or hold the resource, if the client wasn't
+    /// even allowed to open it.
+    ///
+    /// When a client opens a resource, the server can't tell whether the client only intends to read, so it
+    /// reports both permissions.
     #[must_use]
     pub fn right_to_change(&self) -> Option<Right> {
         self.right_to_change
     }
 
-    /// Encodes the frame.
+    /// Encodes the missing permission as a frame.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         codec::frame(MISSING_RIGHT, GroupId::DEFAULT, self, &[])
     }
 
-    /// Decodes a frame. `None` if it is another frame. Fields that a later version appends are ignored.
+    /// Decodes a missing permission from a frame, or returns `None` if the frame has a different type.
+    ///
+    /// Any fields that a newer version appends are ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         if !frame.starts_with(&[MISSING_RIGHT, 0, 0, 0, 0]) {

@@ -1,6 +1,6 @@
-//! What operators learn about clients: their sessions, and what these hold, wait for and watch.
+//! Queries that show operators the clients' sessions, and what each session holds, waits for and watches.
 //!
-//! The leader answers the queries in pages. Each page shows one moment.
+//! The leader returns the results in pages. Each page reflects a single moment.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -22,19 +22,24 @@ use crate::tags::{LIST_PARTICIPANTS, LIST_SESSIONS};
 #[doc(alias = "MAX_AWAITED")]
 pub const MOST_AWAITED: usize = 10;
 
-/// The client of a session. Only [`ClientInfo::reported`] comes from the client itself.
+/// Information about the client that owns a session.
 ///
-/// `Display` prints one line, such as `billing at 10.0.0.7 (reports program invoices, host web-1, pid 4242)`.
+/// Only [`ClientInfo::reported`] comes from the client itself. The cluster provides the other fields.
+///
+/// The `Display` output is a single line, such as
+/// `billing at 10.0.0.7 (reports program invoices, host web-1, pid 4242)`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ClientInfo {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// The name that the client has proved by its certificate or token. `None` if it is anonymous.
+    /// The name that the client authenticated as with its certificate or access token, or `None` if the
+    /// client is anonymous.
     pub name: Option<String>,
-    /// The client's address without its port, as the cluster first saw it.
+    /// The client's address, without the port, as the cluster first saw it.
     pub address: Option<String>,
-    /// What the client reports of itself, unverified. `None` for a client of an earlier version.
+    /// The unverified information that the client reports about itself. `None` if the client is too old to
+    /// report any.
     pub reported: Option<Introduction>,
     extension: Extension,
 }
@@ -52,27 +57,31 @@ impl fmt::Display for ClientInfo {
     }
 }
 
-/// The time since something began, in cluster time. It may be too long by 100 ms or by 1 %, whichever is more.
+/// The cluster time that has passed since something started.
 ///
-/// Cluster time stands still while the cluster has no leader. The default says that the time is unknown.
+/// The value may be too high by 100 ms or by 1%, whichever is more. It doesn't include periods without a
+/// leader, because cluster time pauses during them.
+///
+/// The default value means that the elapsed time is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Elapsed {
-    /// The time.
+    /// The elapsed time.
     pub time: Duration,
-    /// Whether the beginning is unknown, and at least [`Elapsed::time`] ago. That holds for all that began
-    /// while a server had an earlier version.
+    /// Whether the exact start is unknown, so that [`Elapsed::time`] is only a lower bound.
+    ///
+    /// This is the case for anything that started while a server was running an older version of Atomix.
     pub is_lower_bound: bool,
 }
 
 impl Elapsed {
-    /// Returns the time since a known beginning.
+    /// Creates an elapsed time whose start is known.
     #[must_use]
     pub const fn known(time: Duration) -> Self {
         Elapsed { time, is_lower_bound: false }
     }
 
-    /// Returns a lower bound.
+    /// Creates an elapsed time that is only a lower bound.
     #[must_use]
     pub const fn at_least(time: Duration) -> Self {
         Elapsed { time, is_lower_bound: true }
@@ -85,65 +94,72 @@ impl Default for Elapsed {
     }
 }
 
-/// An open session.
+/// A summary of an open session.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct SessionSummary {
-    /// The session's id, and its client.
+    /// The session's ID and the client that owns it.
     pub client: ClientInfo,
-    /// Time since the session was opened.
+    /// The time since the session was opened.
     pub age: Elapsed,
-    /// Session timeout.
+    /// The session timeout.
     pub timeout: Duration,
-    /// Time since the leader last heard the client. `None` if the client is not connected to the leader.
+    /// The time since the leader last heard from the client, or `None` if the client isn't connected to the
+    /// leader.
     pub silence: Option<Duration>,
-    /// Number of the session's commands so far.
+    /// The number of commands that the session has sent so far.
     pub commands: u64,
-    /// Commands and queries per second at all servers, over the last 5 to 10 seconds. The count begins anew
-    /// when the client connects to a leader.
+    /// The session's commands and queries per second across all servers, averaged over the last 5 to 10
+    /// seconds.
+    ///
+    /// The count restarts whenever the client connects to a leader.
     pub requests_per_second: f64,
-    /// Whether the cluster has given the session up, as after `atomix session end`. The session keeps its
-    /// grants until its timeout has passed.
+    /// Whether the cluster has decided to end the session, for example because of `atomix session end`.
+    ///
+    /// The session keeps its locks and anything else that it holds until its timeout passes.
     pub is_ending: bool,
     extension: Extension,
 }
 
-/// What a session does at a resource.
+/// The way in which a session takes part in a resource.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Role {
     /// The session holds something, such as a lock, a leadership, permits or a task.
     Holder,
-    /// The session waits.
+    /// The session is waiting for something, such as a lock.
     Waiter,
-    /// The session watches for changes.
+    /// The session is watching the resource for changes.
     Watcher,
-    /// A role of a later version.
+    /// A role that was added in a newer version of Atomix.
     #[default]
     #[serde(other)]
     Other,
 }
 
-/// A session that holds something of a resource, waits for it, or watches it.
+/// A session that is a holder, waiter or watcher of a resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Participant {
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
-    /// Kind of the resource.
+    /// The resource type.
     pub kind: String,
-    /// What the session does there.
+    /// Whether the session is a holder, a waiter or a watcher.
     pub role: Role,
-    /// What the session holds or waits for, in the words of the resource: `2 permits`, or `task 17`.
+    /// The resource's description of what the session holds or is waiting for, such as `2 permits` or
+    /// `task 17`.
     pub detail: String,
-    /// The token or epoch of a grant.
+    /// The holder's fencing token or epoch, if it has one.
     pub token: Option<Index>,
-    /// Whether the grant is revoked, but the holder has not given it back yet. That includes all grants and
-    /// waits of a session that ends because of an operator.
+    /// Whether what the session holds was revoked, but the holder hasn't released it yet.
+    ///
+    /// If a session is ending because of an operator, this is `true` for everything that the session holds or
+    /// is waiting for.
     pub is_revoked: bool,
-    /// Time since the grant, or since the wait began.
+    /// How long the session has been a holder or a waiter.
     pub duration: Elapsed,
-    /// The session's id, and its client.
+    /// The session's ID and the client that owns it.
     pub client: ClientInfo,
     extension: Extension,
 }

@@ -161,19 +161,21 @@ pub struct InstallSnapshot {
     pub round: Round,
 }
 
-/// Description of a snapshot.
+/// The metadata of a snapshot.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SnapshotMeta {
-    /// The last entry whose effect is in the snapshot.
+    /// The last log entry that the snapshot includes.
     pub last: EntryId,
-    /// Cluster time of that entry.
+    /// The cluster time of that entry.
     pub time: ClusterTime,
-    /// The latest configuration at or before that entry, or a later committed one. A server that has joined
-    /// since may not know any earlier one.
+    /// The cluster configuration at the time of the snapshot.
+    ///
+    /// This is either the latest configuration at or before the last entry, or a later committed one. A later
+    /// one is allowed because a server that joined afterward may not know any earlier configuration.
     pub configuration: Configuration,
-    /// Length in bytes.
+    /// The size of the snapshot, in bytes.
     pub size: u64,
-    /// CRC-32C of all bytes.
+    /// The CRC-32C checksum of the whole snapshot.
     pub checksum: u32,
 }
 

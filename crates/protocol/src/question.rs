@@ -50,12 +50,12 @@ pub struct List {
     pub after: String,
 }
 
-/// A resource that exists.
+/// An entry in a list of existing resources.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Listed {
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
-    /// Kind of the resource.
+    /// The resource type.
     pub kind: String,
 }
 

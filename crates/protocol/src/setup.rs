@@ -1,4 +1,4 @@
-//! Version and settings of a server, so that an operator can compare them with those of the others.
+//! A server's version and settings, which an operator can compare with those of the other servers.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
@@ -15,15 +15,17 @@ use crate::kinds::{SETUP, SETUP_REQUEST};
 use crate::load::Load;
 use crate::slow_call::SlowCall;
 
-/// Version and settings of a server. A client needs the right `manage` at `/` to request them, and no session.
+/// The version and settings of a server.
+///
+/// Requesting this information requires the `manage` permission at `/`, but doesn't need a session.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Setup {
-    /// Version of Atomix.
+    /// The version of Atomix that the server runs.
     pub version: String,
-    /// The highest operation of each kind of resource that the server's program knows.
+    /// The highest operation number that the server supports for each resource type.
     pub levels: BTreeMap<String, u16>,
-    /// The settings that should be equal on all servers, by their names on the command line.
+    /// The settings that should be the same on all servers, keyed by their command-line names.
     pub settings: BTreeMap<String, String>,
     /// The differences between copies that the server has found as a leader. Servers before 0.1.3 send none.
     #[doc(hidden)]
@@ -48,20 +50,22 @@ pub struct Setup {
 }
 
 impl Setup {
-    /// Returns the frame that requests it. Only servers from feature level
-    /// [`OPERATORS`](crate::handshake::OPERATORS) on understand it.
+    /// Returns the frame that asks a server for its version and settings.
+    ///
+    /// Only servers with feature version [`OPERATORS`](crate::handshake::OPERATORS) or newer understand this
+    /// frame.
     #[must_use]
     pub fn request() -> Bytes {
         codec::frame(SETUP_REQUEST, GroupId::DEFAULT, &(), &[])
     }
 
-    /// Returns whether a frame is the [request](Setup::request).
+    /// Returns `true` if `frame` is the [request](Setup::request) for a server's version and settings.
     #[must_use]
     pub fn is_request(frame: &[u8]) -> bool {
         frame.first() == Some(&SETUP_REQUEST) && *frame == Self::request()
     }
 
-    /// Encodes the frame of the answer.
+    /// Encodes the version and settings as a response frame.
     #[must_use]
     pub fn encode(&self) -> Bytes {
         let tail = (&self.differences, &self.slow_calls, &self.outlooks, &self.load);
@@ -74,7 +78,9 @@ impl Setup {
         }
     }
 
-    /// Decodes a frame. `None` if it is another one. Later versions may add fields at the end.
+    /// Decodes a response frame, or returns `None` if `frame` is a different type of frame.
+    ///
+    /// Any fields that a newer version appends are ignored.
     #[must_use]
     pub fn decode(frame: &Bytes) -> Option<Self> {
         let (setup, rest) = codec::later_frame(SETUP, frame)?;

@@ -1,4 +1,4 @@
-//! How large resources are, and how much space a server's storage has.
+//! The sizes of resources, and the space in a server's storage.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -20,20 +20,22 @@ pub struct ListSizes {
     pub after: String,
 }
 
-/// A resource with its size.
+/// The size of one resource.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct ResourceSize {
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
-    /// Kind of the resource.
+    /// The resource type.
     pub kind: String,
-    /// Number of keys, items, tasks, members, or holders and waiters. For a program's own kind, the number of
-    /// items in the outermost collections of its state.
+    /// The number of keys, items, tasks, members, or holders and waiters in the resource.
+    ///
+    /// For a custom resource, this is the number of items in the outermost collections of its state.
     pub entries: u64,
-    /// About the bytes that the resource has in a snapshot. In memory it needs more.
+    /// The approximate size of the resource in a snapshot, in bytes. The resource takes up more space than
+    /// this in memory.
     pub bytes: u64,
-    /// Whether the resource has stopped, and takes no operations.
+    /// Whether the resource is stopped, in which case it doesn't accept operations.
     pub is_stopped: bool,
 }
 
@@ -47,20 +49,22 @@ pub struct SizesPage {
     pub has_more: bool,
 }
 
-/// The space of a server's storage, in bytes.
+/// The used and available space of a server's storage. All sizes are in bytes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Space {
-    /// Size of the storage's files.
+    /// The total size of the storage's files.
     pub used: u64,
-    /// Free space of the volume.
+    /// The free space on the volume.
     pub free: u64,
-    /// Size of the volume.
+    /// The total size of the volume.
     pub total: u64,
-    /// What log and state may still grow, together, before the storage has no space.
+    /// How much the log and the state can grow in total before the storage runs out of space.
     pub headroom: u64,
-    /// Whether the volume is too small for an older snapshot and its log, beside the next snapshot. The
-    /// server then has them removed after each snapshot.
+    /// Whether the volume is too small to keep an older snapshot and its log in addition to the next
+    /// snapshot.
+    ///
+    /// If so, the server has the storage remove the older snapshot and its log after each new snapshot.
     pub is_tight: bool,
 }
 

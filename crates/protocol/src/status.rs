@@ -1,4 +1,4 @@
-//! Status report of a server, for operators and tests.
+//! The status report that a server provides to operators and tests.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -9,95 +9,117 @@ use crate::ids::{Address, ClusterId, Incarnation, Index, ServerId, Term};
 use crate::member::Member;
 use crate::time::ClusterTime;
 
-/// State of a server at one moment.
+/// A report of a server's state at one moment.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Status {
-    /// Server id, once the server has one.
+    /// The server's ID, or `None` if it hasn't been assigned one yet.
     pub server: Option<ServerId>,
-    /// Data directory.
+    /// The ID of the server's data directory.
     pub incarnation: Incarnation,
-    /// Cluster id, once the server has one.
+    /// The ID of the cluster, or `None` if the server doesn't belong to one yet.
     pub cluster: Option<ClusterId>,
-    /// Address on which the server listens.
+    /// The address at which other servers reach the server.
     pub address: Address,
-    /// `leader`, `follower`, `candidate`, `pre-candidate`, `forming`, `joiner`, `removed` or `failed`. In its
-    /// own process, a server that has ended for another reason has the role `stopped`.
+    /// The server's current role: `leader`, `follower`, `candidate`, `pre-candidate`, `forming`, `joiner`,
+    /// `removed` or `failed`.
+    ///
+    /// If the server stopped for a reason other than removal or failure, the status that you read in its own
+    /// process has the role `stopped`.
     pub role: String,
     /// Whether the server is a voter.
     pub votes: bool,
-    /// A notice for the operator, for example why the server has no vote or what it waits for. Empty if there
-    /// is nothing to do.
+    /// A message for the operator, such as why the server can't vote or what it is waiting for. Empty if
+    /// nothing needs attention.
     pub notice: String,
-    /// The leader that the server knows.
+    /// The ID of the leader, or `None` if the server doesn't know of one.
     pub leader: Option<ServerId>,
-    /// Current term.
+    /// The server's current Raft term.
     pub term: Term,
-    /// Members of the current configuration.
+    /// The cluster members in the server's current configuration.
     pub members: Vec<Member>,
-    /// Index of the current configuration.
+    /// The log index of the server's current configuration.
     pub configuration_index: Index,
-    /// Index of the last entry in the log.
+    /// The index of the last entry in the server's log.
     pub last_index: Index,
-    /// Index of the last durable entry.
+    /// The index of the last entry that the server has stored durably.
     pub durable_index: Index,
-    /// Index of the last entry known to be committed.
+    /// The index of the last entry that the server knows to be committed.
     pub commit_index: Index,
-    /// Index of the last entry applied.
+    /// The index of the last entry that the server has applied to its state.
     pub applied_index: Index,
-    /// Index of the last entry in the newest snapshot.
+    /// The index of the last entry that the server's newest snapshot includes.
     pub snapshot_index: Index,
-    /// Cluster time.
+    /// The cluster time, as known to the server.
     pub time: ClusterTime,
-    /// Number of open sessions.
+    /// The number of open sessions.
     pub sessions: u64,
-    /// Counters since the process started.
+    /// Counts of the server's activity since its process started.
     pub counters: Counters,
-    /// Address for clients.
+    /// The address at which clients reach the server.
     pub client_address: Address,
-    /// Whether the current configuration is joint: a change is in progress that needs a quorum of the old and
-    /// of the new voters (§4.3).
+    /// Whether a membership change is in joint consensus, during which the cluster needs a quorum of both the
+    /// old and the new voters.
     pub joint: bool,
-    /// Index of the latest configuration that this server knows to be committed.
+    /// The log index of the latest configuration that the server knows to be committed.
     pub committed_configuration: Index,
-    /// Set if this server has lost a part of its log: it gives no votes until its log has reached this index
-    /// again. The value is `REACH_UNKNOWN`, the greatest index, if the length of the lost
-    /// part is unknown.
+    /// The index that the server's log must reach before the server votes again. `None` unless the server
+    /// lost part of its log.
+    ///
+    /// If the server doesn't know how much of the log it lost, the value is `REACH_UNKNOWN`, which is the
+    /// greatest possible index.
     pub abstains_until: Option<Index>,
-    /// Corruption that the server has found on its disk, at its start or since, with the places, in words.
+    /// Descriptions of the corruption that the server found on its disk, either at startup or since then,
+    /// including where it was found.
     #[doc(alias = "corruption")]
     pub damage: Vec<String>,
-    /// Whether the disk has only its reserve left. The server then accepts no commands.
+    /// Whether the disk is full except for its reserved space. A server with a full disk doesn't accept
+    /// commands.
     pub full: bool,
 }
 
 impl Status {
-    /// First words of the part of [`Status::notice`] that reports a server that is behind the leader.
+    /// The prefix of the message in [`Status::notice`] that says that the server is behind the leader.
     pub const CATCHING_UP: &str = "catching up";
-    /// First words of the part of [`Status::notice`] that reports a server that waits for its vote.
+    /// The prefix of the message in [`Status::notice`] that says that the server is waiting to become a
+    /// voter.
     pub const NO_VOTE_YET: &str = "no vote yet";
-    /// First words of the part of [`Status::notice`] that reports a disk that completes no write.
+    /// The prefix of the message in [`Status::notice`] that says that the disk has stopped completing writes.
     pub const DISK_HANGS: &str = "the disk hangs";
-    /// First words of the part of [`Status::notice`] that reports a slow disk.
+    /// The prefix of the message in [`Status::notice`] that says that the disk is slow.
     pub const DISK_IS_SLOW: &str = "the disk is slow";
-    /// First words of the part of [`Status::notice`] that reports corruption that a running server has found.
+    /// The prefix of the message in [`Status::notice`] that says that the running server found corruption in
+    /// its files.
     #[doc(alias = "FILES_CORRUPT")]
     pub const FILES_DAMAGED: &str = "files are corrupt";
     /// The part of [`Status::notice`] that reports a server with seeds that has kept up until the current election.
     #[doc(hidden)]
     pub const LEADER_CHANGES: &str = "the leader changes";
-    /// Beginning of the notice of a server at which the code of a resource does not return.
+    /// The prefix of the message in [`Status::notice`] that says that a call into a resource's code hasn't
+    /// returned.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
     /// First words of the part of [`Status::notice`] that reports a server that is not ready, because its seeds
     /// name mostly servers of another cluster.
     #[doc(hidden)]
     pub const OUTNUMBERED: &str = "most seeds belong to another cluster";
-    /// First words of the part of [`Status::notice`] that reports a replica whose own client has lost its session,
-    /// and can't open another. Only the replica's own process sees it.
+    /// The prefix of the message in [`Status::notice`] that says that an embedded server's own client lost
+    /// its session and can't open another.
+    ///
+    /// This message is only visible in the process that embeds the server.
     pub const CLIENT_HAS_ENDED: &str = "the program's client has ended";
 
-    /// Returns whether the server is fit to serve, so that another one may be stopped. It is a member, knows
-    /// a leader, has caught up with it, and has a disk that responds and has free space. If it is to vote, it
-    /// votes. A server that has started from seeds need not be a member while the list of members is full.
+    /// Returns `true` if the server is ready, which means that a rolling restart can go on to stop another
+    /// server.
+    ///
+    /// A server is ready when all of the following are true:
+    ///
+    /// - It is a cluster member. A server that started from seeds is exempt from this while the member list
+    ///   is full.
+    /// - It knows who the leader is, and has caught up with the leader.
+    /// - Its disk completes writes and has free space.
+    /// - None of its resources is hung.
+    /// - It is able to vote, if it is meant to be a voter.
+    /// - Its own client, if it is an embedded server, hasn't ended permanently.
+    /// - Its seeds don't mostly belong to another cluster.
     #[must_use]
     pub fn is_ready(&self) -> bool {
         let has_its_vote = self.abstains_until.is_none() && !self.reports(Self::NO_VOTE_YET);
@@ -119,7 +141,10 @@ impl Status {
         Status { leader: self.server, notice: rest.join("; "), ..self.clone() }.is_ready()
     }
 
-    /// Returns whether the server is [ready](Status::is_ready), apart from its vote.
+    /// Returns `true` if the server can serve requests: it knows the leader, has caught up and hasn't been
+    /// removed, its disk is neither full nor hung, and none of its resources is hung.
+    ///
+    /// Unlike [`is_ready`](Status::is_ready), this method doesn't check whether the server can vote.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         let can_store = !self.full && !self.disk_hangs();
@@ -127,27 +152,30 @@ impl Status {
         self.leader.is_some() && can_store && self.role != "removed" && keeps_up
     }
 
-    /// Returns whether the code of a resource has not returned in time. The server then applies and answers
-    /// nothing, and does not lead.
+    /// Returns `true` if a call into a resource's code hasn't returned in time.
+    ///
+    /// Until the call returns, the server doesn't apply entries, respond to requests or act as the leader.
     #[must_use]
     pub fn resource_hangs(&self) -> bool {
         self.reports(Self::RESOURCE_HANGS)
     }
 
-    /// Returns whether the server's disk has left a write unanswered for several seconds.
+    /// Returns `true` if a write to the server's disk has been pending for several seconds.
     #[must_use]
     pub fn disk_hangs(&self) -> bool {
         self.reports(Self::DISK_HANGS)
     }
 
-    /// Returns whether most recent writes of the server have taken 200 ms or more.
+    /// Returns `true` if most of the server's recent disk writes took 200 ms or more.
     #[must_use]
     pub fn disk_is_slow(&self) -> bool {
         self.reports(Self::DISK_IS_SLOW)
     }
 
-    /// Returns whether the running server has found corruption in its files, and has not replaced them yet. It
-    /// serves and votes meanwhile, but a restart would lose data.
+    /// Returns `true` if the running server found corruption in its files and hasn't replaced those files
+    /// yet.
+    ///
+    /// The server continues to serve and vote in the meantime, but it would lose data if it restarted.
     #[must_use]
     #[doc(alias = "has_corrupt_files")]
     pub fn has_damaged_files(&self) -> bool {
@@ -160,43 +188,45 @@ impl Status {
     }
 }
 
-/// Counters since the server's process started. They never decrease.
+/// Counts of a server's activity since its process started. The counters never decrease.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Counters {
-    /// Batches made durable, each by one sync.
+    /// The number of batches that were written to disk, each with one sync.
     pub syncs: u64,
-    /// Entries made durable. Divided by `syncs`: entries per sync.
+    /// The number of log entries that were written to disk. Divide by `syncs` to get the entries per sync.
     pub entries_synced: u64,
-    /// AppendEntries messages sent that carried entries.
+    /// The number of `AppendEntries` messages sent that contained entries.
     pub appends_sent: u64,
-    /// Entries sent in them. Divided by `appends_sent`: entries per message.
+    /// The number of log entries sent to other servers. Divide by `appends_sent` to get the entries per
+    /// message.
     pub entries_sent: u64,
-    /// Quorum rounds begun for reads.
+    /// The number of times that the server asked a quorum to confirm its leadership in order to serve reads.
     pub read_rounds: u64,
-    /// Linearizable reads answered. Divided by `read_rounds`: reads per round.
+    /// The number of linearizable reads answered. Divide by `read_rounds` to get the reads per round.
     pub reads_confirmed: u64,
-    /// Maximum number of AppendEntries that were ever in flight to one follower.
+    /// The highest number of `AppendEntries` messages that were in flight to one follower at the same time.
     pub largest_in_flight: u64,
-    /// Commands applied.
+    /// The number of commands applied.
     pub commands_applied: u64,
-    /// Commands answered from the session table because they had been applied before.
+    /// The number of duplicate commands that were answered with a stored response, because they had already
+    /// been applied.
     pub answered_from_table: u64,
-    /// Queries answered.
+    /// The number of queries answered.
     pub queries_answered: u64,
-    /// Elections that this server started, without pre-votes.
+    /// The number of elections that the server started, not counting pre-votes.
     pub elections: u64,
-    /// Sessions that expired.
+    /// The number of sessions that expired.
     pub sessions_expired: u64,
-    /// Snapshots taken.
+    /// The number of snapshots that the server took.
     pub snapshots_taken: u64,
-    /// Snapshots received and installed.
+    /// The number of snapshots that the server received and installed.
     pub snapshots_installed: u64,
-    /// Frames and handshakes refused.
+    /// The number of frames and handshakes that the server rejected.
     pub frames_refused: u64,
-    /// Events sent to clients.
+    /// The number of events sent to clients.
     pub events_sent: u64,
-    /// Events among them that were sent before on an earlier link of the session.
+    /// The number of sent events that had already been sent on a previous connection of the same session.
     pub events_resent: u64,
-    /// Sessions given up because their outbox was full.
+    /// The number of sessions that the cluster abandoned because they had too many unacknowledged events.
     pub sessions_given_up: u64,
 }

@@ -1,4 +1,6 @@
-//! The two clocks of the system. No decision depends on wall-clock time (T3).
+//! The two clocks that Atomix uses: the local clock of a process, and cluster time.
+//!
+//! No protocol decision depends on wall-clock time.
 
 use core::fmt;
 use core::ops::{Add, Sub};
@@ -6,24 +8,28 @@ use core::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-/// A reading of the boot clock of one process, in microseconds since an arbitrary origin.
+/// A reading of one process's local clock, in microseconds since an arbitrary origin.
 ///
-/// The clock is monotonic and counts the time during which the machine was suspended. Readings of different
-/// processes can't be compared. Decision code never reads the clock: its driver passes the time in as `now`.
+/// The clock is monotonic, and it keeps counting while the machine is suspended. You can't compare readings
+/// from different processes.
+///
+/// The code that makes protocol decisions never reads the clock itself. Instead, its driver passes in the
+/// time as `now`.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LocalTime(pub u64);
 
 impl LocalTime {
-    /// The origin.
+    /// The origin of the clock.
     pub const ZERO: LocalTime = LocalTime(0);
 
-    /// Creates a reading from whole milliseconds since the origin.
+    /// Creates a reading from a number of milliseconds since the origin.
     #[must_use]
     pub const fn from_millis(millis: u64) -> Self {
         LocalTime(millis.saturating_mul(1_000))
     }
 
-    /// Returns the time since `earlier`; zero if `earlier` is later.
+    /// Returns the time that elapsed from `earlier` to this reading, or zero if `earlier` is the later of the
+    /// two.
     #[must_use]
     pub const fn since(self, earlier: LocalTime) -> Duration {
         Duration::from_micros(self.0.saturating_sub(earlier.0))
@@ -50,22 +56,29 @@ impl fmt::Debug for LocalTime {
     }
 }
 
-/// Cluster time in milliseconds. The leader stamps it on every entry, and it never decreases.
+/// A point in cluster time, in milliseconds.
+///
+/// Cluster time is the clock that the leader records in every log entry. It never runs backward.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct ClusterTime(pub u64);
 
 impl ClusterTime {
-    /// The time before the first leader.
+    /// The cluster time before the first leader was elected.
     pub const ZERO: ClusterTime = ClusterTime(0);
 
-    /// Adds a duration, rounded up to whole milliseconds so that no timer fires early.
+    /// Returns this time plus `duration`.
+    ///
+    /// The duration is rounded up to whole milliseconds, so that timers never fire early.
     #[must_use]
     pub fn plus(self, duration: Duration) -> ClusterTime {
         let millis = duration.as_micros().div_ceil(1_000);
         ClusterTime(self.0.saturating_add(u64::try_from(millis).unwrap_or(u64::MAX)))
     }
 
-    /// Returns the time since `earlier`; zero if `earlier` is later. `now - earlier` is the same.
+    /// Returns the time that elapsed from `earlier` to this time, or zero if `earlier` is the later of the
+    /// two.
+    ///
+    /// You can also write this as `now - earlier`.
     ///
     /// ```
     /// use std::time::Duration;
@@ -80,7 +93,7 @@ impl ClusterTime {
     }
 }
 
-/// As [`ClusterTime::plus`].
+/// Adds a duration, rounded up to whole milliseconds. See [`ClusterTime::plus`].
 impl Add<Duration> for ClusterTime {
     type Output = ClusterTime;
     fn add(self, rhs: Duration) -> ClusterTime {
@@ -88,7 +101,7 @@ impl Add<Duration> for ClusterTime {
     }
 }
 
-/// As [`ClusterTime::since`].
+/// Returns the time between two points, saturating at zero. See [`ClusterTime::since`].
 impl Sub<ClusterTime> for ClusterTime {
     type Output = Duration;
     fn sub(self, rhs: ClusterTime) -> Duration {
@@ -96,7 +109,7 @@ impl Sub<ClusterTime> for ClusterTime {
     }
 }
 
-/// Subtracts whole milliseconds, and stops at [`ClusterTime::ZERO`].
+/// Subtracts a duration, rounded down to whole milliseconds. The result saturates at [`ClusterTime::ZERO`].
 impl Sub<Duration> for ClusterTime {
     type Output = ClusterTime;
     fn sub(self, rhs: Duration) -> ClusterTime {

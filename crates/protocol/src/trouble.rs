@@ -1,4 +1,4 @@
-//! Query for the resources that wait for an operator.
+//! The query that finds resources that need an operator's attention.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -18,15 +18,15 @@ pub struct FindTroubles {
     pub after: String,
 }
 
-/// A resource that waits for an operator.
+/// A resource that needs an operator's attention, because it is stopped or has dead tasks.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Trouble {
-    /// Path of the resource.
+    /// The path of the resource.
     pub path: String,
-    /// Why the resource has stopped, if it has.
+    /// The reason why the resource was stopped, or `None` if it is running.
     pub stop_reason: Option<String>,
-    /// Number of tasks that have failed for good.
+    /// The number of tasks that failed permanently.
     pub dead_tasks: u64,
 }
 

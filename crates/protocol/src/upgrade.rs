@@ -1,7 +1,8 @@
-//! How operators hold and finish an upgrade.
+//! Requests with which an operator holds or finishes an upgrade.
 //!
-//! An upgrade *finishes* when the leader switches on the features, operations and revisions that all members
-//! have by now. Until then any server can return to the previous release. A *hold* keeps the upgrade open.
+//! An upgrade *finishes* when the leader enables the features, operations and code revisions that all members
+//! now support. Until then, you can roll any server back to the previous version. A *hold* prevents the
+//! upgrade from finishing automatically.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -14,54 +15,62 @@ use crate::codec;
 use crate::ids::{Address, GroupId};
 use crate::kinds::{UPGRADE_REQUEST, UPGRADE_STATUS};
 
-/// How long an upgrade stays open.
+/// How long to hold an upgrade open, so that you can still roll back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum Hold {
-    /// For this time. Then the upgrade finishes by itself.
+    /// Holds the upgrade for the given time, after which it finishes automatically.
     For(Duration),
-    /// Until an operator finishes it.
+    /// Holds the upgrade until an operator finishes it.
     UntilFinished,
 }
 
-/// A request to the leader. It needs the right `manage` at `/`, and no session. Each is safe to retry.
+/// A request to the leader to inspect, hold or finish an upgrade.
+///
+/// The request requires the `manage` permission at `/`, but doesn't need a session. Every action is safe to
+/// retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub enum UpgradeAction {
-    /// Changes nothing.
+    /// Returns the status of the upgrade without changing anything.
     Status,
-    /// Holds the present or the next upgrade, from now on. It replaces an earlier hold.
+    /// Holds the current or the next upgrade, starting now. Replaces any existing hold.
     Hold(Hold),
-    /// Switches on what all members have, and ends the hold. While the leader
-    /// [waits for](UpgradeStatus::waiting_for) a member, the hold stays.
+    /// Enables everything that all members support, and ends the hold.
+    ///
+    /// If the leader is still [waiting for](UpgradeStatus::waiting_for) a member, the hold remains in place.
     Finish,
 }
 
-/// The state of an upgrade, after the leader has carried an [`UpgradeAction`] out.
+/// The status of an upgrade, as reported by the leader after it carries out an [`UpgradeAction`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct UpgradeStatus {
-    /// The kinds, revisions and features that some member has, and that are not switched on yet.
+    /// The resource types, code revisions and features that at least one member supports, but that aren't
+    /// enabled yet.
     pub pending: Vec<String>,
-    /// The voters and learners that lack one of these, or that do not answer.
+    /// The addresses of the voters and standbys that don't support one of the pending items, or that aren't
+    /// responding.
     pub waiting_for: Vec<Address>,
-    /// The hold that is in effect.
+    /// The hold that is in effect, if any.
     pub hold: Option<HoldStatus>,
-    /// The longest hold that the setting of a connected voter or learner asks for.
+    /// The longest hold that any connected voter or standby has in its settings.
     pub setting: Option<Hold>,
-    /// What this request has switched on.
+    /// The resource types, code revisions and features that this request enabled.
     pub switched_on: Vec<String>,
 }
 
-/// A hold that is in effect. Its times do not count while the cluster has no leader.
+/// The status of an upgrade hold that is in effect.
+///
+/// The hold's clock pauses while the cluster has no leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct HoldStatus {
-    /// Time since it began.
+    /// The time since the hold started.
     pub age: Duration,
-    /// Time until it ends. `None` if only an operator ends it.
+    /// The time until the hold ends, or `None` if it lasts until an operator finishes the upgrade.
     pub left: Option<Duration>,
-    /// Whether the setting of a server has caused it. Otherwise an operator has asked for it.
+    /// `true` if the hold comes from a server's settings, and `false` if an operator requested it.
     pub is_from_setting: bool,
 }
 

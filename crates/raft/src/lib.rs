@@ -1,33 +1,35 @@
-//! Raft as a pure step machine.
+//! The Raft consensus algorithm, implemented as a state machine that performs no I/O.
 //!
-//! The caller passes in time, messages and finished disk writes, and carries out the outputs. This crate has
-//! no sockets, files, threads, clocks or async runtime, and knows no client sessions. It holds a message back
-//! until the state that the message depends on is durable.
+//! The caller passes in the current time, incoming messages and completed disk writes, and then carries out
+//! the outputs that it gets back. The crate doesn't use sockets, files, threads, clocks or an async runtime,
+//! and it knows nothing about client sessions. It only outputs a message once the state that the message
+//! depends on is durable.
 //!
-//! Section numbers (§) and figures are those of Ongaro's dissertation "Consensus: Bridging Theory and
-//! Practice".
+//! Section numbers (§) and figure numbers in this crate refer to Diego Ongaro's dissertation, "Consensus:
+//! Bridging Theory and Practice".
 //!
-//! Start with [`Raft::step`] and [`Raft::drain`] in `raft`, then read `state`, `server` and `leader`.
+//! To read the source, start with [`Raft::step`] and [`Raft::drain`] in the `raft` module, and continue with
+//! `state`, `server` and `leader`.
 //!
-//! | module | content |
+//! | Module | Contents |
 //! |---|---|
-//! | `raft` | the step machine: dispatches inputs by role |
-//! | `requests`, `view` | what a caller can request of a leader, and what it can read |
-//! | `input`, `output`, `config`, `stats` | the other public types |
-//! | `role`, `state` | the four roles, the state of each, and the transitions between them |
-//! | `server` | what a server keeps in every role |
-//! | `leader` | what only a leader has and does: replication, reads, snapshots, members, transfer of leadership |
-//! | `rpc` | one file per RPC: how a server receives it and replies |
-//! | `commit`, `snapshot` | committed entries, and snapshots that replace them |
-//! | `log`, `durability` | the log in memory, and what the disk holds of it |
-//! | `repair` | repair of a corrupt log, during which the server does not vote |
-//! | `contradiction` | leaders that lack committed entries |
-//! | `membership`, `quorum` | what a change makes of a configuration, and majorities of its voters |
-//! | `progress`, `pipeline`, `chunks` | what a leader knows of one follower, and what is in flight to it |
-//! | `ack_timer`, `election_delay` | slow disks: the speed of followers, and how elections wait for them |
-//! | `lease` | promises of followers, and the leader's lease that follows from them |
-//! | `timer`, `clock` | timeouts, and cluster time |
-//! | `invariant` | checks after every step |
+//! | `raft` | The state machine, which dispatches each input according to the server's role |
+//! | `requests`, `view` | The requests that a caller can make to a leader, and the state that it can read |
+//! | `input`, `output`, `config`, `stats` | The other public types |
+//! | `role`, `state` | The four roles, the state of each, and the transitions between them |
+//! | `server` | The state that a server keeps in every role |
+//! | `leader` | The leader's work: replication, reads, snapshots, membership changes and leadership transfer |
+//! | `rpc` | How a server handles and responds to each RPC, with one file per RPC |
+//! | `commit`, `snapshot` | Committed entries, and the snapshots that replace them |
+//! | `log`, `durability` | The in-memory log, and how much of it is on disk |
+//! | `repair` | Repair of a corrupt log, during which the server doesn't vote |
+//! | `contradiction` | Detection of leaders that are missing committed entries |
+//! | `membership`, `quorum` | Applying a membership change to a configuration, and counting quorums |
+//! | `progress`, `pipeline`, `chunks` | What a leader knows about each follower, and the data in flight to it |
+//! | `ack_timer`, `election_delay` | Measuring how fast followers write, and delaying elections for slow disks |
+//! | `lease` | Followers' promises not to vote, and the leader lease that is based on them |
+//! | `timer`, `clock` | Timeouts and cluster time |
+//! | `invariant` | Checks that run after every step |
 
 #![no_std]
 #![forbid(unsafe_code)]

@@ -4,12 +4,13 @@ use atomix_engine::StopReason;
 use atomix_storage::StorageError;
 use thiserror::Error;
 
-/// Why a server did not start, or stopped by itself. Such an error is final: remove its cause, then start the
-/// server again.
+/// The reason why a server failed to start or stopped by itself.
+///
+/// The server doesn't recover from these errors. You must fix the cause and then start the server again.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ServerError {
-    /// Options that can't work, or that contradict each other.
+    /// The options are invalid or contradict each other.
     #[error("{0}")]
     Settings(String),
     /// The storage failed.
@@ -18,21 +19,21 @@ pub enum ServerError {
     /// The server can't listen at its address.
     #[error("can't listen at {address}: {reason}")]
     CannotListen {
-        /// The address.
+        /// The address on which the server tried to listen.
         address: String,
-        /// The error of the transport.
+        /// The error message from the transport.
         reason: String,
     },
-    /// The state can't be restored from its snapshot.
+    /// The state couldn't be restored from its snapshot.
     #[error("{0}")]
     Restore(String),
-    /// The engine found a reason for which this server must not continue.
+    /// The server detected a condition under which it must not continue.
     #[error("{0}")]
     MustStop(#[source] StopReason),
-    /// An invariant did not hold, or the state machine panicked on a committed command.
+    /// An internal invariant was violated, or the state machine panicked while applying a committed command.
     #[error("panicked: {0}")]
     Panicked(String),
-    /// The server has stopped without leaving the cluster.
+    /// The server stopped, but is still a cluster member because no leader removed it in time.
     #[error(
         "this server has stopped, but is still a member, because no leader removed it in time; the leader replaces and removes it when it has been gone for a while"
     )]
@@ -40,7 +41,7 @@ pub enum ServerError {
     /// The server was shut down.
     #[error("shut down")]
     ShutDown,
-    /// The operating system refused a thread or random numbers.
+    /// The operating system couldn't start a thread or provide random numbers.
     #[error("{0}")]
     System(String),
 }

@@ -13,16 +13,21 @@ const PER_TURN: usize = 256;
 /// Fewest waiting reads at which the server searches for abandoned ones.
 const SWEEP_AT_LEAST: usize = 64;
 
-/// Runs functions on the state machine of a [`Server`](crate::Server), between two entries.
+/// A handle for reading the state machine of a [`Server`](crate::Server) in the same process.
+///
+/// Each read runs between two log entries, and doesn't need a leader or a quorum.
 #[derive(Clone, Debug)]
 pub struct MachineReader(mpsc::Sender<Request>);
 
 impl MachineReader {
-    /// Waits until the server has applied the entry `from`. Then calls `read` with the index of the last
-    /// applied entry and the state machine. Returns `None` if the server has stopped, if its leader has given it
-    /// no copy, or if `read` has panicked.
+    /// Waits until the server has applied the log entry at index `from`, and then calls `read` with the index
+    /// of the last applied entry and the state machine.
     ///
-    /// `read` runs on the thread of consensus. So it should only clone a shared pointer.
+    /// Returns the result of `read`. Returns `None` if the server has stopped, if the leader hasn't given the
+    /// server a copy of the state, or if `read` panicked.
+    ///
+    /// `read` runs on the thread that drives consensus, so it must be quick. It should do no more than clone
+    /// a shared pointer.
     pub async fn read<T: Send + 'static>(
         &self,
         from: Index,

@@ -1,14 +1,19 @@
-//! Client sessions on top of the replicated log: each command takes effect once, and replies and events
-//! arrive in order.
+//! Client sessions on top of the replicated log. A session ensures that each command takes effect at most
+//! once, even if it is resent, and that responses and events arrive in order.
 //!
-//! The crate holds both ends of a session, in the folders `server` and `client`. Servers keep the replicated
-//! [`table`], and the leader adds its own [`liveness`] and [`deliveries`]. The client's part is the [`core`].
-//! With both ends in one crate, tests can join them by an unreliable link, without a cluster.
+//! Resources use this crate through two traits: they implement [`StateMachine`] on the servers, and call
+//! [`Session`] in the client.
 //!
-//! A resource implements [`StateMachine`] on the servers and uses [`Session`] in the client.
-//! The crate has no consensus, sockets, files, threads, clocks or runtime.
+//! The crate contains both ends of a session, in its `server` and `client` source folders. Every server keeps
+//! the replicated session [`table`], and the leader additionally tracks [`liveness`] and event
+//! [`deliveries`]. The client's end is the [`core`]. Having both ends in one crate lets tests join them with
+//! an unreliable connection, without running a cluster.
 //!
-//! Comments and tests name some rules by a code such as S3. `docs/internals/protocol.md` lists them.
+//! The crate doesn't implement consensus, and it doesn't use sockets, files, threads, clocks or an async
+//! runtime.
+//!
+//! Comments and tests in the source refer to protocol rules by short codes, which are listed in
+//! `docs/internals/protocol.md`.
 
 #![forbid(unsafe_code)]
 #![deny(clippy::disallowed_methods, clippy::disallowed_types)]

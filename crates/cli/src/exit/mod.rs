@@ -1,4 +1,4 @@
-//! Exit codes that scripts rely on, and error messages with cause and remedy in one line.
+//! The exit codes that scripts can rely on, and one-line error messages that state a cause and a remedy.
 
 pub(crate) mod changes;
 pub(crate) mod denial;
@@ -19,29 +19,31 @@ use atomix_service::ServiceError;
 
 use crate::output::text;
 
-/// Exit codes of all commands.
+/// The exit codes that all `atomix` commands use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {
-    /// Done.
+    /// The command succeeded.
     Ok = 0,
-    /// Not done: the cluster, the resource or the system refused. Nothing was changed, except by
-    /// `member add`, which reports its steps.
+    /// The cluster, the resource or the operating system rejected the operation.
+    ///
+    /// Nothing was changed, except in the case of `member add`, which reports the steps that it completed.
     Refused = 1,
-    /// Wrong arguments.
+    /// The command-line arguments are invalid.
     Usage = 2,
-    /// No server that knows a leader was reached in time.
+    /// The command couldn't reach a server that knows the leader in time.
     Unreachable = 3,
-    /// The operation may have been done, or may still be done. Or it was done, and its result is missing. The
-    /// message tells which.
+    /// The operation may have taken effect or may still do so, or it took effect but its result is missing.
+    /// The error message says which of these applies.
     OutcomeUnknown = 4,
-    /// A lock or another grant was lost while it was held.
+    /// A lock, or something else that the command was holding, was lost.
     LockLost = 5,
-    /// The data directory is foreign, unwritable, in use or corrupt, or its disk failed.
+    /// The data directory can't be used because it belongs to another server or cluster, isn't writable, is
+    /// in use or is corrupt, or because its disk failed.
     DataDirectory = 6,
-    /// Another live process uses this server's identity.
+    /// Another running process is using this server's identity.
     DuplicateIdentity = 7,
-    /// A signal ended the command.
+    /// The command was interrupted by a signal.
     Interrupted = 130,
 }
 
@@ -133,18 +135,18 @@ pub(crate) fn print_failure(failure: &Failure) -> Exit {
     failure.exit
 }
 
-/// The failure of a command.
+/// The error that a failed command reports.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct Failure {
-    /// The exit code.
+    /// The exit code for the process.
     pub exit: Exit,
-    /// Cause and remedy, in one line.
+    /// A one-line message that states the cause of the failure and how to fix it.
     pub message: String,
 }
 
 impl Failure {
-    /// Creates a failure.
+    /// Creates a failure with the given exit code and message.
     #[must_use]
     pub fn new(exit: Exit, message: impl Into<String>) -> Self {
         Failure { exit, message: message.into() }

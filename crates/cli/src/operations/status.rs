@@ -1,4 +1,4 @@
-//! `atomix status`: the state of all servers of a cluster.
+//! The `atomix status` command, which shows the state of every server in a cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -164,7 +164,7 @@ pub(crate) async fn query_one(
     }
 }
 
-/// Returns `of` divided by `per`. `None` while `per` is zero.
+/// Returns `of` divided by `per`, or `None` if `per` is zero.
 #[must_use]
 pub fn ratio(of: u64, per: u64) -> Option<f64> {
     (per > 0).then(|| of as f64 / per as f64)

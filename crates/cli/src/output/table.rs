@@ -1,20 +1,20 @@
-//! Columns for people.
+//! Text tables with aligned columns, for human-readable output.
 
 use std::fmt;
 
 use crate::output::text::name;
 
-/// Rows of cells, the first row being the heads. Columns are as wide as their widest cell.
+/// A text table whose first row contains the column headers. Each column is as wide as its widest cell.
 #[derive(Clone, Debug, Default)]
 pub struct Table(Vec<Vec<String>>);
 
 impl Table {
-    /// A table with these heads.
+    /// Creates a table with the given column headers.
     pub fn new<T: Into<String>>(heads: impl IntoIterator<Item = T>) -> Self {
         Table(vec![heads.into_iter().map(Into::into).collect()])
     }
 
-    /// Adds a row. Control characters in its cells are escaped.
+    /// Appends a row, escaping any control characters in its cells.
     pub fn row<T: Into<String>>(&mut self, cells: impl IntoIterator<Item = T>) {
         self.0.push(cells.into_iter().map(|cell| name(&cell.into())).collect());
     }

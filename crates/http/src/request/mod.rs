@@ -31,17 +31,19 @@ use crate::callers::Caller;
 use crate::gateway::Shared;
 use crate::problem::{Code, Problem, Result};
 
-/// What a server knows about a connection. It adds this to the extensions of each request.
+/// Information about the connection on which a request arrived. The HTTP server adds it to the extensions of
+/// each request.
 ///
-/// Without it, the gateway takes a request as plain HTTP without a certificate.
+/// If a request has no `Peer`, the gateway treats it as plain HTTP without a client certificate.
 #[derive(Clone, Debug, Default)]
 #[non_exhaustive]
 pub struct Peer {
-    /// The caller's address. Operators see it with the caller's sessions.
+    /// The caller's address, which is shown to operators along with the caller's sessions.
     pub address: Option<SocketAddr>,
-    /// Whether the connection uses TLS. The caller has then checked the host name itself.
+    /// Whether the connection uses TLS, in which case the caller has already verified the host name.
     pub is_https: bool,
-    /// The name in a certificate of the cluster, which the server has verified. See [`Guest::Certificate`].
+    /// The name in the caller's certificate, if the HTTP server verified that the certificate belongs to the
+    /// cluster. See [`Guest::Certificate`].
     pub certificate: Option<Arc<str>>,
 }
 

@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-/// The limits of a [`Server`](super::Server). Those of bodies and streams are in [`Limits`](crate::Limits).
+/// The limits that a [`Server`](super::Server) places on connections.
+///
+/// For limits on request bodies and event streams, see [`Limits`](crate::Limits).
 ///
 /// ```
 /// let mut limits = atomix_http::server::ConnectionLimits::default();
@@ -11,35 +13,40 @@ use std::time::Duration;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct ConnectionLimits {
-    /// Maximum number of open connections: 10,000, and at most [`file_percent`](Self::file_percent) of the open files. A further
-    /// one replaces the connection that has been without a request for longest.
+    /// The maximum number of open connections. Defaults to 10,000.
     ///
-    /// A sixteenth of them carries only probes, so that other requests can still be refused with a reason.
+    /// The number is also capped by [`file_percent`](Self::file_percent). At the limit, a new connection
+    /// replaces the connection that has been idle the longest.
+    ///
+    /// A sixteenth of the connections are reserved for probes, so that the server can still reject other
+    /// requests with an explanation.
     pub connections: usize,
-    /// Share of the process's limit of open files that connections may take: 25 %.
+    /// The percentage of the process's open file limit that connections may use. Defaults to 25.
     pub file_percent: u8,
-    /// Maximum number of unfinished TLS handshakes: 1,024. A further one replaces the oldest.
+    /// The maximum number of TLS handshakes in progress. At the limit, a new handshake replaces the oldest
+    /// one. Defaults to 1,024.
     pub handshakes: usize,
-    /// Maximum time of a TLS handshake: 10 s.
+    /// How long a TLS handshake can take. Defaults to 10 seconds.
     pub handshake_time: Duration,
-    /// Maximum bytes of a request's line and headers: 64 KiB.
+    /// The maximum size of a request line and its headers, in bytes. Defaults to 64 KiB.
     pub head_bytes: usize,
-    /// Maximum time in which a request's line and headers must arrive: 10 s.
+    /// How long a caller can take to send a request line and its headers. Defaults to 10 seconds.
     pub head_time: Duration,
-    /// Maximum time between two requests of a connection: 2 minutes. With zero, a connection carries one
-    /// request.
+    /// How long a connection can be idle between two requests. With zero, each connection carries only one
+    /// request. Defaults to 2 minutes.
     pub idle_time: Duration,
-    /// Maximum time in which a caller takes no byte of a response: 60 s.
+    /// How long the server waits for a caller that has stopped reading a response. Defaults to 60 seconds.
     pub write_time: Duration,
-    /// Maximum number of streams of one HTTP/2 connection that the server resets for an error of the caller: 4,096. The
-    /// next error closes the connection. Without a limit, a caller that reads nothing could fill the memory
-    /// with resets.
+    /// The maximum number of streams that the server resets on one HTTP/2 connection because of caller
+    /// errors. The next error closes the connection. Defaults to 4,096.
     ///
-    /// The count never falls. It includes malformed requests, streams beyond the limit of a connection, and
-    /// data that arrives over 5 s after the server has ended its stream. Cancelled calls and responses with
-    /// an error don't count.
+    /// Without this limit, a caller that never reads could fill the server's memory with queued resets.
+    ///
+    /// The count never decreases. It includes malformed requests, streams that exceed the connection's limit,
+    /// and data that arrives more than 5 seconds after the server ended its stream. Canceled calls and error
+    /// responses don't count.
     pub stream_errors: usize,
-    /// Maximum wait for requests in flight when the server stops: 5 s.
+    /// How long the server waits for in-flight requests when it shuts down. Defaults to 5 seconds.
     pub stop_time: Duration,
 }
 
@@ -62,8 +69,10 @@ impl Default for ConnectionLimits {
 }
 
 impl ConnectionLimits {
-    /// Returns [`connections`](Self::connections) after the cut for the limit of open files. Callers'
-    /// clients, a server of the cluster and its log need descriptors too.
+    /// Returns the effective connection limit, which is [`connections`](Self::connections) capped by the
+    /// allowed share of the process's open file limit.
+    ///
+    /// The cap leaves file descriptors for the callers' clients, and for an embedded server and its log.
     #[must_use]
     pub fn usable_connections(&self) -> usize {
         #[cfg(unix)]

@@ -1,4 +1,4 @@
-//! A server for any axum [`Router`]: HTTP/1.1, with or without TLS, and with limits for connections.
+//! An HTTP/1.1 server for any axum [`Router`], with optional TLS and with limits on connections.
 //!
 //! ```no_run
 //! use atomix::Atomix;
@@ -16,8 +16,9 @@
 //! # }
 //! ```
 //!
-//! Each request gets a [`Peer`](crate::Peer) and axum's `ConnectInfo<SocketAddr>`. The server does not
-//! upgrade connections to other protocols. `docs/reference/http.md` lists its limits and refusals.
+//! The server adds a [`Peer`](crate::Peer) and axum's `ConnectInfo<SocketAddr>` to each request. It doesn't
+//! support upgrading connections to other protocols. `docs/reference/http.md` lists the server's limits, and
+//! how it responds when they are exceeded.
 
 mod activity;
 #[cfg(feature = "http2")]
@@ -72,9 +73,9 @@ struct Context {
     is_stopping: watch::Receiver<bool>,
 }
 
-/// A running server. Dropping it begins a graceful stop.
+/// A handle to a running HTTP server.
 ///
-/// The [module's page](self) has an example.
+/// Dropping the handle starts a graceful shutdown. See the [module documentation](self) for an example.
 #[derive(Debug)]
 #[must_use = "the server stops when it is dropped"]
 pub struct Server {
@@ -98,7 +99,7 @@ impl Drop for Stopper {
 }
 
 impl Server {
-    /// Returns a builder for a server at this listener.
+    /// Returns a builder for a server that accepts connections from `listener`.
     pub fn builder(listener: TcpListener) -> ServerBuilder {
         ServerBuilder {
             listener,
@@ -112,20 +113,22 @@ impl Server {
         }
     }
 
-    /// Returns the address at which the server listens.
+    /// Returns the address on which the server listens.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Returns the scheme and the address, such as `https://127.0.0.1:8700`.
+    /// Returns the server's base URL, such as `https://127.0.0.1:8700`.
     #[must_use]
     pub fn url(&self) -> String {
         format!("{}://{}", if self.is_https { "https" } else { "http" }, self.address)
     }
 
-    /// Closes the listener and idle connections. Returns when all requests in flight have their answers, or
-    /// after [`ConnectionLimits::stop_time`].
+    /// Shuts the server down gracefully.
+    ///
+    /// The server closes its listener and its idle connections. The returned future completes when all
+    /// in-flight requests have been answered, or after [`ConnectionLimits::stop_time`].
     pub fn stop(self) -> impl Future<Output = ()> + Send {
         drop(self.stopper);
         // The task fails only if its runtime has ended, which has closed all connections.
@@ -133,7 +136,7 @@ impl Server {
     }
 }
 
-/// Settings of a [`Server`].
+/// A builder for a [`Server`].
 #[derive(Debug)]
 #[must_use]
 pub struct ServerBuilder {
@@ -148,43 +151,54 @@ pub struct ServerBuilder {
 }
 
 impl ServerBuilder {
-    /// Serves only HTTPS, with these certificates.
+    /// Makes the server accept only HTTPS, using the given certificates.
     pub fn https(mut self, https: Https) -> Self {
         self.https = Some(https);
         self
     }
 
-    /// Also serves HTTP/2, as gRPC needs it: after ALPN, and to callers without TLS that begin with it.
+    /// Enables HTTP/2 in addition to HTTP/1.1, as gRPC requires.
     ///
-    /// Such a connection counts as one request for as long as it lasts. It carries 16,384 at a time, so the
-    /// router must limit their memory. With TLS, one without a certificate gives way to new connections. So does one
-    /// that was refused at the limit of requests, and carries only probes.
+    /// With TLS, the protocol is negotiated through ALPN. Without TLS, the server uses HTTP/2 for callers
+    /// that start their connection with it.
     ///
-    /// Some gRPC clients send an invalid `:authority`, such as a list of addresses. The router gets a row of `x`
-    /// in its place.
+    /// For the server's request limit, an HTTP/2 connection counts as one request for as long as it is open.
+    /// However, each connection can carry 16,384 concurrent requests, so your router must limit the memory
+    /// that they use.
+    ///
+    /// To make space for new connections, the server may close an HTTP/2 connection in these cases:
+    ///
+    /// - The server uses TLS, and the caller presented no certificate.
+    /// - The connection was rejected at the request limit, and therefore only carries probes.
+    ///
+    /// Some gRPC clients send an invalid `:authority`, such as a list of addresses. The server replaces such
+    /// a value with a string of `x` characters before it passes the request to the router.
     #[cfg(feature = "http2")]
     pub fn http2(mut self) -> Self {
         self.has_http2 = true;
         self
     }
 
-    /// Names the gateway whose routes the server has. The server stops it, so that its streams end.
+    /// Tells the server which gateway's routes it serves. When the server shuts down, it also stops the
+    /// gateway, which closes the gateway's event streams.
     ///
-    /// If the gateway's cluster has TLS, the server serves only HTTPS. Without a call of
-    /// [`https`](Self::https), it shows the certificate of the replica that the gateway was built from.
+    /// If the gateway's cluster uses TLS, the server accepts only HTTPS. Unless you call
+    /// [`https`](Self::https), the server presents the certificate of the embedded server that the gateway
+    /// was built from.
     pub fn gateway(mut self, gateway: &Gateway) -> Self {
         self.gateway = Some(gateway.clone());
         self
     }
 
-    /// Sets the limits.
+    /// Sets the server's connection limits.
     pub fn limits(mut self, limits: ConnectionLimits) -> Self {
         self.limits = limits;
         self
     }
 
-    /// Adds a path that is answered even while the server is at its limit of requests. Its handler must not
-    /// wait.
+    /// Adds a path, such as a health check, that the server handles even when it is at its request limit.
+    ///
+    /// The handler for this path must respond without waiting.
     pub fn probe(mut self, path: &str) -> Self {
         self.probes.push(path.into());
         self
@@ -198,19 +212,20 @@ impl ServerBuilder {
         self
     }
 
-    /// Sets the label `listener` of the server's metrics. The default is `http`.
+    /// Sets the value of the `listener` label in the server's metrics. Defaults to `http`.
     pub fn name(mut self, name: &str) -> Self {
         self.name = name.into();
         self
     }
 
-    /// Starts to serve `router` on the current runtime.
+    /// Starts serving `router` on the current tokio runtime.
     ///
     /// # Errors
-    /// If the listener can't be used, or if the gateway needs HTTPS and no certificate of a server is known.
+    /// Returns an error if the listener can't be used, or if the gateway requires HTTPS but no server
+    /// certificate is available.
     ///
     /// # Panics
-    /// Outside of a tokio runtime with I/O and timers.
+    /// Panics if called outside a tokio runtime that has I/O and timers enabled.
     pub fn start(self, router: Router) -> io::Result<Server> {
         let ServerBuilder { listener, https, has_http2, gateway, limits, probes, refusal, name } = self;
         let https = match (https, gateway.as_ref().and_then(|gateway| gateway.shared.reception.tls())) {
@@ -240,14 +255,17 @@ impl ServerBuilder {
 }
 
 impl Gateway {
-    /// Returns `router` behind the gateway's check of host names: see
-    /// [`GatewayBuilder::host`](crate::GatewayBuilder::host). It does not check the caller's rights.
+    /// Wraps `router` in the gateway's host name check, which is described at
+    /// [`GatewayBuilder::host`](crate::GatewayBuilder::host).
+    ///
+    /// The returned router doesn't check the caller's permissions.
     pub fn with_host_check(&self, router: Router) -> Router {
         router.layer(from_fn_with_state(self.shared.clone(), request::check_host))
     }
 }
 
-/// Returns the problem `unavailable`, for a request that arrives before its gateway exists.
+/// Returns an `unavailable` error response. Use it for requests that arrive before you have built the
+/// gateway.
 pub fn unavailable(request: &Request, detail: impl fmt::Display) -> Response {
     RefusalForm::of(request).refuse(Problem::new(Code::Unavailable, detail))
 }

@@ -10,7 +10,9 @@ use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::recovery::{RecoverableCall, RecoveringSession};
 use crate::client::session::Subscription;
 
-/// Future of the result of a command or query. Dropping it does not cancel the command.
+/// A future that resolves to the result of a command or query.
+///
+/// Dropping the future doesn't cancel a command.
 #[derive(Debug)]
 pub struct Completion {
     source: Source,
@@ -29,14 +31,14 @@ enum Source {
 }
 
 impl Completion {
-    /// Creates a completion and the sender of its result.
+    /// Creates a completion, along with the sender that provides its result.
     #[must_use]
     pub fn new() -> (oneshot::Sender<Result<Outcome, SessionError>>, Self) {
         let (sender, receiver) = oneshot::channel();
         (sender, Completion { source: Source::Session(receiver), client: None, _queued: None })
     }
 
-    /// Creates a completion that already has its result.
+    /// Creates a completion that resolves immediately to `result`.
     #[must_use]
     pub fn ready(result: Result<Outcome, SessionError>) -> Self {
         let (sender, completion) = Self::new();
@@ -44,8 +46,10 @@ impl Completion {
         completion
     }
 
-    /// Adds the client that submitted the command. If the session has ended, the error then shows whether a
-    /// retry may succeed.
+    /// Associates the completion with the client that submitted the command.
+    ///
+    /// If the command fails because its session ended, the error can then tell you whether a retry in the
+    /// client's next session may succeed.
     #[must_use]
     pub fn of(self, client: Option<Arc<RecoveringSession>>) -> Self {
         Completion { client, ..self }

@@ -8,7 +8,9 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 /// The table is first swept at this length.
 const FIRST_SWEEP: usize = 16;
 
-/// The shared values of one client, by path and type. The table keeps no value alive.
+/// A table of values that a client's handles share with each other, keyed by resource path and type.
+///
+/// The table only holds weak references, so it doesn't keep its values alive.
 #[derive(Default)]
 pub struct Locals(Mutex<LocalTable>);
 
@@ -20,10 +22,12 @@ struct LocalTable {
 }
 
 impl Locals {
-    /// Returns the value at `path`, if it is alive and `fits` accepts it. Otherwise `create` makes the value
-    /// that takes its place.
+    /// Returns the shared value of type `T` for `path`, creating it if necessary.
     ///
-    /// Both closures run with the table's lock held, so they must not use the table.
+    /// An existing value is returned if it is still alive and `fits` returns `true` for it. Otherwise,
+    /// `create` is called to make a new value, which replaces the old one in the table.
+    ///
+    /// Both closures run while the table is locked, so they must not use the table.
     pub fn get_or_create<T: Send + Sync + 'static>(
         &self,
         path: &Arc<str>,

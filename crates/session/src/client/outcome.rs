@@ -7,86 +7,92 @@ use thiserror::Error;
 
 use crate::client::recovery::BlockingGuards;
 
-/// Result of a command that took effect, or of a query that was answered. The state machine's reply may
-/// itself be a refusal.
+/// The result of a command that was applied, or of a query that was answered.
+///
+/// The state machine's response may itself say that it rejected the request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// Index at which the command took effect, or whose state was read.
+    /// The log index at which the command was applied, or whose state the query read.
     pub index: Index,
-    /// The state machine's reply.
+    /// The state machine's response.
     pub body: Bytes,
 }
 
-/// Why a command or query has no [`Outcome`].
+/// The reason why a command or query didn't produce an [`Outcome`].
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum SessionError {
-    /// The command did not take effect and never will.
+    /// The command didn't take effect, and it can't take effect later.
     #[error("not done: {0}")]
     NotDone(NotDone),
-    /// The command may have taken effect, or may still do so.
+    /// The command may have taken effect, or may still do so. Contains a description of what went wrong.
     #[error("unknown whether it was done: {0}")]
     Unknown(String),
 }
 
-/// Why a command did not take effect.
+/// The reason why a call definitely didn't take effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum NotDone {
-    /// The calls that wait at this client have reached its limit in bytes. A client whose limit is zero also
-    /// reports a busy server so.
+    /// Too many calls are queued in this client, which has reached its `waiting_bytes` limit.
+    ///
+    /// If that limit is zero, the client also returns this error when the server is busy.
     #[error(
         "too many calls wait at this client, or the server is busy; make fewer calls at once, or raise `waiting_bytes`"
     )]
     Busy,
-    /// The servers' disks are full. Until there is space again, servers accept only commands that free
-    /// something.
+    /// The servers' disks are full. Until space is available again, the servers only accept commands that
+    /// remove data or release something.
     #[error("the servers' disks are full")]
     Full,
-    /// The command is larger than the limit.
+    /// The command is larger than the maximum command size.
     #[error("too large")]
     TooLarge,
-    /// No rule allows this to the client.
+    /// No ACL rule allows the client to make this call.
     #[error("{}", Denial::Forbidden)]
     Forbidden,
-    /// The server could not decode the command.
+    /// The server couldn't decode the command.
     #[error(
         "the server could not decode the command: it is malformed, nested too deep, or has too many empty items"
     )]
     Malformed,
-    /// The call needs a kind of resource, or an operation, that not all servers are known to support.
+    /// The call uses a resource type or an operation that not all servers are known to support.
     #[error("not all servers know that kind of resource or that operation: see `atomix upgrade status`")]
     UnknownKind,
-    /// The session ended before the command was sent. A retry does not help: the client opens no other
-    /// session, or does so only after the program has dropped the guards of this one.
+    /// The session ended before the command was sent, and retrying won't help.
     ///
-    /// While guards hold up the recovery of a client in this process, the text names them.
+    /// Either the client doesn't open a new session, or it is waiting for your application to drop the guards
+    /// of the old session first. If guards are blocking the recovery of a client in this process, the error
+    /// message lists them.
     #[error("the session has ended{}", BlockingGuards)]
     SessionEnded,
-    /// The timeout passed for a query, or for a command that was still waiting for its turn.
+    /// A query timed out, or a command timed out while it was still queued in the client.
     #[error("timed out")]
     TimedOut,
-    /// The session ended before the command was sent, and the client is opening the next one. A retry may
+    /// The session ended before the command was sent, and the client is opening a new session. A retry may
     /// succeed.
     #[error("the session has ended, and the client is opening the next one")]
     Recovering,
-    /// The client has too many bytes in flight: [`Limit::BytesInFlight`]. A retry may succeed.
+    /// The client has too many bytes in flight, as limited by [`Limit::BytesInFlight`]. A retry may succeed.
     #[error("{}", Denial::Limit(Limit::BytesInFlight))]
     TooManyBytes,
-    /// The client writes too fast: [`Limit::LogRate`]. A retry may succeed.
+    /// The client is writing faster than [`Limit::LogRate`] allows. A retry may succeed.
     #[error("{}", Denial::Limit(Limit::LogRate))]
     TooFast,
-    /// The client may create no more resources: [`Limit::Resources`].
+    /// The client can't create any more resources, because it reached [`Limit::Resources`].
     #[error("{}", Denial::Limit(Limit::Resources))]
     TooManyResources,
-    /// The session may open no more resources: [`Limit::Handles`].
+    /// The session can't open any more resources, because it reached [`Limit::Handles`].
     #[error("{}", Denial::Limit(Limit::Handles))]
     TooManyHandles,
-    /// The server closes the connection each time that it gets this query, or sends the answer.
+    /// The server closes the connection every time it receives this query or sends the response. The query or
+    /// its response may be too large.
     #[error("the server closes the connection at this query; the query or its answer may be too large")]
     AnswerLost,
-    /// The cluster's state has reached its quota: [`Limit::StateBytes`] or [`Limit::StateMemory`].
-    /// Commands that remove data or release something still pass.
+    /// The cluster's state reached its quota, which is either [`Limit::StateBytes`] or
+    /// [`Limit::StateMemory`].
+    ///
+    /// Commands that remove data or release something are still accepted.
     #[error(
         "the cluster's state has reached its quota `max-state-bytes` or `max-state-memory`: remove data, or have an operator raise the quota"
     )]

@@ -17,54 +17,63 @@ use crate::client::completion::Completion;
 use crate::client::locals::Locals;
 use crate::client::recovery::RecoveringSession;
 
-/// An open session, as resource handles use it. The client implements it over a cluster, and testkit without
-/// one.
+/// The interface through which resource handles use an open session.
 ///
-/// All methods may be called from any task or thread, also outside a runtime. All but `sleep_until` return at
-/// once.
+/// The client implements this trait on top of a cluster, and the test kit implements it without one.
+///
+/// You can call every method from any task or thread, even outside an async runtime. All methods except
+/// `sleep_until` return immediately.
 #[async_trait]
 pub trait Session: Send + Sync + 'static {
-    /// Returns the session's id. The id of a [`RecoveringSession`] changes with each recovery.
+    /// Returns the session's ID. The ID of a [`RecoveringSession`] changes each time it opens a new session.
     fn id(&self) -> SessionId;
 
-    /// Submits a command. It takes its sequence during the call, so commands take effect in the order of the
-    /// calls. Dropping the completion does not cancel the command (S2).
+    /// Submits a command, and returns a future for its result.
     ///
-    /// `numbered` gets the sequence before the command is sent, and so before any event that it causes. The
-    /// caller can prepare for these events. `numbered` is not called if the command is refused. It must not
-    /// call the session.
+    /// The command gets its sequence number during this call, so commands take effect in the order in which
+    /// you submit them. Dropping the returned future doesn't cancel the command.
+    ///
+    /// `numbered` is called with the sequence number before the command is sent, which lets you prepare for
+    /// any events that the command causes. It isn't called if the client rejects the command immediately.
+    /// `numbered` must not call back into the session.
     fn submit(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion;
 
-    /// Submits a command from `Drop`. It uses capacity reserved for such commands, and has no completion (S2).
+    /// Submits a command without waiting for its result, for use in `Drop` implementations.
+    ///
+    /// The command uses capacity that is reserved for this purpose.
     fn submit_detached(&self, command: Bytes);
 
-    /// Submits a command that the library sends by itself, and whose reply it needs. The command waits for
-    /// its turn, however much else waits. Otherwise as [`Session::submit`].
+    /// Submits a command that the library sends on its own initiative and whose response it needs.
+    ///
+    /// The command is queued no matter how many other calls are already waiting. In all other respects, this
+    /// method works like [`Session::submit`].
     fn submit_reserved(&self, command: Bytes, numbered: &mut dyn FnMut(Sequence)) -> Completion {
         self.submit(command, numbered)
     }
 
-    /// Submits a query with the given consistency.
+    /// Submits a query at the given consistency level, and returns a future for its result.
     fn query(&self, query: Bytes, consistency: Consistency) -> Completion;
 
-    /// Calls `sink` with every event for `instance`, in order and once each, until the subscription is
-    /// dropped or the session ends. The session then drops the sink. An instance may have several sinks.
+    /// Registers `sink` to be called with every event for `instance`, in order and exactly once.
     ///
-    /// Events of an index come before the completion of the command at that index. They are acknowledged
-    /// after the sinks have returned.
+    /// The sink stays registered until you drop the returned subscription or the session ends, at which point
+    /// the session drops the sink. An instance can have several sinks.
     ///
-    /// The session calls the sink with its own lock held. So the sink may only update local state and wake
-    /// tasks. It must not block, call the session, or drop a [`Subscription`] of it. If it panics, the
-    /// session drops it.
+    /// If a command causes events, the sinks receive them before the command completes. The client
+    /// acknowledges events after the sinks have returned.
+    ///
+    /// The session holds its internal lock while it calls the sink, so the sink may only update local state
+    /// and wake tasks. It must not block, call the session, or drop one of the session's [`Subscription`]s.
+    /// If the sink panics, the session drops it.
     fn events(&self, instance: InstanceId, sink: EventSink) -> Subscription;
 
-    /// Returns the state of the session.
+    /// Returns the current state of the session.
     fn state(&self) -> SessionState;
 
-    /// Returns a receiver of the state and its changes.
+    /// Returns a receiver for watching the state of the session.
     fn states(&self) -> watch::Receiver<SessionState>;
 
-    /// Returns why the session ended. `None` while it is open.
+    /// Returns the reason why the session ended, or `None` if it is still open.
     fn end(&self) -> Option<SessionEnd> {
         match self.state() {
             SessionState::Connected | SessionState::Suspended => None,
@@ -73,7 +82,7 @@ pub trait Session: Send + Sync + 'static {
         }
     }
 
-    /// Returns the right that the latest refused request has lacked, if a server has named it.
+    /// Returns the permission that the most recently rejected request was missing, if a server reported it.
     fn missing_right(&self) -> Option<MissingRight> {
         None
     }
@@ -84,25 +93,31 @@ pub trait Session: Send + Sync + 'static {
         None
     }
 
-    /// Returns the time on the session's clock.
+    /// Returns the current time on the session's local clock.
     fn now(&self) -> LocalTime;
 
-    /// Returns the time until which the leader can't have expired the session. It moves back only after the
-    /// clock has missed time, for example while the machine was paused.
+    /// Returns the local time until which the session is guaranteed not to have expired.
+    ///
+    /// This time only moves backward if the local clock missed some time, for example because the machine was
+    /// paused.
     fn valid_until(&self) -> LocalTime;
 
-    /// Returns the time from which a lock grant may be relied on. It is in the future only after the servers
-    /// may have been restored from a backup. Until then, another client may still rely on a grant that the
-    /// restore has undone.
+    /// Returns the local time from which it is safe to rely on an acquired lock.
+    ///
+    /// This time is only in the future if the servers may have been restored from a backup. Until then,
+    /// another client may still be relying on a lock that it acquired before the restore, and that the
+    /// restored cluster doesn't know about.
     fn settled_at(&self) -> LocalTime {
         LocalTime::ZERO
     }
 
-    /// Waits until the session's clock reaches `deadline`.
+    /// Waits until the session's local clock reaches `deadline`.
     async fn sleep_until(&self, deadline: LocalTime);
 
-    /// Returns the maximum size of a command or query, so that encoders can stop there. By default they don't
-    /// stop.
+    /// Returns the maximum size of a command or query in bytes, so that an encoder can stop as soon as it
+    /// exceeds that size.
+    ///
+    /// The default implementation sets no limit.
     fn command_bytes(&self) -> usize {
         usize::MAX
     }
@@ -128,54 +143,63 @@ pub trait Session: Send + Sync + 'static {
         false
     }
 
-    /// Returns the client if this object stands for its successive sessions. `None` if it is a single
-    /// session.
+    /// Returns the [`RecoveringSession`] if this object represents a client's successive sessions, or `None`
+    /// if it is a single session.
     fn client(&self) -> Option<Arc<RecoveringSession>> {
         None
     }
 
-    /// Runs `task` in the background until it ends or the subscription is dropped. The task may outlast this
-    /// session.
+    /// Runs `task` in the background until it completes or you drop the returned subscription. The task may
+    /// outlive this session.
     ///
-    /// By default the task is dropped, because a session need not have a runtime.
+    /// The default implementation drops the task without running it, because a session doesn't necessarily
+    /// have an async runtime.
     fn spawn(&self, task: Task) -> Subscription {
         drop(task);
         Subscription::new(|| ())
     }
 
-    /// As [`Session::spawn`], on a thread of its own. Use it for code of the program that may block its
-    /// thread.
+    /// Runs `task` in the background on a dedicated thread.
+    ///
+    /// Use this instead of [`Session::spawn`] for application code that might block its thread.
     fn spawn_apart(&self, task: Task) -> Subscription {
         drop(task);
         Subscription::new(|| ())
     }
 
-    /// Returns the values that the handles of this client share. By default they share nothing.
+    /// Returns the table of values that this client's handles share.
+    ///
+    /// The default implementation returns `None`, which means that handles share nothing.
     fn locals(&self) -> Option<&Locals> {
         None
     }
 }
 
-/// Work for [`Session::spawn`].
+/// A boxed future that [`Session::spawn`] runs in the background.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 
-/// Callback for the events of an instance. It gets the index at which an event was published, and the body.
+/// A callback that receives the events of a resource instance. Its arguments are the log index at which the
+/// event was published and the body of the event.
 pub type EventSink = Box<dyn FnMut(Index, &Bytes) + Send>;
 
-/// Keeps an event sink registered, or a task running. Dropping the subscription removes the sink, or stops
-/// the task.
+/// A handle that keeps an event sink registered or a background task running.
+///
+/// Dropping the subscription removes the sink or stops the task.
 #[must_use = "dropping it ends the subscription"]
 pub struct Subscription {
     end: Option<Box<dyn FnOnce() + Send + Sync>>,
 }
 
 impl Subscription {
-    /// Creates a subscription for an implementation of [`Session`]. `end` removes the sink.
+    /// Creates a subscription that calls `end` when it is dropped.
+    ///
+    /// Implementations of [`Session`] use `end` to remove the sink or stop the task.
     pub fn new(end: impl FnOnce() + Send + Sync + 'static) -> Self {
         Subscription { end: Some(Box::new(end)) }
     }
 
-    /// Leaves the sink registered, or the task running, until it ends by itself.
+    /// Consumes the subscription without canceling it, so that the sink stays registered or the task keeps
+    /// running until it ends by itself.
     pub fn detach(mut self) {
         self.end = None;
     }
@@ -195,51 +219,62 @@ impl fmt::Debug for Subscription {
     }
 }
 
-/// Whether a session is in contact with the leader, in doubt, or has ended.
+/// The state of a session, as seen by its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 // Implements S10 of protocol.md.
 pub enum SessionState {
     /// The client is in contact with the leader.
     Connected,
-    /// The client has no contact with the leader. The session may have ended, or may continue.
+    /// The client lost contact with the leader, and doesn't know yet whether the session will continue or has
+    /// expired.
     Suspended,
-    /// The session has expired, or the cluster does not know it. Final.
+    /// The session expired, or the cluster doesn't know it. This state is final.
     Expired,
-    /// The client has closed the session. Final.
+    /// The client closed the session. This state is final.
     Closed,
 }
 
-/// Why a session ended.
+/// The reason why a session ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Error)]
 #[non_exhaustive]
 pub enum SessionEnd {
-    /// The client closed it.
+    /// The client closed the session.
     #[error("the session was closed")]
     Closed,
-    /// The client had no contact with the leader for longer than the session timeout, or the cluster does not
-    /// know the session.
+    /// The client was out of contact with the leader for longer than the session timeout, or the cluster
+    /// doesn't know the session.
     #[error("the session has expired")]
     Expired,
-    /// A later session of the same client id has replaced it.
+    /// A newer session with the same client ID replaced this session.
     #[error("a later session of the same client took over")]
     TakenOver,
-    /// All servers were restored from a backup that is older than what this session has seen.
+    /// All servers were restored from a backup that is older than the state that this session had already
+    /// seen.
     #[error("the cluster was restored from an older copy; later changes are undone")]
     Restored,
-    /// The client has lost its token, or the right to read a resource that the session had open. The cluster
-    /// keeps the session's locks until its timeout has passed.
+    /// The client's access token was removed, or the client lost permission to read a resource that the
+    /// session had open.
+    ///
+    /// The cluster keeps the session's locks until the session timeout passes.
     #[error("the client has lost its token, or the right to read a resource that it had open")]
     Denied,
-    /// Most of the cluster's addresses now belong to another cluster. The servers have lost their data, or a
-    /// new cluster was made from a backup. A client that recovers does not go on with that cluster, because
-    /// its state does not continue what the program has seen.
+    /// Most of the cluster's addresses now belong to a different cluster, because the servers lost their data
+    /// or a new cluster was created from a backup.
+    ///
+    /// Even a client with session recovery doesn't switch to the new cluster, because the new cluster's state
+    /// isn't a continuation of what your application has seen. To use the new cluster, you must connect
+    /// again.
     #[error("another cluster runs at the servers' addresses; connect anew to use it")]
     ClusterReplaced,
-    /// An operator has ended the session. The cluster keeps the session's locks until its timeout has passed.
+    /// An operator ended the session.
+    ///
+    /// The cluster keeps the session's locks until the session timeout passes.
     #[error("an operator has ended the session")]
     EndedByOperator,
-    /// An operator has revoked a grant, and the program did not drop its guard within the grace period. The
-    /// cluster keeps the session's locks until its timeout has passed.
+    /// An operator revoked something that the session held, such as a lock, and the application didn't drop
+    /// its guard within the grace period.
+    ///
+    /// The cluster keeps the session's locks until the session timeout passes.
     #[error(
         "the cluster has ended the session, because the client kept a grant that an operator had revoked"
     )]
@@ -264,7 +299,7 @@ impl SessionEnd {
 }
 
 impl SessionState {
-    /// Returns whether the session has ended for good.
+    /// Returns `true` if the session has ended permanently, because it either expired or was closed.
     #[must_use]
     pub const fn is_final(self) -> bool {
         matches!(self, SessionState::Expired | SessionState::Closed)

@@ -24,13 +24,13 @@ use crate::client::marks;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription};
 
-/// A monotonic clock that counts the time during which the machine is suspended.
+/// A monotonic clock that keeps counting while the machine is suspended.
 #[async_trait]
 pub trait Clock: Send + Sync + 'static {
-    /// Returns the current reading.
+    /// Returns the current time.
     fn now(&self) -> LocalTime;
 
-    /// Waits until the clock has reached `deadline`.
+    /// Waits until the clock reaches `deadline`.
     async fn sleep_until(&self, deadline: LocalTime);
 }
 
@@ -39,7 +39,8 @@ type Completer = oneshot::Sender<Result<Outcome, SessionError>>;
 /// Event sinks by instance, each with a number.
 type Sinks = BTreeMap<InstanceId, Vec<(u64, EventSink)>>;
 
-/// The client core, shared by the driver and the session's handles.
+/// A client [`Core`] behind a lock, so that the session's handles can share it with the driver that performs
+/// the I/O.
 pub struct SharedCore {
     inner: Mutex<Inner>,
     wake: Notify,
@@ -83,17 +84,19 @@ impl Inner {
     }
 }
 
-/// When the driver must take its next turn.
+/// The time at which the driver must run its next loop iteration.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Due {
-    /// Reading of the clock at the end of the last turn.
+    /// The clock reading at the end of the previous iteration.
     pub now: LocalTime,
-    /// Deadline of the next turn. `None` if only a link or a handle can wake the driver.
+    /// The deadline for the next iteration, or `None` if the driver only needs to wake up for a connection or
+    /// a handle.
     pub at: Option<LocalTime>,
 }
 
 impl SharedCore {
-    /// Wraps a new core. Commands and queries of its handles end after `operation_timeout`.
+    /// Wraps a new core so that it can be shared. Commands and queries from its handles time out after
+    /// `operation_timeout`.
     pub fn new(core: Core, clock: Arc<dyn Clock>, operation_timeout: Option<Duration>) -> Arc<Self> {
         let states = watch::Sender::new(core.state());
         let command_bytes = core.command_bytes();
@@ -117,13 +120,14 @@ impl SharedCore {
         })
     }
 
-    /// Calls `action` with the core.
+    /// Locks the core, calls `action` with it, and returns the result.
     pub fn with<T>(&self, action: impl FnOnce(&mut Core) -> T) -> T {
         action(&mut self.lock().core)
     }
 
-    /// Takes one turn of the driver: processes inputs until `next` returns `None`. The caller gives the
-    /// returned outputs to [`SharedCore::complete`].
+    /// Runs one iteration of the driver's loop, passing inputs to the core until `next` returns `None`.
+    ///
+    /// You must pass the returned outputs to [`SharedCore::complete`].
     pub fn turn(&self, next: &mut dyn FnMut() -> Option<Input>) -> Vec<Output> {
         let mut inner = self.lock();
         // The clock is read before the inputs are taken, because the validity that a keep-alive promises is
@@ -138,12 +142,12 @@ impl SharedCore {
         inner.core.drain(now)
     }
 
-    /// Completes commands and queries, and gives events to their sinks. Returns the outputs that concern
-    /// links.
+    /// Completes the commands and queries in `outputs` and delivers the events to their sinks. Returns the
+    /// remaining outputs, which concern connections.
     ///
-    /// All of it happens under one lock. Tasks that wake up meanwhile submit their next commands together
-    /// once the lock is free. Otherwise the driver and the tasks would alternate, with a thread switch for
-    /// each command.
+    /// The results are delivered while holding a single lock. Tasks that wake up in the meantime therefore
+    /// submit their next commands together, once the lock is released. Otherwise, the driver and the tasks
+    /// would alternate, at the cost of a thread switch for each command.
     pub fn complete(&self, outputs: Vec<Output>) -> Vec<Output> {
         // Declared before the lock is taken, so that it is dropped after the lock is free. Dropping a sink
         // may call the session.
@@ -198,7 +202,8 @@ impl SharedCore {
         rest
     }
 
-    /// Returns when the next turn is due. `None` after the session has ended.
+    /// Returns the time at which the driver must run its next loop iteration, or `None` if the session has
+    /// ended.
     pub fn due(&self) -> Option<Due> {
         let mut inner = self.lock();
         if !inner.core.state().is_final() {
@@ -211,12 +216,12 @@ impl SharedCore {
         None
     }
 
-    /// Returns the time on the session's clock.
+    /// Returns the current time on the session's local clock.
     pub fn now(&self) -> LocalTime {
         self.clock.now()
     }
 
-    /// Waits until a handle has submitted something since the last turn.
+    /// Waits until a handle has submitted something that the driver needs to process.
     pub async fn woken(&self) {
         self.wake.notified().await;
     }
@@ -227,47 +232,50 @@ impl SharedCore {
         self.wake.notify_one();
     }
 
-    /// Returns a receiver of the session's id, which is `None` until the session is open.
+    /// Returns a receiver for watching the session's ID, which is `None` until the session is open.
     pub fn opened(&self) -> watch::Receiver<Option<SessionId>> {
         self.opened.subscribe()
     }
 
-    /// Returns a receiver of the session's state, as its handles see it.
+    /// Returns a receiver for watching the session's state, as its handles see it.
     pub fn states(&self) -> watch::Receiver<SessionState> {
         self.states.subscribe()
     }
 
-    /// Returns the latest reason why a server could not be used.
+    /// Returns the most recent reason why the client couldn't use a server.
     pub fn last_failure(&self) -> String {
         self.lock().last_failure.clone()
     }
 
-    /// Notes why a server could not be used.
+    /// Records a reason why the client couldn't use a server.
     pub fn note_failure(&self, why: String) {
         self.lock().last_failure = why;
     }
 
-    /// Reports that the machine, and its clock, may have stood still for this time. Tasks that wait for a
-    /// deadline read the clock again.
+    /// Reports that the machine and its clock may have been paused for the duration `missed`.
+    ///
+    /// Tasks that are waiting for a deadline wake up and check the clock again.
     pub fn add_missed_time(&self, missed: Duration) {
         self.lock().core.add_missed_time(missed);
         self.states.send_modify(|_| ());
     }
 
-    /// Begins to close the session.
+    /// Starts closing the session, without waiting for it to close.
     pub fn close(&self) {
         let now = self.clock.now();
         self.lock().core.close(now);
         self.wake.notify_one();
     }
 
-    /// Prepares the last messages when the program exits, the request to close among them.
+    /// Prepares the final messages to send when the application exits, including the request to close the
+    /// session.
     pub fn close_at_once(&self) {
         let now = self.clock.now();
         self.lock().core.close_at_once(now);
     }
 
-    /// Notes that the driver has stopped. Pending commands end as unknown, and no more events arrive.
+    /// Records that the driver has stopped. Pending commands fail as *unknown*, and no more events are
+    /// delivered.
     pub fn abandon(&self) {
         let mut inner = self.lock();
         inner.driver_stopped = true;
@@ -344,7 +352,9 @@ impl fmt::Debug for SharedCore {
     }
 }
 
-/// An open session. Dropping the last reference closes it without waiting for the cluster.
+/// A [`Session`] that is backed by a [`SharedCore`].
+///
+/// Dropping the last reference closes the session without waiting for the cluster to respond.
 #[derive(Debug)]
 pub struct CoreSession {
     id: SessionId,
@@ -352,7 +362,7 @@ pub struct CoreSession {
 }
 
 impl CoreSession {
-    /// Creates the handle of a session that the core has opened.
+    /// Creates the handle for a session that the core has opened.
     #[must_use]
     pub fn new(id: SessionId, shared: Arc<SharedCore>) -> Self {
         CoreSession { id, shared }

@@ -5,86 +5,94 @@ use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{Index, InstanceId, SessionId};
 use bytes::Bytes;
 
-/// Replicated rules and tokens. A server consults them before it logs or answers a request, never while it
-/// applies an entry.
+/// The replicated ACL rules and access tokens of a state machine.
+///
+/// A server checks them before it logs or answers a request. It never checks them while applying a log entry.
 pub trait Access {
-    /// Returns a value that changes whenever rules or tokens change.
+    /// Returns a value that changes whenever the ACL rules or access tokens change.
     fn version(&self) -> Index;
 
-    /// Returns whether there are rules. Without rules, a server does not call [`Access::allows`].
+    /// Returns `true` if any ACL rules exist. If there are none, the server doesn't call [`Access::allows`].
     fn has_rules(&self) -> bool;
 
-    /// Returns the name of the client that has this token.
+    /// Returns the name of the client that `token` belongs to, or `None` if the token is unknown.
     fn client_of(&self, token: &AccessToken) -> Option<&str>;
 
-    /// Returns whether a rule allows an action to a client.
+    /// Returns `true` if an ACL rule allows `client` to perform `action`.
     fn allows(&self, client: &str, action: Action<'_>) -> bool;
 
-    /// Returns the right that a client lacks for an action. `None` if no rule could allow the action.
+    /// Returns the permission that a client is missing for an action, or `None` if no ACL rule could allow
+    /// the action.
     fn missing_right(&self, _client: &str, _action: Action<'_>) -> Option<MissingRight> {
         None
     }
 
-    /// Returns whether a command only begins or ends a watch, closes a handle, or gives back what its session
-    /// holds.
+    /// Returns `true` if a command only starts or stops a watch, closes a handle, or releases something that
+    /// its session holds.
     fn is_for_readers(&self, session: SessionId, command: &Bytes) -> bool;
 
-    /// Returns what a client uses already, if the command opens a resource.
+    /// Returns the client's current usage of handles and resources if `command` opens a resource, and `None`
+    /// otherwise.
     fn usage(&self, client: &str, session: SessionId, command: &Bytes) -> Option<Usage>;
 
-    /// Returns what to log in place of an allowed command, if the command could exceed the client's rights by
-    /// the time it is applied. The replacement has the same effect while the rights cover it, and no effect
-    /// otherwise.
+    /// Returns a replacement to log instead of an allowed command, if the command could exceed the client's
+    /// permissions by the time it is applied.
+    ///
+    /// The replacement must have the same effect as the original if the client's permissions cover that
+    /// effect, and no effect otherwise.
     fn confine(&self, _client: &str, _command: &Bytes) -> Option<Bytes> {
         None
     }
 
-    /// Returns whether a reply shows that a replacement from [`Access::confine`] had no effect.
+    /// Returns `true` if a response shows that a replacement command from [`Access::confine`] had no effect.
     fn is_refusal(&self, _reply: &Bytes) -> bool {
         false
     }
 
-    /// Returns whether a client may change nothing within a scope.
+    /// Returns `true` if a client isn't allowed to change anything within a scope.
     fn only_reads(&self, _client: &str, _scope: Scope<'_>) -> bool {
         false
     }
 }
 
-/// The resources for which [`Access::only_reads`] decides.
+/// The set of resources that [`Access::only_reads`] checks.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Scope<'a> {
     /// All resources.
     Cluster,
-    /// The resource that a command opens, if its writers may wait for the delivery of events.
+    /// The resource that the given command opens, if writers to that resource may have to wait for events to
+    /// be delivered.
     Opening(&'a Bytes),
-    /// At least one such resource among those that a session has open.
+    /// At least one of the resources that the given session has open and whose writers may have to wait for
+    /// events to be delivered.
     Session(SessionId),
-    /// The resource of an instance. A client may change nothing through an instance that is closed.
+    /// The resource of the given instance. If the instance is closed, the client can't change anything
+    /// through it.
     Instance(InstanceId),
 }
 
-/// What a client wants to do.
+/// An action that a client needs permission for.
 #[derive(Clone, Copy, Debug)]
 #[non_exhaustive]
 pub enum Action<'a> {
-    /// Connect, have a session, and read the status of a server.
+    /// Connecting, opening a session, and reading a server's status.
     Connect,
-    /// Change members or the leader, read a backup, or join as a server.
+    /// Changing the membership or the leader, reading a backup, or joining the cluster as a server.
     Manage,
-    /// Log a command of a session.
+    /// Adding the given command of a session to the log.
     Command(SessionId, &'a Bytes),
-    /// Get the answer to a query of a session.
+    /// Receiving the response to the given query of a session.
     Query(SessionId, &'a Bytes),
-    /// Get the events of all resources that a session has open.
+    /// Receiving the events of all resources that a session has open.
     Events(SessionId),
 }
 
-/// What a client uses before it opens another resource.
+/// The handles and resources that a client is using before it opens another resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Usage {
-    /// Number of the session's instances. `None` if the command adds none.
+    /// The number of resource instances that the session has open, or `None` if the command doesn't add one.
     pub handles: Option<u64>,
-    /// Number of resources below the client's prefix. `None` if the command adds none.
+    /// The number of resources below the client's path prefix, or `None` if the command doesn't create one.
     pub resources: Option<u64>,
 }

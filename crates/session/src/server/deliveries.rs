@@ -1,5 +1,6 @@
-//! The leader's record of the events that were sent and acknowledged. It lasts for one term and is not
-//! replicated.
+//! The leader's record of which events were sent to clients and acknowledged.
+//!
+//! The record isn't replicated, and lasts for only one term.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -26,10 +27,10 @@ const FOLD_EVENTS: u64 = 32_768;
 /// Maximum number of sessions in one Acknowledge entry.
 const FOLDED: usize = 4_096;
 
-/// Acknowledgements that clients have sent outside the log, and events in flight to them.
+/// Tracks the events that are in flight to clients, and the acknowledgments that aren't in the log yet.
 ///
-/// The events themselves are in the [`Table`], which each method gets in its current state. Apart from
-/// [`Deliveries::fold`], the time of every method grows only with the logarithm of the number of sessions.
+/// The events themselves are stored in the [`Table`], whose current state you pass to the methods. Except for
+/// [`Deliveries::fold`], every method takes time that is only logarithmic in the number of sessions.
 #[derive(Debug)]
 pub struct Deliveries {
     /// Maximum number of unacknowledged events of a session. A session with more is given up.
@@ -67,20 +68,23 @@ struct LinkCursor {
     since: Index,
 }
 
-/// The events of one index in the form of a frame.
+/// The events of one log entry, ready to be sent to a session as a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EventFrame {
-    /// Header of the frame.
+    /// The header of the frame.
     pub header: EventHeader,
-    /// The bodies, one after the other.
+    /// The concatenated bodies of the events.
     pub bodies: Bytes,
-    /// Whether the events were published before this link was attached, and so may be a repetition.
+    /// Whether the events were published before the session's current connection was attached, in which case
+    /// the client may already have received them.
     pub again: bool,
 }
 
 impl Deliveries {
-    /// Creates an empty record, as on a server that is not the leader. A session with more than `max`
-    /// unacknowledged events is [`overflowing`](Self::overflowing).
+    /// Creates an empty record, which is the state of a server that isn't the leader.
+    ///
+    /// A session whose unacknowledged events exceed `max` is considered to be
+    /// [`overflowing`](Self::overflowing).
     #[must_use]
     pub fn new(max: Backlog) -> Self {
         Deliveries {
@@ -93,13 +97,16 @@ impl Deliveries {
         }
     }
 
-    /// Clears the record, because this server is no longer the leader.
+    /// Clears the record. Call this when the server stops being the leader.
     pub fn deposed(&mut self) {
         *self = Deliveries::new(self.max);
     }
 
-    /// Notes that a session has a link and that its client has the events up to `last_event`. Later events
-    /// are sent on the link. Returns whether this acknowledges further events.
+    /// Records that a session has a new connection, and that its client has received the events up to
+    /// `last_event`.
+    ///
+    /// Later events are sent on the new connection. Returns `true` if `last_event` acknowledges events that
+    /// weren't acknowledged before.
     pub fn attached(&mut self, table: &Table, session: SessionId, last_event: Index) -> bool {
         let Some(info) = table.session(session) else {
             return false;
@@ -113,23 +120,27 @@ impl Deliveries {
         acknowledges_more
     }
 
-    /// Notes that a session has no link.
+    /// Records that a session no longer has a connection.
     pub fn detached(&mut self, session: SessionId) {
         if let Some(delivery) = self.sessions.get_mut(&session) {
             delivery.link = None;
         }
     }
 
-    /// Drops a session that an applied entry has ended.
+    /// Removes a session that was ended by an applied log entry.
     pub fn ended(&mut self, session: SessionId) {
         self.sessions.remove(&session);
         self.untrimmed.remove(&session);
         self.worth_logging.remove(&session);
     }
 
-    /// Notes an acknowledgement outside the log: the events through `event` and, if given, the replies below
-    /// `lowest_unanswered`. Values that are impossible by the table are ignored. Returns whether this
-    /// acknowledges further events.
+    /// Records an acknowledgment that isn't in the log yet.
+    ///
+    /// The acknowledgment covers the events up to and including `event`. If `lowest_unanswered` is given, it
+    /// also covers the responses to all commands with a lower sequence number. Values that are impossible
+    /// according to the table are ignored.
+    ///
+    /// Returns `true` if this acknowledges events that weren't acknowledged before.
     pub fn acknowledged(
         &mut self,
         table: &Table,
@@ -159,16 +170,18 @@ impl Deliveries {
         acknowledges_more
     }
 
-    /// Returns the last event that a session has acknowledged outside the log in this term; zero if there is
-    /// none.
+    /// Returns the index of the last event that a session acknowledged directly to this leader in the current
+    /// term, or zero if there is none.
     #[must_use]
     pub fn last_acknowledged(&self, session: SessionId) -> Index {
         self.sessions.get(&session).map_or(Index::ZERO, |delivery| delivery.acknowledged)
     }
 
-    /// Takes the events to send on a session's link now, in order. It returns all events through `at_least`,
-    /// because a reply that requires them follows. Further events are limited by the bytes and events in
-    /// flight. The next acknowledgement makes room for more.
+    /// Returns the events to send on a session's connection now, in order, and marks them as sent.
+    ///
+    /// All events up to and including `at_least` are returned, because a response that depends on them is
+    /// about to be sent. Later events are subject to the limits on events and bytes in flight, and the next
+    /// acknowledgment allows more of them to be sent.
     // Implements E5 of protocol.md.
     pub fn send(&mut self, table: &Table, session: SessionId, at_least: Index) -> Vec<EventFrame> {
         let Some(delivery) = self.sessions.get_mut(&session) else {
@@ -204,7 +217,7 @@ impl Deliveries {
         frames
     }
 
-    /// Returns whether a session has too many unacknowledged events and has not been given up yet.
+    /// Returns `true` if a session has too many unacknowledged events and hasn't been abandoned yet.
     #[must_use]
     // Implements E3 of protocol.md.
     pub fn overflowing(&self, table: &Table, session: SessionId) -> bool {
@@ -221,7 +234,8 @@ impl Deliveries {
         backlog.events > max.events || backlog.bytes > max.bytes
     }
 
-    /// Returns whether sessions have acknowledged enough outside the log for an Acknowledge entry.
+    /// Returns `true` if enough acknowledgments have accumulated to be worth writing to the log in an
+    /// `Acknowledge` entry.
     pub fn wants_fold(&mut self, table: &Table) -> bool {
         if self.unfolded > FOLD_EVENTS {
             return true;
@@ -235,8 +249,9 @@ impl Deliveries {
         false
     }
 
-    /// Returns the contents of an Acknowledge entry: a bounded number of sessions, beginning with those that
-    /// have acknowledged most.
+    /// Returns the acknowledgments to write to the log in an `Acknowledge` entry.
+    ///
+    /// The result covers a limited number of sessions, starting with those that have acknowledged the most.
     pub fn fold(&mut self, table: &Table) -> Vec<Acknowledged> {
         let mut list = Vec::new();
         let mut done = Vec::new();
@@ -265,21 +280,23 @@ impl Deliveries {
         list
     }
 
-    /// Returns whether the reply of an index must wait, because a client has not acknowledged the events of
-    /// that index.
+    /// Returns `true` if the response to the command at `index` must wait because a client hasn't
+    /// acknowledged that command's events yet.
     #[must_use]
     // Implements E6 of protocol.md.
     pub fn is_held(&self, table: &Table, index: Index) -> bool {
         self.holding(table, index).next().is_some()
     }
 
-    /// Returns the sessions whose acknowledgement the reply of an index waits for.
+    /// Returns the sessions whose acknowledgments the response to the command at `index` is waiting for.
     pub fn holding<'a>(&'a self, table: &'a Table, index: Index) -> impl Iterator<Item = SessionId> + 'a {
         table.awaited(index).filter(move |session| self.last_acknowledged(*session) < index)
     }
 
-    /// Returns the first event that a session must acknowledge at once and has not. Until it does, its
-    /// keep-alives don't extend its life.
+    /// Returns the index of the first event that a session must acknowledge immediately but hasn't
+    /// acknowledged yet.
+    ///
+    /// Until the session acknowledges that event, its keep-alives don't extend its lifetime.
     #[must_use]
     pub fn first_atomic(&self, table: &Table, session: SessionId) -> Option<Index> {
         table.first_atomic(session, self.last_acknowledged(session))

@@ -6,30 +6,35 @@ use atomix_protocol::{ClusterTime, Index, ResourceId};
 
 use crate::server::state_machine::Context;
 
-/// Resources whose code comes from the user's program, so that their copies may differ between servers by
-/// mistake.
+/// The part of a state machine that lets servers detect divergence in custom resources.
 ///
-/// *Trace* in the names of this trait means a [`Digest`].
+/// Custom resources run application code, so a bug can make their copies differ between servers. In the names
+/// of this trait and its methods, a *trace* is a [`Digest`].
 pub trait Traced {
-    /// Takes the hashes made since the last call. Also returns whether more will follow without a further
-    /// entry.
+    /// Removes and returns the digests that were computed since the previous call.
+    ///
+    /// The second value is `true` if more digests will follow even without another log entry.
     fn take_traces(&mut self, time: ClusterTime) -> (Vec<Digest>, bool);
 
-    /// Returns the path of a resource.
+    /// Returns the path of a resource, or `None` if the resource doesn't exist.
     fn path_of(&self, resource: ResourceId) -> Option<String>;
 
-    /// Stops a resource. Its clients get the reason from then on.
+    /// Stops a resource. From then on, its clients receive the reason in response to their requests.
     fn stop(&mut self, cx: &Context<'_>, stop: &Stop);
 
-    /// Returns resources whose code has panicked and whose stop is not in the log yet. The caller sets the
-    /// term of each [`Stop`].
+    /// Returns a [`Stop`] for each resource whose code panicked, but whose stop isn't in the log yet.
+    ///
+    /// The caller must set the term of each one.
     fn unlogged_stops(&self) -> Vec<Stop>;
 
-    /// Returns the index of the last entry at which the code of a still stopped resource panicked. A snapshot
-    /// through that entry is due, because a later version of the program must not apply it again.
+    /// Returns the index of the last log entry that caused a panic in a resource that is still stopped.
+    ///
+    /// The server should take a snapshot that includes this entry, because a newer version of the application
+    /// must not apply the entry again.
     fn last_panic(&self) -> Index;
 
-    /// Returns whether this state has applied operations to a resource that the other servers had stopped.
+    /// Returns `true` if this server applied operations to a resource that the other servers had already
+    /// stopped.
     fn is_wrong(&self) -> bool;
 
     /// Returns whether a resource exists, and has not been stopped at any time since an entry. Otherwise its

@@ -4,47 +4,50 @@ use std::time::Duration;
 
 use atomix_protocol::{Index, SessionId};
 
-/// A step of a revocation, or of the end of a session. The state machine reports it with
-/// [`Context::intervene`](crate::Context::intervene), and servers write it to their log.
+/// A step in revoking something that a session holds, or in forcibly ending a session.
+///
+/// The state machine reports each step with [`Context::intervene`](crate::Context::intervene), and the
+/// servers record it in their log output.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Intervention {
-    /// An operator has revoked the grants of a session at one resource.
+    /// An operator revoked what a session holds at one resource.
     Revoked {
         /// The operator's session.
         operator: SessionId,
-        /// The holder.
+        /// The holder's session.
         session: SessionId,
-        /// Path of the resource.
+        /// The path of the resource.
         path: String,
-        /// Greatest token of these grants.
+        /// The highest fencing token that was revoked.
         token: Index,
-        /// Time for the holder to give them back.
+        /// How long the holder has to release what was revoked.
         grace: Duration,
     },
-    /// A session has kept a revoked grant beyond the grace period. The table gives the session up.
+    /// A session didn't release something that was revoked within the grace period. The session table
+    /// abandons the session, which then expires.
     Ignored {
-        /// The holder.
+        /// The holder's session.
         session: SessionId,
-        /// Path of the resource.
+        /// The path of the resource.
         path: String,
-        /// Greatest token of the revoked grants.
+        /// The highest fencing token that was revoked.
         token: Index,
     },
-    /// An operator has ended a session. The table gives the session up.
+    /// An operator ended a session. The session table abandons the session, which then expires.
     Ended {
         /// The operator's session.
         operator: SessionId,
-        /// The ended session.
+        /// The session that was ended.
         session: SessionId,
     },
-    /// A session has missed the deadline of a hand-over, so the resource has revoked its grants.
+    /// A session missed the deadline for a handoff, so the resource revoked what the session holds.
     Overdue {
-        /// The holder.
+        /// The holder's session.
         session: SessionId,
-        /// Path of the resource.
+        /// The path of the resource.
         path: String,
-        /// Greatest token of the revoked grants.
+        /// The highest fencing token that was revoked.
         token: Index,
     },
     /// A command that belongs in the audit log, whatever its result is.
@@ -62,7 +65,7 @@ pub enum Intervention {
 }
 
 impl Intervention {
-    /// Returns the session that loses something by this step.
+    /// Returns the session that loses something in this step.
     #[must_use]
     pub fn session(&self) -> SessionId {
         let (Intervention::Revoked { session, .. }
@@ -73,7 +76,7 @@ impl Intervention {
         *session
     }
 
-    /// Returns the session that this step expels.
+    /// Returns the session that this step forcibly ends, if any.
     #[must_use]
     pub fn expelled(&self) -> Option<SessionId> {
         match self {
@@ -84,7 +87,7 @@ impl Intervention {
         }
     }
 
-    /// Returns the session of the operator, if this step is the operator's command itself.
+    /// Returns the operator's session if this step is the operator's command itself, and `None` otherwise.
     #[must_use]
     pub fn operator(&self) -> Option<SessionId> {
         match self {

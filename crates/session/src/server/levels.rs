@@ -5,23 +5,29 @@ use std::sync::Arc;
 use atomix_protocol::feature::Feature;
 use serde::{Deserialize, Serialize};
 
-/// Pseudo kind by which servers announce that they can keep the list of recent leaderships. Replicas keep it
-/// once all members can.
+/// The feature name with which a server announces that it can keep a list of recent Raft leaderships.
+///
+/// Features are announced in the same way as resource types. The servers start keeping the list once all
+/// members support it.
 pub const LEADERSHIPS: &str = Feature::Leaderships.name();
 
-/// Pseudo kind by which servers announce more room for events: see
+/// The feature name with which a server announces support for larger event buffers. See
 /// [`ROOM_EVENTS`](atomix_protocol::limits::ROOM_EVENTS).
 pub const EVENT_ROOM: &str = Feature::EventRoom.name();
 
-/// Pseudo kind by which servers announce that they can keep descriptions of clients, and the times of entries.
-/// Replicas keep them once all members can.
+/// The feature name with which a server announces that it can keep client descriptions and the times of log
+/// entries.
+///
+/// The servers start keeping this information once all members support it.
 pub const CLIENTS: &str = Feature::Clients.name();
 
-/// Pseudo kind by which servers announce that they can apply transactions.
+/// The feature name with which a server announces that it can apply transactions.
 pub const TRANSACTIONS: &str = Feature::Transactions.name();
 
-/// The highest operation of each kind that may be applied, as committed in the log. At level zero the kind
-/// must not be created yet.
+/// The version of each resource type that the cluster has enabled, as committed in the log.
+///
+/// A resource type's version, or *level*, is the highest operation number that may be applied. If the level
+/// is zero, resources of that type must not be created yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Levels(Arc<Vec<Level>>);
 
@@ -42,7 +48,7 @@ fn prefix(kind: &str) -> u64 {
 }
 
 impl Levels {
-    /// Returns the level of a kind.
+    /// Returns the enabled version of a resource type, or zero if the type isn't enabled.
     #[must_use]
     pub fn of(&self, kind: &str) -> u16 {
         let prefix = prefix(kind);
@@ -51,7 +57,8 @@ impl Levels {
         candidates.find(|known| known.kind == kind).map_or(0, |known| known.level)
     }
 
-    /// Raises the level of a kind. A lower level than the current one is ignored.
+    /// Raises the version of a resource type to `level`. Does nothing if the version is already at least that
+    /// high.
     pub fn raise(&mut self, kind: String, level: u16) {
         if self.of(&kind) < level {
             let levels = Arc::make_mut(&mut self.0);
@@ -62,18 +69,18 @@ impl Levels {
         }
     }
 
-    /// Returns every kind that has a level, by name.
+    /// Returns each enabled resource type with its version, sorted by name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, u16)> + '_ {
         self.0.iter().map(|known| (known.kind.as_str(), known.level))
     }
 }
 
-/// A resource kind and the highest operation number that a binary supports.
+/// A resource type, together with the highest operation number that a binary supports for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KindLevel {
-    /// Name of the kind.
+    /// The name of the resource type.
     pub kind: String,
-    /// Its highest operation number.
+    /// The highest supported operation number.
     pub level: u16,
 }
 

@@ -8,8 +8,10 @@ use atomix_protocol::{ClusterTime, Index, ResourceId, SessionId};
 #[doc(hidden)]
 pub const FAILING: &str = "failing: ";
 
-/// The sessions that hold something of one resource, wait for it, or watch it. Operators see the list with
-/// the client of each session, and with durations.
+/// The list in which a resource reports its holders, waiters and watchers.
+///
+/// Operators see the list along with each session's client and how long the session has been holding or
+/// waiting.
 ///
 /// ```
 /// use atomix_protocol::{Index, SessionId};
@@ -26,52 +28,52 @@ pub struct Participants {
     entries: Vec<Participation>,
 }
 
-/// One entry of [`Participants`].
+/// One holder, waiter or watcher in a list of [`Participants`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Participation {
-    /// The session.
+    /// The ID of the session.
     pub session: SessionId,
-    /// What the session does.
+    /// Whether the session is a holder, a waiter or a watcher.
     pub role: Role,
-    /// What the session holds or waits for.
+    /// A short description of what the session holds or is waiting for.
     pub detail: String,
-    /// The item that the session holds or waits for, if the resource has several.
+    /// The item that the session holds or is waiting for, if the resource has several.
     pub item: Option<u64>,
-    /// The token of a grant.
+    /// The holder's fencing token, if it has one.
     pub token: Option<Index>,
-    /// Whether the grant is revoked, and not given back yet.
+    /// Whether what the session holds was revoked, but hasn't been released yet.
     pub is_revoked: bool,
-    /// When the grant or the wait began, if the resource knows.
+    /// When the session started holding or waiting, if the resource knows.
     pub since: Option<Since>,
 }
 
-/// When a grant or a wait began.
+/// The point at which a session started holding or waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Since {
-    /// At the log entry with this index.
+    /// The session started at the log entry with the given index.
     Entry(Index),
-    /// At this time.
+    /// The session started at the given cluster time.
     Time(ClusterTime),
 }
 
-/// The participants of one resource, as a state machine reports them.
+/// The holders, waiters and watchers of one resource, as reported by a state machine.
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct ResourceParticipants<'a> {
-    /// Id of the resource.
+    /// The ID of the resource.
     pub resource: ResourceId,
-    /// Its path.
+    /// The path of the resource.
     pub path: &'a str,
-    /// Its kind.
+    /// The resource type.
     pub kind: &'a str,
-    /// Its participants, as [`Participants::into_entries`] returns them.
+    /// The participants, in the order in which [`Participants::into_entries`] returns them.
     pub entries: Vec<Participation>,
 }
 
 impl<'a> ResourceParticipants<'a> {
-    /// Completes the list of a resource.
+    /// Combines a list of participants with the ID, path and type of their resource.
     #[must_use]
     pub fn new(resource: ResourceId, path: &'a str, kind: &'a str, list: Participants) -> Self {
         ResourceParticipants { resource, path, kind, entries: list.into_entries() }
@@ -79,24 +81,28 @@ impl<'a> ResourceParticipants<'a> {
 }
 
 impl Participants {
-    /// Creates a list that keeps only one session, and includes its watches. The default list keeps the
-    /// holders and waiters of all sessions.
+    /// Creates a list that only keeps the entries of `session`, including its watches.
+    ///
+    /// In contrast, the default list keeps the holders and waiters of all sessions, but no watchers.
     #[must_use]
     pub fn of_session(session: SessionId) -> Self {
         Participants { only: Some(session), entries: Vec::new() }
     }
 
-    /// Adds a session that holds something.
+    /// Adds a session as a holder, and returns the new entry so that you can add details.
     pub fn holder(&mut self, session: SessionId) -> &mut Participation {
         self.add(session, Role::Holder)
     }
 
-    /// Adds a session that waits. Add waiters in the order in which they are served.
+    /// Adds a session as a waiter, and returns the new entry so that you can add details.
+    ///
+    /// You should add waiters in the order in which they will be served.
     pub fn waiter(&mut self, session: SessionId) -> &mut Participation {
         self.add(session, Role::Waiter)
     }
 
-    /// Adds the session of each watch.
+    /// Adds the resource's watchers. Pass the session of each watch, repeating a session if it has several
+    /// watches.
     pub fn watchers(&mut self, sessions: impl IntoIterator<Item = SessionId>) {
         let Some(only) = self.only else { return };
         match sessions.into_iter().filter(|session| *session == only).count() {
@@ -121,7 +127,9 @@ impl Participants {
         &mut self.entries[place]
     }
 
-    /// Returns the holders, then the waiters, then the watchers. Each group keeps its order.
+    /// Returns the entries of the list: first the holders, then the waiters, and then the watchers.
+    ///
+    /// Within each of these groups, the entries are in the order in which they were added.
     #[must_use]
     pub fn into_entries(mut self) -> Vec<Participation> {
         self.entries.retain(|entry| self.only.is_none_or(|only| entry.session == only));
@@ -131,38 +139,40 @@ impl Participants {
 }
 
 impl Participation {
-    /// Sets what the session holds or waits for, in a few words. Operators see the first 200 bytes.
+    /// Sets a short description of what the session holds or is waiting for. The description is truncated to
+    /// 200 bytes.
     pub fn detail(&mut self, detail: impl AsRef<str>) -> &mut Self {
         self.detail = cut(detail.as_ref()).into();
         self
     }
 
-    /// Sets the item that the session holds or waits for, such as the id of a task. A waiter then counts as
-    /// waiting only for the participants with the same item.
+    /// Sets the item that the session holds or is waiting for, such as the ID of a task.
+    ///
+    /// A waiter with an item is only considered to be waiting for participants that have the same item.
     pub fn item(&mut self, item: u64) -> &mut Self {
         self.item = Some(item);
         self
     }
 
-    /// Sets the token of a grant.
+    /// Sets the holder's fencing token.
     pub fn token(&mut self, token: Index) -> &mut Self {
         self.token = Some(token);
         self
     }
 
-    /// Sets whether the grant is revoked, and not given back yet.
+    /// Sets whether what the session holds was revoked, but hasn't been released yet.
     pub fn revoked(&mut self, is_revoked: bool) -> &mut Self {
         self.is_revoked = is_revoked;
         self
     }
 
-    /// Sets the log entry at which the grant or the wait began.
+    /// Sets the index of the log entry at which the session started holding or waiting.
     pub fn since_entry(&mut self, index: Index) -> &mut Self {
         self.since = Some(Since::Entry(index));
         self
     }
 
-    /// Sets the time at which the grant or the wait began.
+    /// Sets the cluster time at which the session started holding or waiting.
     pub fn since_time(&mut self, time: ClusterTime) -> &mut Self {
         self.since = Some(Since::Time(time));
         self

@@ -7,20 +7,26 @@ use std::time::Duration;
 use atomix_protocol::{ClusterTime, ResourceId, SessionId};
 use bytes::Bytes;
 
-/// The sizes of a state machine. They are not replicated, so no log entry may depend on them.
+/// The part of a state machine that reports how large its state is.
 ///
-/// Some resources count their bytes with each change. The others are *measured*: another thread encodes a
-/// copy of them.
+/// Sizes aren't replicated, so the effect of a log entry must never depend on them.
+///
+/// Some resources update their size with each change. The others have to be *measured*, which means that
+/// another thread encodes a copy of them.
 pub trait Sizes {
-    /// Returns about the bytes that the state has in a snapshot, as counted or last measured. The call must
-    /// be cheap.
+    /// Returns the approximate size of the state in a snapshot, in bytes, as currently counted or last
+    /// measured.
+    ///
+    /// This method must be cheap.
     fn state_bytes(&self) -> u64;
 
-    /// Returns the bytes of the commands whose effect [`Sizes::state_bytes`] still lacks. `None` if it is up
-    /// to date. The call must be cheap.
+    /// Returns the total size of the commands whose effects aren't included in [`Sizes::state_bytes`] yet, or
+    /// `None` if that value is up to date.
+    ///
+    /// This method must be cheap.
     fn unmeasured_bytes(&self) -> Option<u64>;
 
-    /// Returns what a command can do to the size of the state.
+    /// Returns how a command could affect the size of the state.
     fn growth(&self, session: SessionId, command: &Bytes) -> Growth;
 
     /// Returns about the memory that the state takes at a time, as counted or last measured. The call must be
@@ -36,12 +42,16 @@ pub trait Sizes {
         self.growth(session, command)
     }
 
-    /// Returns the work that measures the changed resources. [`Sizes::end_measuring`] follows before the next
-    /// call. Unless it `is_complete`, it leaves out large resources whose commands were few: a change during
-    /// a measurement copies its resource.
+    /// Returns a job that measures the resources that have changed.
+    ///
+    /// The caller must call [`Sizes::end_measuring`] before it calls this method again.
+    ///
+    /// If `is_complete` is `false`, the job skips large resources that received only a few commands.
+    /// Measuring those is expensive, because a resource is copied if it changes during a measurement.
     fn begin_measuring(&mut self, is_complete: bool) -> Measurement;
 
-    /// Takes the result of that work. A state that was restored meanwhile ignores it.
+    /// Records the results of the job from [`Sizes::begin_measuring`]. The results are ignored if the state
+    /// was restored in the meantime.
     fn end_measuring(&mut self, measured: &[Measured]);
 
     /// Returns the next queues behind a path, with their gauges at a time. The cost of a call must be bounded.
@@ -71,55 +81,58 @@ pub struct QueuePage {
     pub next: Option<Arc<str>>,
 }
 
-/// What a command can do to the size of the state.
+/// How a command could affect the size of the state, which determines whether the leader accepts the command
+/// when space is short.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Growth {
-    /// It removes data, or releases something. It passes above the quota, and on a full disk within a budget.
+    /// The command removes data or releases something. It is accepted above the quota and, up to a budget,
+    /// when the disk is full.
     Frees,
-    /// It only begins a watch, or asks. It passes above the quota, and on a full disk within a budget.
+    /// The command only starts a watch or asks for information. It is accepted above the quota and, up to a
+    /// budget, when the disk is full.
     Reads,
-    /// It adds nothing that outlasts its session. It passes above the quota.
+    /// The command adds nothing that outlives its session. It is accepted above the quota.
     Passing,
-    /// It may add data.
+    /// The command may add data.
     Stores,
-    /// It stores no more than it replaces. It passes above the quota.
+    /// The command stores no more data than it replaces. It is accepted above the quota.
     Replaces,
-    /// It stores no more than it removes elsewhere, unless an earlier command removes the same data. Above the
-    /// quota, one such command passes at a time.
+    /// The command stores no more data than it removes elsewhere, unless an earlier command removes the same
+    /// data first. Above the quota, only one such command is accepted at a time.
     Exchanges,
 }
 
-/// The size of a resource that was measured.
+/// The measured size of a resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Measured {
-    /// The resource.
+    /// The ID of the resource.
     pub resource: ResourceId,
-    /// Number of its entries.
+    /// The number of entries in the resource.
     pub entries: u64,
-    /// Bytes of its state.
+    /// The size of the resource's state, in bytes.
     pub bytes: u64,
 }
 
 impl Measured {
-    /// Creates the size of a resource.
+    /// Creates the result of measuring a resource.
     #[must_use]
     pub fn new(resource: ResourceId, entries: u64, bytes: u64) -> Self {
         Measured { resource, entries, bytes }
     }
 }
 
-/// Work that measures resources, on any thread.
+/// A job that measures resources, and that can run on any thread.
 pub struct Measurement(Box<dyn FnOnce() -> Vec<Measured> + Send>);
 
 impl Measurement {
-    /// Wraps the work.
+    /// Creates a job from a function that performs the measurement.
     pub fn new(work: impl FnOnce() -> Vec<Measured> + Send + 'static) -> Self {
         Measurement(Box::new(work))
     }
 
-    /// Does the work. Its time grows with the size of the resources.
+    /// Runs the job and returns the sizes. The time that this takes grows with the size of the resources.
     #[must_use]
     pub fn run(self) -> Vec<Measured> {
         (self.0)()

@@ -39,116 +39,138 @@ const FRAME_RESERVE: u64 = 1 << 10;
 /// The receivers of an event.
 type Receivers = Vec<(SessionId, InstanceId)>;
 
-/// A deterministic state machine. Every replica makes the same calls in the same order, and must end in the
-/// same state.
+/// A deterministic state machine that the cluster replicates.
 ///
-/// A server makes one call at a time. Every method must accept any input. A malformed command gets a reply
-/// that reports it, and leaves the state as it was.
+/// Every server makes the same calls in the same order, and must end up in the same state. An implementation
+/// therefore must not use clocks, I/O, the iteration order of hash maps, or any randomness other than
+/// [`Context::random`].
 ///
-/// An implementation must not use clocks, randomness other than [`Context::random`], the iteration order of
-/// hash maps, or I/O. A panic stops the replica.
+/// A server makes only one call at a time. Every method must handle arbitrary input, because a panic stops
+/// the server. For a malformed command, you should leave the state unchanged and return a response that
+/// reports the problem.
 ///
-/// In place of a reply or an answer that fits no frame, the client gets a
-/// [`ReplyTooLarge`](atomix_protocol::oversize::ReplyTooLarge).
+/// If a response is too large for a frame, the client receives a
+/// [`ReplyTooLarge`](atomix_protocol::oversize::ReplyTooLarge) instead.
 pub trait StateMachine: Send {
-    /// Applies a command of a session and returns its reply. Called exactly once per command, in log order.
+    /// Applies a session's command and returns the response.
+    ///
+    /// This method is called exactly once for each command, in log order.
     fn apply(&mut self, cx: &mut Context<'_>, command: &Bytes) -> Bytes;
 
-    /// Answers a query from the current state. Called between commands.
+    /// Answers a query from the current state. This method is called between commands.
     fn query(&self, cx: &QueryContext<'_>, query: &Bytes) -> Bytes;
 
-    /// Cleans up after a session that has ended. No further command of it is applied (S9).
+    /// Cleans up after a session has ended. No more commands from that session are applied.
     ///
-    /// Each call does a bounded amount of work. The table repeats the call at later indexes until it returns
-    /// [`Slice::Done`]. After the first call, the session must not be granted anything new.
+    /// Each call must do only a bounded amount of work. The session table calls this method again at later
+    /// log entries until it returns [`Slice::Done`]. After the first call, you must not give the session
+    /// anything new, such as a lock.
     fn session_ended(&mut self, cx: &mut Context<'_>, session: SessionId) -> Slice;
 
-    /// Handles a timer that was set by [`Context::timers`]. It fires before the entry whose time passes its
-    /// deadline.
+    /// Handles a timer that was set through [`Context::timers`].
+    ///
+    /// A timer fires just before the first log entry whose time has reached the timer's deadline.
     fn timer_fired(&mut self, cx: &mut Context<'_>, timer: TimerId);
 
-    /// Returns the resource kinds that this binary supports, with the highest operation of each.
+    /// Returns the resource types that this binary supports, each with its highest operation number.
     fn kinds(&self) -> Vec<KindLevel>;
 
-    /// Returns further levels of this binary under names that are not kinds, such as code revisions of kinds.
+    /// Returns any other versions that this binary announces under names that aren't resource types, such as
+    /// the code revisions of its resource types.
     fn further_levels(&self) -> Vec<KindLevel> {
         Vec::new()
     }
 
-    /// Returns the levels that a replica needs in order to apply a command. A server that lacks a committed
-    /// one stops before the command. The engine asks only while servers have different levels.
+    /// Returns the feature versions that a server must support in order to apply a command.
+    ///
+    /// If one of these versions is committed and a server doesn't support it, that server stops before it
+    /// applies the command. The engine only calls this method while the servers support different versions.
     fn needs(&self, _session: SessionId, _command: &Bytes) -> Vec<KindLevel> {
         Vec::new()
     }
 
-    /// Returns whether the state has a resource of a kind. A server without that kind can't join.
+    /// Returns `true` if the state contains a resource of the given type. A server that doesn't support such
+    /// a type can't join the cluster.
     fn uses(&self, _kind: &str) -> bool {
         false
     }
 
-    /// Returns the current state as a value that another thread can write out later. The call must be cheap,
-    /// because it delays writes. Equal states must give equal bytes.
+    /// Captures the current state as a value that another thread can write out later.
+    ///
+    /// This method must be cheap, because writes wait for it. Equal states must produce identical bytes.
     fn snapshot(&self) -> Box<dyn SnapshotSource>;
 
-    /// Replaces the state by a snapshot.
+    /// Replaces the state with the contents of a snapshot.
     ///
     /// # Errors
-    /// If the bytes are not a snapshot that this binary can read. The state is then unspecified, and the
-    /// replica stops.
+    /// Returns an error if the bytes aren't a snapshot that this binary can read. The state is then
+    /// unspecified, and the server stops.
     fn restore(&mut self, snapshot: Bytes) -> Result<(), RestoreError>;
 
-    /// Does the same as [`StateMachine::restore`] while it reads the snapshot. Implement it so that a start needs no
-    /// memory for the snapshot beside the state. The default reads the whole snapshot first.
+    /// Replaces the state with the contents of a snapshot that is read from a stream.
     ///
-    /// Corrupt bytes may make a read fail only at the end. The server then drops this state machine.
+    /// The default implementation reads the whole snapshot into memory and calls [`StateMachine::restore`].
+    /// Override it so that a starting server doesn't need memory for both the snapshot and the state.
+    ///
+    /// If the snapshot is corrupt, the reader may not return an error until the very end. The server then
+    /// drops this state machine.
     ///
     /// # Errors
-    /// As [`StateMachine::restore`], and if a read fails.
+    /// Returns an error if reading fails, or if the bytes aren't a snapshot that this binary can read.
     fn restore_from(&mut self, snapshot: &mut dyn Read) -> Result<(), RestoreError> {
         let mut whole = Vec::new();
         snapshot.read_to_end(&mut whole).map_err(|error| RestoreError(error.to_string()))?;
         self.restore(whole.into())
     }
 
-    /// Returns an empty state machine with the same kinds. Another thread restores a snapshot into it while
-    /// this one still serves, and it then takes this one's place.
+    /// Returns a new, empty state machine that supports the same resource types.
     ///
-    /// By default there is none. The snapshot is then restored into this state machine, and the server stands
-    /// still meanwhile.
+    /// The server restores a snapshot into the new state machine on another thread while this one keeps
+    /// serving, and then swaps them.
+    ///
+    /// The default implementation returns `None`. The server then restores snapshots directly into this state
+    /// machine, and is paused while it does so.
     fn fresh(&self) -> Option<Box<dyn StateMachine>> {
         None
     }
 
-    /// Learns that a new cluster begins with this state. `last` is the last entry that the state contains,
-    /// and the new log continues after `first`. The call comes once, before any server of the new cluster
-    /// runs.
+    /// Prepares the state to become the initial state of a new cluster.
+    ///
+    /// `last` is the index of the last log entry that the state includes, and the new cluster's log continues
+    /// after `first`. This method is called once, before any server of the new cluster runs.
     ///
     /// # Errors
-    /// If the state can't be prepared. No cluster is formed then.
+    /// Returns an error if the state can't be prepared, in which case the cluster isn't created.
     fn cluster_restored(&mut self, _last: Index, _first: Index) -> Result<(), RestoreError> {
         Ok(())
     }
 
-    /// Returns this state machine for readers in the server's process. `None`, the default, if it has none.
+    /// Returns the value that readers in the server's process can access directly. The default implementation
+    /// returns `None`, which means that local reads aren't supported.
     fn for_local_reads(&self) -> Option<&dyn Any> {
         None
     }
 
-    /// Returns whether a leader may log a command. The client of a refused one gets
-    /// [`NotDone::Malformed`](crate::NotDone::Malformed). [`StateMachine::apply`] must accept such a command
-    /// all the same, because another leader may have logged it.
+    /// Returns `true` if the leader may add a command to the log.
+    ///
+    /// If this method returns `false`, the client receives [`NotDone::Malformed`](crate::NotDone::Malformed).
+    /// [`StateMachine::apply`] must still be able to handle such a command, because another leader may have
+    /// logged it.
     fn admits(&self, _session: SessionId, _command: &Bytes) -> bool {
         true
     }
 
-    /// Returns whether a command only opens or closes something that a client reads. A server whose disk is
-    /// full still logs some of these.
+    /// Returns `true` if a command only opens or closes something that a client reads.
+    ///
+    /// A server still logs some of these commands when its disk is full.
     fn serves_readers(&self, _command: &Bytes) -> bool {
         false
     }
 
-    /// Returns the resources that a query selects, from its position on, each with its participants. The
-    /// caller takes as many as fit into a page. By default there are none.
+    /// Returns the resources that a query selects, each with its holders, waiters and watchers, starting at
+    /// the query's position.
+    ///
+    /// The caller takes as many resources as fit in a page. The default implementation returns none.
     fn participants(
         &self,
         _query: &ListParticipants,
@@ -156,7 +178,8 @@ pub trait StateMachine: Send {
         Box::new(std::iter::empty())
     }
 
-    /// Returns why this state machine has expelled a session with [`Context::intervene`], if it knows.
+    /// Returns the reason why this state machine forcibly ended a session through [`Context::intervene`], if
+    /// the reason is known.
     fn expulsion(&self, _session: SessionId) -> Option<Expulsion> {
         None
     }
@@ -185,23 +208,28 @@ pub trait StateMachine: Send {
     #[doc(hidden)]
     fn leader_changed(&mut self, _cx: &mut Context<'_>) {}
 
-    /// Returns the sizes of the state. `None`, the default, if this state machine does not know them. The size
-    /// of the newest snapshot then stands for that of the state, and no quota applies.
+    /// Returns the part of the state machine that reports the size of its state.
+    ///
+    /// The default implementation returns `None`, which means that the size is unknown. The server then uses
+    /// the size of the newest snapshot instead, and doesn't enforce quotas.
     fn sizes(&self) -> Option<&dyn Sizes> {
         None
     }
 
-    /// Returns the same as [`StateMachine::sizes`], for a measurement.
+    /// Returns mutable access to the part of the state machine that reports its size, for taking a
+    /// measurement. See [`StateMachine::sizes`].
     fn sizes_mut(&mut self) -> Option<&mut dyn Sizes> {
         None
     }
 
-    /// Returns the rules for clients. `None`, the default, if this state machine keeps none.
+    /// Returns the state machine's ACL rules and access tokens. The default implementation returns `None`,
+    /// which means that it keeps none.
     fn access(&self) -> Option<&dyn Access> {
         None
     }
 
-    /// Returns the part that servers compare with each other. `None`, the default, if there is none.
+    /// Returns the part of the state machine that servers compare in order to detect divergence. The default
+    /// implementation returns `None`, which means that there is nothing to compare.
     fn traced(&mut self) -> Option<&mut dyn Traced> {
         None
     }
@@ -228,13 +256,15 @@ pub trait StateMachine: Send {
     }
 }
 
-/// A state that another thread can write out.
+/// A captured state that another thread can write out as a snapshot.
 pub trait SnapshotSource: Send {
-    /// Writes the whole state. If `out` has failed, the caller may call again, and the same state is written
-    /// from its beginning.
+    /// Writes the whole state to `out`.
+    ///
+    /// If writing fails, the caller may call this method again, and it must then write the same state from
+    /// the beginning.
     ///
     /// # Errors
-    /// If `out` fails.
+    /// Returns an error if writing to `out` fails.
     fn write_to(&mut self, out: &mut dyn Write) -> io::Result<()>;
 }
 
@@ -244,41 +274,43 @@ impl SnapshotSource for Bytes {
     }
 }
 
-/// Whether the clean-up of an ended session is complete.
+/// Whether the cleanup after an ended session is complete, or needs another call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slice {
-    /// The clean-up is complete.
+    /// The cleanup is complete.
     Done,
-    /// The method must be called again.
+    /// There is more to clean up, so the method must be called again.
     More,
 }
 
-/// Why a snapshot can't be restored.
+/// The error that is returned when a snapshot can't be restored. Contains the reason.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[error("this server can't read the snapshot: {}", atomix_protocol::text::brief(.0))]
 pub struct RestoreError(pub String);
 
-/// Events that a state machine has published in one call.
+/// The events that a state machine published during one call.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Published {
-    /// The events, in order.
+    /// The events, in the order in which they were published.
     pub events: Vec<Publication>,
-    /// Whether clients must acknowledge the events at once.
+    /// Whether clients must acknowledge the events immediately.
     pub atomic: bool,
-    /// Whether the reply waits for the acknowledgements.
+    /// Whether the response to the command is held back until the events are acknowledged.
     pub holds_reply: bool,
 }
 
-/// One event.
+/// A published event and its recipients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Publication {
-    /// The sessions that get the event, each with the instance that it is for.
+    /// The sessions that receive the event, each with the resource instance that the event is for.
     pub to: Vec<(SessionId, InstanceId)>,
-    /// Body of the event, shared by all outboxes that contain it.
+    /// The body of the event, which all recipients share.
     pub body: Bytes,
 }
 
-/// Access of a state machine to its surroundings while it applies an entry.
+/// The context in which a state machine applies a log entry.
+///
+/// The context provides the entry's index and time, and lets the state machine set timers and publish events.
 #[derive(Debug)]
 pub struct Context<'a> {
     index: Index,
@@ -297,7 +329,8 @@ pub struct Context<'a> {
     is_closing: bool,
 }
 
-/// Timers and events of a state machine at one moment of a call. See [`Context::undo`].
+/// A record of a state machine's timers and events at one point during a call, to which [`Context::undo`] can
+/// return.
 #[derive(Clone, Debug)]
 pub struct Savepoint {
     timers: Timers,
@@ -307,12 +340,13 @@ pub struct Savepoint {
     holds_reply: bool,
 }
 
-/// Amount of events.
+/// The number and size of a set of events, such as those that a session hasn't acknowledged.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Backlog {
-    /// Number of indexes with events.
+    /// The number of log entries that published the events.
     pub events: u64,
-    /// Bytes of their distinct bodies, with a flat charge for each index, body and event.
+    /// The size of the distinct event bodies in bytes, plus a fixed overhead for each log entry, body and
+    /// event.
     pub bytes: u64,
 }
 
@@ -329,7 +363,7 @@ pub(crate) trait Outboxes: fmt::Debug + Send + Sync + RefUnwindSafe {
 }
 
 impl<'a> Context<'a> {
-    /// Creates a context for the session table or a test.
+    /// Creates a context. Only the session table and tests need to call this.
     pub fn new(
         index: Index,
         time: ClusterTime,
@@ -361,8 +395,9 @@ impl<'a> Context<'a> {
         Context { is_closing, ..self }
     }
 
-    /// Returns whether this call is the first step of the clean-up after a session that its client has
-    /// closed. Later steps don't know why the session has ended.
+    /// Returns `true` if this call is the first cleanup step for a session that its client closed.
+    ///
+    /// Later cleanup steps can't tell why the session ended.
     #[must_use]
     pub fn is_closing(&self) -> bool {
         self.is_closing
@@ -378,28 +413,33 @@ impl<'a> Context<'a> {
         Context { interventions: Some(interventions), ..self }
     }
 
-    /// Reports a step of an operator's command. If it expels a session, the table gives that session up at
-    /// the end of this entry. [`Context::undo`] reverts only audit records.
+    /// Reports a step in carrying out an operator's command.
+    ///
+    /// If the step forcibly ends a session, the session table abandons that session at the end of the current
+    /// log entry. [`Context::undo`] only reverts interventions that are audit records.
     pub fn intervene(&mut self, intervention: Intervention) {
         if let Some(interventions) = &mut self.interventions {
             interventions.push(intervention);
         }
     }
 
-    /// Returns the timeout of a session. `None` if it is not open.
+    /// Returns the timeout of a session, or `None` if the session isn't open.
     #[must_use]
     pub fn timeout_of(&self, session: SessionId) -> Option<Duration> {
         self.outboxes?.timeout(session)
     }
 
-    /// Returns the client of a session, for the reply to an operator. `None` if the session is not open. No
-    /// decision may depend on more than its name, because a later version may keep more.
+    /// Returns information about a session's client for use in a response to an operator, or `None` if the
+    /// session isn't open.
+    ///
+    /// The state machine must not base decisions on anything but the client's name, because a newer version
+    /// of Atomix may keep more information.
     #[must_use]
     pub fn client_of(&self, session: SessionId) -> Option<ClientInfo> {
         self.outboxes?.client(session)
     }
 
-    /// Returns a savepoint for [`Context::undo`].
+    /// Returns a savepoint that you can later pass to [`Context::undo`].
     #[must_use]
     pub fn savepoint(&self) -> Savepoint {
         let Published { events, atomic, holds_reply } = &*self.published;
@@ -412,7 +452,7 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Reverts all timers, events and audit records since a savepoint.
+    /// Reverts all timer changes, events and audit records since `savepoint` was taken.
     pub fn undo(&mut self, savepoint: Savepoint) {
         if let Some(interventions) = &mut self.interventions {
             let first = savepoint.interventions.min(interventions.len());
@@ -427,8 +467,11 @@ impl<'a> Context<'a> {
         self.published.holds_reply = savepoint.holds_reply;
     }
 
-    /// Replaces each event since a savepoint by an empty one, for each session whose frame has no room left
-    /// for it. The client then learns that an event is missing. Otherwise it would lose its session.
+    /// Replaces events that don't fit in a session's frame with empty events. Only events that were published
+    /// since `savepoint` are affected.
+    ///
+    /// The empty event tells the client that it missed something. Without this replacement, the client would
+    /// lose its session.
     pub fn empty_oversized_events(&mut self, savepoint: &Savepoint) {
         let charge = |event: &Publication| event.body.len() as u64 + EVENT_CHARGE;
         let events = &mut self.published.events;
@@ -458,8 +501,9 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Encodes the events and timer changes since a savepoint. All replicas get the same bytes, which are
-    /// hashed to compare them.
+    /// Returns an encoding of the events and timer changes since `savepoint`.
+    ///
+    /// The bytes should be the same on every server, so the servers hash them to detect divergence.
     #[must_use]
     pub fn done_since(&self, savepoint: &Savepoint) -> Bytes {
         let events = self.published.events.get(savepoint.events..).unwrap_or_default();
@@ -467,46 +511,51 @@ impl<'a> Context<'a> {
         codec::to_bytes(&(events, self.published.atomic, self.timers.changes_since(&savepoint.timers)))
     }
 
-    /// Returns the index of the current entry.
+    /// Returns the index of the log entry that is being applied.
     #[must_use]
     pub fn index(&self) -> Index {
         self.index
     }
 
-    /// Returns the cluster time of the current entry.
+    /// Returns the cluster time of the log entry that is being applied.
     #[must_use]
     pub fn time(&self) -> ClusterTime {
         self.time
     }
 
-    /// Returns the session whose command is applied. `None` in a timer or clean-up.
+    /// Returns the session whose command is being applied, or `None` during a timer or a session cleanup.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.session
     }
 
-    /// Returns the sequence of the command in its session; zero in a timer or clean-up.
+    /// Returns the sequence number of the command within its session, or zero during a timer or a session
+    /// cleanup.
     #[must_use]
     pub fn sequence(&self) -> Sequence {
         self.sequence
     }
 
-    /// Returns the level of a kind, that is, the highest operation that may be applied; zero if the kind has
-    /// none. The state machine must refuse operations above the level. A binary that lacks an operation up to
-    /// the level must stop.
+    /// Returns the enabled version of a resource type, which is the highest operation number that may be
+    /// applied. Returns zero if the type isn't enabled.
+    ///
+    /// The state machine must reject operations with a higher number. If the binary doesn't support an
+    /// operation that is enabled, the server must stop.
     #[must_use]
     pub fn level(&self, kind: &str) -> u16 {
         self.levels.of(kind)
     }
 
-    /// Returns the timers.
+    /// Returns the state machine's timers, so that you can set or cancel them.
     pub fn timers(&mut self) -> &mut Timers {
         self.timers
     }
 
-    /// Publishes an event to sessions, each with the instance that it is for. Sessions that are not open are
-    /// skipped. A session gets the events of one index together, in order, and before the reply of that
-    /// index.
+    /// Publishes an event to the given sessions, each paired with the resource instance that the event is
+    /// for.
+    ///
+    /// Sessions that aren't open are skipped. A session receives all events from one log entry together and
+    /// in order, before the response to that entry's command.
     pub fn publish(&mut self, to: Vec<(SessionId, InstanceId)>, body: Bytes) {
         self.published.events.push(Publication { to, body });
     }
@@ -524,10 +573,10 @@ impl<'a> Context<'a> {
         diverted
     }
 
-    /// Publishes an event that slow clients may miss. Returns the receivers whose session's outbox is too
-    /// full for it.
+    /// Publishes an event that slow clients are allowed to miss.
     ///
-    /// All replicas decide alike, because they count acknowledgements in the log only.
+    /// Returns the recipients that were skipped because their sessions have too many unacknowledged events.
+    /// Every server skips the same recipients, because only acknowledgments that are in the log count.
     // Implements E7 of protocol.md.
     pub fn publish_optional(
         &mut self,
@@ -586,68 +635,75 @@ impl<'a> Context<'a> {
         })
     }
 
-    /// Returns the bytes of the bodies of all events that the current entry has published so far.
+    /// Returns the total size of the event bodies that the current log entry has published so far, in bytes.
     pub fn published_bytes(&mut self) -> u64 {
         self.tally.bodies(&self.published.events)
     }
 
-    /// Returns whether the events of the current entry so far exceed the frame of a session. That would end
-    /// the session.
+    /// Returns `true` if the events that the current log entry has published so far are too large for one
+    /// session's frame, which would end that session.
     pub fn exceeds_a_frame(&mut self) -> bool {
         let frame = if self.level(EVENT_ROOM) > 0 { limits::ROOM_FRAME_BYTES } else { limits::EVENT_BYTES };
         self.tally.is_any_above(frame as u64 - FRAME_RESERVE, &self.published.events)
     }
 
-    /// Returns the context for a query of `session` that is evaluated within the current entry.
+    /// Returns a context for evaluating a query of `session` as part of the current log entry.
     #[must_use]
     pub fn for_query(&self, session: SessionId) -> QueryContext<'a> {
         QueryContext { index: self.index, time: self.time, session, levels: self.levels }
     }
 
-    /// Returns the events of earlier entries that a session has not acknowledged, according to the log. All
-    /// replicas agree on them.
+    /// Returns the number and size of the events from earlier log entries that a session hasn't acknowledged.
+    ///
+    /// Only acknowledgments that are in the log count, so the result is the same on every server.
     #[must_use]
     pub fn backlog(&self, session: SessionId) -> Backlog {
         self.outboxes.map(|outboxes| outboxes.backlog(session)).unwrap_or_default()
     }
 
-    /// Requests that clients acknowledge the events of this command at once. The query
-    /// [`Delivered`](atomix_protocol::question::Delivered) waits for these acknowledgements.
+    /// Asks clients to acknowledge the events of this command immediately.
+    ///
+    /// A [`Delivered`](atomix_protocol::question::Delivered) query waits for these acknowledgments.
     pub fn confirm_delivery(&mut self) {
         self.published.atomic = true;
     }
 
-    /// Does the same as [`Context::confirm_delivery`], and delays the reply to this command until the
-    /// acknowledgements have arrived.
+    /// Asks clients to acknowledge the events of this command immediately, and holds back the command's
+    /// response until they have.
+    ///
+    /// To request the acknowledgments without delaying the response, use [`Context::confirm_delivery`].
     pub fn hold_reply(&mut self) {
         self.confirm_delivery();
         self.published.holds_reply = true;
     }
 
-    /// Returns a random generator that is the same on every replica. Its seed is the index.
+    /// Returns a random number generator that produces the same values on every server, because it is seeded
+    /// with the log index.
     pub fn random(&mut self) -> &mut Xoshiro256PlusPlus {
         let seed = self.index.0;
         self.random.get_or_insert_with(|| Xoshiro256PlusPlus::seed_from_u64(seed))
     }
 }
 
-/// Access of a state machine to its surroundings while it answers a query.
+/// The context in which a state machine answers a query.
 #[derive(Clone, Copy, Debug)]
 pub struct QueryContext<'a> {
-    /// Index of the last entry applied.
+    /// The index of the last applied log entry.
     pub index: Index,
-    /// Cluster time of that entry.
+    /// The cluster time of the last applied log entry.
     pub time: ClusterTime,
     /// The session that sent the query.
     pub session: SessionId,
-    /// Levels after that entry.
+    /// The versions of the resource types that are enabled as of the last applied log entry.
     pub levels: &'a Levels,
 }
 
 impl QueryContext<'_> {
-    /// Returns the level of a kind, that is, the highest operation that may be used, queries included. The
-    /// state machine must refuse operations above the level. A binary that lacks an operation up to the level
-    /// must stop.
+    /// Returns the enabled version of a resource type, which is the highest operation number that may be
+    /// used. This applies to queries as well as commands.
+    ///
+    /// The state machine must reject operations with a higher number. If the binary doesn't support an
+    /// operation that is enabled, the server must stop.
     #[must_use]
     pub fn level(&self, kind: &str) -> u16 {
         self.levels.of(kind)

@@ -7,11 +7,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::server::state_machine::RestoreError;
 
-/// Id of a timer. Ids ascend in order of creation, the same on every replica.
+/// The ID of a timer.
+///
+/// IDs increase in the order in which timers are set, and are the same on every server.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct TimerId(pub u64);
 
-/// The timers of a state machine. They are part of the snapshot and cheap to clone.
+/// The pending timers of a state machine, which run on cluster time.
+///
+/// Timers are included in snapshots, and are cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Image", into = "Image")]
 // Implements T2 of protocol.md.
@@ -25,8 +29,10 @@ pub struct Timers {
 }
 
 impl Timers {
-    /// Sets a timer. It fires before the first entry whose time has reached `deadline`. A timer that is set
-    /// while another one fires waits for the next entry, even if it is already due.
+    /// Sets a timer and returns its ID.
+    ///
+    /// The timer fires just before the first log entry whose time has reached `deadline`. If you set a timer
+    /// while another timer is firing, the new timer waits for the next log entry even if it is already due.
     pub fn set(&mut self, deadline: ClusterTime) -> TimerId {
         let id = TimerId(self.next);
         self.next = self.next.saturating_add(1);
@@ -35,7 +41,7 @@ impl Timers {
         id
     }
 
-    /// Cancels a timer. Returns whether it was pending.
+    /// Cancels a timer. Returns `true` if the timer was still pending.
     pub fn cancel(&mut self, timer: TimerId) -> bool {
         match self.deadlines.remove(&timer) {
             Some(deadline) => self.pending.remove(&(deadline, timer)).is_some(),
@@ -43,13 +49,13 @@ impl Timers {
         }
     }
 
-    /// Returns the earliest deadline.
+    /// Returns the earliest deadline of any pending timer, or `None` if there are no timers.
     #[must_use]
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         self.pending.get_min().map(|(deadline, _)| *deadline)
     }
 
-    /// Removes and returns the first timer that is due at `time`.
+    /// Removes and returns the first timer that is due at `time`, if there is one.
     pub fn take_due(&mut self, time: ClusterTime) -> Option<TimerId> {
         let (deadline, id) = *self.pending.get_min()?;
         if deadline > time {
@@ -70,7 +76,7 @@ impl Timers {
         changes.map(deadline).collect()
     }
 
-    /// Returns the timers that are due at `time`, in the order in which they fire. They stay pending.
+    /// Returns the timers that are due at `time` in the order in which they fire, without removing them.
     #[must_use]
     pub fn due(&self, time: ClusterTime) -> Vec<TimerId> {
         self.pending.iter().take_while(|(deadline, _)| *deadline <= time).map(|(_, id)| *id).collect()

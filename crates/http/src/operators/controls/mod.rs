@@ -13,7 +13,9 @@ use utoipa::ToSchema;
 pub(super) use self::routes::routes;
 use crate::problem::{Code, Problem, Result};
 
-/// A [`Cluster`] whose servers the callers of a gateway may kill, freeze and isolate. Clones share it.
+/// A handle to a [`Cluster`] whose servers can be killed, frozen and isolated through a gateway.
+///
+/// All clones control the same cluster.
 ///
 /// ```
 /// use atomix_http::{Controls, Gateway};
@@ -58,7 +60,8 @@ enum Condition {
 }
 
 impl Controls {
-    /// Takes over a cluster in which no server is frozen or isolated.
+    /// Takes ownership of a cluster so that a gateway can control it. None of the cluster's servers may be
+    /// frozen or isolated.
     #[must_use]
     pub fn new(cluster: Cluster) -> Self {
         let server = |(place, address)| {
@@ -70,18 +73,20 @@ impl Controls {
         Controls(Arc::new(Inner { cluster: tokio::sync::Mutex::new(Some(cluster)), servers }))
     }
 
-    /// Returns the statuses of the servers that clients can reach now. A server that has stopped by itself is
-    /// among them until its restart, because its status has the reason.
+    /// Returns a status receiver for each server that clients can currently reach.
+    ///
+    /// A server that stopped by itself is also included until it is restarted, because its status contains
+    /// the reason why it stopped.
     #[must_use]
     pub fn statuses(&self) -> Vec<watch::Receiver<Status>> {
         let servers = self.servers().into_iter().filter(|server| server.is_running() || server.has_stopped());
         servers.filter_map(|server| server.statuses).collect()
     }
 
-    /// Stops all servers.
+    /// Shuts down all servers of the cluster.
     ///
     /// # Errors
-    /// As [`Cluster::shutdown`].
+    /// Returns the same errors as [`Cluster::shutdown`].
     pub async fn shutdown(&self) -> Result<(), Error> {
         let cluster = self.0.cluster.lock().await.take();
         match cluster {

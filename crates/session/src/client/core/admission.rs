@@ -22,10 +22,10 @@ pub(crate) fn waiting_size(body_bytes: usize) -> usize {
 }
 
 impl Core {
-    /// Lets calls of this many bytes wait while the window is full. Commands then also wait while a server is
-    /// busy.
+    /// Allows up to `bytes` of calls to be queued while the maximum number of calls is in flight. Commands
+    /// are then also queued while a server is busy.
     ///
-    /// By default no call waits: it ends as [`NotDone::Busy`].
+    /// By default, calls aren't queued, and fail with [`NotDone::Busy`] instead.
     #[must_use]
     pub fn with_waiting_bytes(mut self, bytes: usize) -> Self {
         self.waiting_bytes = bytes;

@@ -17,9 +17,11 @@ pub(super) struct Closing {
 }
 
 impl Core {
-    /// Closes the session after all commands are answered, and all queries have had their turn. If the
-    /// cluster makes no progress for a session timeout, the client stops waiting, and the leader will expire
-    /// the session.
+    /// Starts closing the session. The session closes once all commands have been answered and no queries are
+    /// still queued.
+    ///
+    /// If the cluster makes no progress for one session timeout, the client stops waiting and leaves it to
+    /// the leader to expire the session.
     pub fn close(&mut self, now: LocalTime) {
         if self.state.is_final() || self.closing.is_some() {
             return;
@@ -32,8 +34,10 @@ impl Core {
         self.advance(now);
     }
 
-    /// Closes the session when the program exits. The core sends all submitted commands and then the request
-    /// to close. It gets no further input.
+    /// Closes the session without waiting for responses, for use when the application exits.
+    ///
+    /// The core sends all submitted commands, followed by the request to close the session. It doesn't expect
+    /// any more input afterward.
     pub fn close_at_once(&mut self, now: LocalTime) {
         self.close(now);
         if let Some(closing) = &mut self.closing {

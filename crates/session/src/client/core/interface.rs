@@ -11,80 +11,86 @@ use bytes::Bytes;
 use crate::client::outcome::{Outcome, SessionError};
 use crate::client::session::SessionState;
 
-/// Settings of a client.
+/// The settings of a client core.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The client's id, drawn by the driver or set by the user.
+    /// The client's ID, which is either chosen randomly by the driver or set by the application.
     pub client: ClientId,
-    /// Secret of the session, drawn by the driver.
+    /// The session's secret key, which the driver chooses randomly.
     pub key: SessionKey,
-    /// Random number of this attempt to open a session, drawn by the driver.
+    /// A random number that identifies this attempt to open a session. The driver chooses it.
     pub attempt: u64,
-    /// Addresses of servers.
+    /// The addresses of the servers to contact.
     pub servers: Vec<Address>,
-    /// Requested session timeout (τ). The cluster may change it.
+    /// The session timeout to request. The cluster may choose a different one.
     pub session_timeout: Duration,
-    /// Timeout for a connection attempt.
+    /// The timeout for a connection attempt.
     pub connect_timeout: Duration,
-    /// Timeout for a handshake, and for opening or attaching the session.
+    /// The timeout for a handshake, and for opening the session or attaching a connection to it.
     pub handshake_timeout: Duration,
-    /// Maximum number of commands in flight.
+    /// The maximum number of commands in flight.
     pub window: u64,
-    /// Additional commands in flight, reserved for those that the library sends by itself.
+    /// The number of additional in-flight commands that are reserved for commands that the library sends on
+    /// its own initiative.
     pub reserve: u64,
-    /// Maximum bytes of one command.
+    /// The maximum size of a command, in bytes.
     pub command_bytes: usize,
-    /// Bound on clock drift (ρ).
+    /// The maximum rate at which a clock is assumed to run faster or slower than real time, as a fraction.
     pub clock_drift: f64,
-    /// Server for reads. `None`: the leader.
+    /// The server to send reads to, or `None` to send them to the leader.
     pub read_from: Option<Address>,
-    /// The cluster, if the client has had a session before. Servers of other clusters are refused.
+    /// The ID of the cluster, if the client knows it from a previous session. The client then rejects servers
+    /// of other clusters.
     pub cluster: Option<ClusterId>,
 }
 
-/// An input of the core.
+/// An input that the driver passes to the core.
 #[derive(Clone, Debug)]
 pub enum Input {
-    /// Time has passed.
+    /// Time has passed, so the core should check its deadlines.
     Tick,
-    /// The dialled link is connected.
+    /// A connection that the core asked for was established.
     Dialed(LinkId),
-    /// The link could not be dialled, or it has closed.
+    /// A connection couldn't be established, or was closed.
     Closed(LinkId),
-    /// A frame has arrived on the link.
+    /// A frame arrived on a connection.
     Frame(LinkId, Bytes),
 }
 
-/// An output of the core. The driver carries outputs out in order.
+/// An instruction or notification from the core to its driver. The driver must handle outputs in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "a status is rare, and a box would be part of every match")]
 pub enum Output {
-    /// Open a link, and report [`Input::Dialed`] or [`Input::Closed`].
+    /// The driver should open a connection to the address, and report the result as [`Input::Dialed`] or
+    /// [`Input::Closed`].
     Dial(LinkId, Address),
-    /// Send a frame.
+    /// The driver should send the frame on the connection.
     Send(LinkId, Bytes),
-    /// Close the link. The driver reports nothing more about it.
+    /// The driver should close the connection, and report nothing more about it.
     Close(LinkId),
-    /// A command has ended.
+    /// The command with the given sequence number succeeded or failed.
     Completed(Sequence, Result<Outcome, SessionError>),
-    /// A query has ended.
+    /// The query with the given number succeeded or failed.
     Answered(u64, Result<Outcome, SessionError>),
-    /// An event has arrived. The core counts it as acknowledged from here on, so the driver delivers it
-    /// before any later output.
+    /// An event arrived.
+    ///
+    /// The core now considers the event acknowledged, so the driver must deliver it before handling any later
+    /// output.
     Event {
-        /// The instance that the event is for.
+        /// The resource instance that the event is for.
         instance: InstanceId,
-        /// Index at which it was published.
+        /// The log index at which the event was published.
         index: Index,
-        /// Body of the event.
+        /// The body of the event.
         body: Bytes,
     },
-    /// The session is open and has its id and timeout.
+    /// The session was opened with the given ID, and its timeout is now known.
     Opened(SessionId),
-    /// The session's state has changed.
+    /// The session's state changed.
     State(SessionState),
-    /// A requested status has arrived.
+    /// The response to a status request arrived.
     Status(Status),
-    /// A server has refused this client. The driver reports the reason if no other server accepts it.
+    /// A server rejected this client for the given reason. The driver should report the reason if no other
+    /// server accepts the client.
     Refused(String),
 }

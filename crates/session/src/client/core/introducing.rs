@@ -7,14 +7,16 @@ use atomix_protocol::introduction::Introduction;
 use super::{Core, Output};
 
 impl Core {
-    /// Sets what operators see of this client. By default they see only its name and address.
+    /// Sets the information that operators see about this client. By default, they only see its name and
+    /// address.
     #[must_use]
     pub fn with_introduction(mut self, introduction: &Introduction) -> Self {
         self.introduction = Some(introduction.bounded().encode());
         self
     }
 
-    /// Returns the feature level of the server at the latest main link. Zero before the first handshake.
+    /// Returns the feature version of the server on the most recent main connection, or zero before the first
+    /// handshake.
     #[must_use]
     pub fn server_feature_level(&self) -> u32 {
         self.server_feature_level

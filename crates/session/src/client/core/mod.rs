@@ -1,10 +1,11 @@
-//! The client's end of a session: commands, queries, events, keep-alives, and the search for the leader.
+//! The client's end of a session, which handles commands, queries, events, keep-alives and finding the
+//! leader.
 //!
-//! The core is a state machine without I/O. Its driver opens links and moves frames; the core makes all
-//! decisions.
+//! The core is a state machine that performs no I/O. It makes all the decisions, while its driver opens
+//! connections and moves frames.
 //!
-//! The main link leads to the leader. It carries commands, keep-alives, queries and events. An
-//! optional read link leads to a server of the user's choice and carries only queries.
+//! The client's main connection goes to the leader, and carries commands, queries, keep-alives and events. An
+//! optional read connection goes to a server that the application chooses, and carries only queries.
 
 pub(crate) mod admission;
 mod closings;
@@ -54,7 +55,8 @@ use self::window::Window;
 use crate::client::outcome::NotDone;
 use crate::client::session::{SessionEnd, SessionState};
 
-/// The core of one client. It begins to open its session at once.
+/// The state machine that implements the client's end of a session. A new core immediately starts opening its
+/// session.
 #[derive(Debug)]
 pub struct Core {
     options: Options,
@@ -144,7 +146,7 @@ const RESEND_PAUSE: Duration = Duration::from_millis(5);
 const MAX_RESEND_PAUSE: Duration = Duration::from_millis(500);
 
 impl Core {
-    /// Creates a client that begins to connect. `seed` determines its random delays.
+    /// Creates a core that starts connecting to the cluster. `seed` determines its random delays.
     #[must_use]
     pub fn new(options: Options, seed: u64, now: LocalTime) -> Self {
         let mut core = Core {
@@ -194,13 +196,14 @@ impl Core {
         core
     }
 
-    /// Submits a command, which takes its sequence now. After `deadline` its outcome is unknown to the
-    /// caller, but the client sends it until it is answered. If the command still waits for its turn then, it
-    /// is not done.
+    /// Submits a command, and returns the sequence number that was assigned to it.
+    ///
+    /// If the command is still queued in the client at `deadline`, it fails as *not done*. If it was already
+    /// sent, it fails as *unknown*, but the client keeps resending it until a server responds.
     ///
     /// # Errors
-    /// If the queue of waiting calls is full ([`Core::with_waiting_bytes`]), the command is too large, or the
-    /// session has ended. The command does not take effect.
+    /// Returns an error if the queue of waiting calls is full (see [`Core::with_waiting_bytes`]), the command
+    /// is too large, or the session has ended. The command then doesn't take effect.
     pub fn submit(
         &mut self,
         now: LocalTime,
@@ -214,13 +217,15 @@ impl Core {
         Ok(sequence)
     }
 
-    /// Submits a command that the library sends by itself, which takes its sequence now. It is never refused
-    /// because a client or server is busy. After `deadline` its outcome is unknown to the caller, but the
-    /// client sends it until it is answered.
+    /// Submits a command that the library sends on its own initiative, and returns the sequence number that
+    /// was assigned to it.
+    ///
+    /// The command is never rejected because the client or a server is busy. At `deadline`, it fails as
+    /// *unknown*, but the client keeps resending it until a server responds.
     ///
     /// # Errors
-    /// If the command is too large, or the session has ended or is closing. The end of the session then
-    /// releases what the session held.
+    /// Returns an error if the command is too large, or if the session has ended or is closing. Anything that
+    /// the session holds is then released when the session ends.
     pub fn submit_reserved(
         &mut self,
         now: LocalTime,
@@ -234,19 +239,22 @@ impl Core {
         Ok(sequence)
     }
 
-    /// Submits a command from `Drop`: as [`Core::submit_reserved`], without a deadline.
+    /// Submits a command from a `Drop` implementation. This works like [`Core::submit_reserved`] without a
+    /// deadline.
     ///
     /// # Errors
-    /// As [`Core::submit_reserved`].
+    /// Returns an error if the command is too large, or if the session has ended or is closing.
     pub fn submit_detached(&mut self, now: LocalTime, command: Bytes) -> Result<Sequence, NotDone> {
         self.submit_reserved(now, command, None)
     }
 
-    /// Submits a query and returns its number, which [`Output::Answered`] repeats. After `deadline` it ends
-    /// as timed out.
+    /// Submits a query, and returns the number that identifies it in [`Output::Answered`].
+    ///
+    /// The query times out if it hasn't been answered by `deadline`.
     ///
     /// # Errors
-    /// If the queue of waiting calls is full, the query is too large, or the session has ended.
+    /// Returns an error if the queue of waiting calls is full, the query is too large, or the session has
+    /// ended.
     pub fn query(
         &mut self,
         now: LocalTime,
@@ -282,8 +290,10 @@ impl Core {
         Ok(number)
     }
 
-    /// Requests the status of the server at the main link, now or after the next connection.
-    /// [`Output::Status`] delivers it. Needs no session.
+    /// Requests the status of the server on the main connection, which is later delivered as
+    /// [`Output::Status`].
+    ///
+    /// If the client isn't connected, it sends the request once it is. The request doesn't need a session.
     pub fn request_status(&mut self, now: LocalTime) {
         if self.state.is_final() {
             return;
@@ -293,7 +303,7 @@ impl Core {
         self.advance(now);
     }
 
-    /// Processes one input. Outputs are collected until [`Core::drain`].
+    /// Processes one input. The resulting outputs accumulate until you call [`Core::drain`].
     pub fn step(&mut self, now: LocalTime, input: Input) {
         if self.state.is_final() {
             return;
@@ -311,7 +321,7 @@ impl Core {
         self.advance(now);
     }
 
-    /// Returns the outputs so far, in order.
+    /// Removes and returns the accumulated outputs, in order.
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
         self.advance(now);
         self.acknowledge_events();
@@ -345,31 +355,32 @@ impl Core {
         deadlines.into_iter().flatten().min()
     }
 
-    /// Returns the session, once it is open.
+    /// Returns the session's ID, or `None` if the session hasn't been opened yet.
     #[must_use]
     pub fn session(&self) -> Option<SessionId> {
         self.session
     }
 
-    /// Returns the cluster, once the session is open. Servers of other clusters are refused from then on.
+    /// Returns the ID of the cluster, which is known once the session is open. From then on, the client
+    /// rejects servers of other clusters.
     #[must_use]
     pub fn cluster(&self) -> Option<ClusterId> {
         self.cluster
     }
 
-    /// Returns the state of the session.
+    /// Returns the current state of the session.
     #[must_use]
     pub fn state(&self) -> SessionState {
         self.state
     }
 
-    /// Returns why the session ended. `None` while it is open.
+    /// Returns the reason why the session ended, or `None` if it hasn't ended.
     #[must_use]
     pub fn end(&self) -> Option<SessionEnd> {
         self.end
     }
 
-    /// Returns the known server addresses. Those that the cluster has reported come first.
+    /// Returns the server addresses that the client knows, starting with those that the cluster reported.
     #[must_use]
     pub fn servers(&self) -> &[Address] {
         self.router.servers()
@@ -382,14 +393,17 @@ impl Core {
         self.router.learn(Servers { configuration: Index::ZERO, addresses });
     }
 
-    /// Returns whether the client gave the session up by itself, so that the cluster may still keep it.
+    /// Returns `true` if the client abandoned the session by itself, in which case the session may still
+    /// exist in the cluster.
     #[must_use]
     pub fn gave_up(&self) -> bool {
         self.gave_up
     }
 
-    /// Returns the time from which a grant may be relied on. Before it, another client may hold the same lock
-    /// by a history that a restored backup has undone.
+    /// Returns the local time from which it is safe to rely on an acquired lock.
+    ///
+    /// If the servers were restored from a backup, then until this time another client may still believe that
+    /// it holds the same lock from before the restore.
     #[must_use]
     pub fn settled_at(&self) -> LocalTime {
         self.contacts.settled_at()
@@ -402,27 +416,28 @@ impl Core {
         self.link.as_ref().is_some_and(|link| link.confirmed) && self.contacts.is_unsettled()
     }
 
-    /// Reports that the clock may have missed this much time. The session's validity then ends earlier by as
-    /// much.
+    /// Reports that the clock may have missed the duration `missed`. The session's validity is shortened by
+    /// the same amount.
     pub fn add_missed_time(&mut self, missed: Duration) {
         self.contacts.add_missed_time(missed);
     }
 
-    /// Returns the time until which the leader can't have expired the session. It moves back only after the
-    /// clock has missed time, or the leader has lowered the timeout. It becomes zero when the client requests
-    /// to close the session.
+    /// Returns the local time until which the session is guaranteed not to have expired.
+    ///
+    /// This time only moves backward if the clock missed some time or the leader lowered the session timeout.
+    /// It becomes zero when the client asks to close the session.
     #[must_use]
     pub fn valid_until(&self) -> LocalTime {
         self.contacts.valid_until()
     }
 
-    /// Returns how many commands were sent more than once.
+    /// Returns the number of commands that were sent more than once.
     #[must_use]
     pub fn retries(&self) -> u64 {
         self.window.retries()
     }
 
-    /// Returns how many events arrived again and were dropped.
+    /// Returns the number of duplicate events that were received and discarded.
     #[must_use]
     pub fn events_deduplicated(&self) -> u64 {
         self.events.deduplicated()

@@ -39,8 +39,10 @@ pub(super) struct SideLinks {
 }
 
 impl Core {
-    /// Returns whether a link only looks for a direct way to the servers, or was a spare. Its failure is no
-    /// reason why the client has no session.
+    /// Returns `true` if a connection was only probing for a direct route to the servers, or was a spare
+    /// connection.
+    ///
+    /// The failure of such a connection isn't a reason for the client having no session.
     #[must_use]
     #[doc(alias = "is_side_link")]
     pub fn is_scout(&self, link: LinkId) -> bool {

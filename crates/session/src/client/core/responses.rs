@@ -110,7 +110,7 @@ impl Core {
         }
     }
 
-    /// Returns why servers do not serve this client, if they don't.
+    /// Returns the reason why the servers refuse to serve this client, or `None` if they aren't refusing.
     #[must_use]
     pub fn denial(&self) -> Option<Denial> {
         self.denied.map(|(_, denial)| denial)
@@ -123,7 +123,7 @@ impl Core {
         }
     }
 
-    /// Returns the right that the latest refused request has lacked.
+    /// Returns the permission that the most recently rejected request was missing, if a server reported it.
     #[must_use]
     pub fn missing_right(&self) -> Option<&MissingRight> {
         self.missing_right.as_ref()

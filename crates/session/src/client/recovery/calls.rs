@@ -18,12 +18,12 @@ use crate::client::completion::Completion;
 use crate::client::outcome::{NotDone, Outcome, SessionError};
 use crate::client::session::{Session, Subscription};
 
-/// Whether a call changes something.
+/// Whether a call is a command or a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallKind {
-    /// It takes effect even if its future is dropped.
+    /// A call that may change something. It takes effect even if you drop its future.
     Command,
-    /// It ends with its future.
+    /// A call that only reads. Dropping its future cancels it.
     Query,
 }
 

@@ -16,7 +16,7 @@ const MAX_NAMED: usize = 3;
 /// variant with no room for a name, so its text takes the names from here.
 static BLOCKING_RECOVERY: Mutex<Vec<Weak<Guards>>> = Mutex::new(Vec::new());
 
-/// Where the program has taken a guard.
+/// The place where the application acquired a guard, which is shown in logs and error messages.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GuardOrigin {
     path: Option<Arc<str>>,
@@ -24,7 +24,8 @@ pub struct GuardOrigin {
 }
 
 impl GuardOrigin {
-    /// Names the resource that grants the guard, and the call that requests it.
+    /// Creates an origin from the path of the resource and the source location of the call that acquires the
+    /// guard.
     #[must_use]
     pub fn new(path: Arc<str>, location: &'static Location<'static>) -> Self {
         GuardOrigin { path: Some(path), location }
@@ -91,8 +92,10 @@ impl Guards {
     }
 }
 
-/// A guard, for example of a held lock. As long as it exists, the client opens no later session, unless it
-/// [ignores guards](super::RecoveryPolicy::ignores_guards).
+/// A marker for something that the application holds in a session, such as a lock.
+///
+/// As long as a guard exists, the client doesn't open a new session, unless it is configured to [ignore
+/// guards](super::RecoveryPolicy::ignores_guards).
 #[derive(Debug)]
 #[must_use = "dropping it lets the client recover"]
 pub struct Guard(pub(super) Option<(Arc<Guards>, u64)>);

@@ -31,68 +31,79 @@ use crate::client::locals::Locals;
 use crate::client::outcome::NotDone;
 use crate::client::session::{EventSink, Session, SessionEnd, SessionState, Subscription, Task};
 
-/// Whether a client is in contact with the cluster, in doubt, opening its next session, or has ended.
+/// The state of a client's connection to the cluster, across all of its sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ClientState {
     /// The client is in contact with the cluster.
     Connected {
-        /// The current session. A new id shows that the client has recovered. Changes in between may have
-        /// been missed.
+        /// The ID of the current session.
+        ///
+        /// A new ID means that the client lost its previous session and recovered, so it may have missed
+        /// changes in between.
         session: SessionId,
     },
-    /// The client has no contact with the cluster. The session may have ended, or may continue.
+    /// The client lost contact with the cluster, and doesn't know yet whether its session will continue or
+    /// has expired.
     Suspended,
-    /// The session has ended, and the client opens the next one as soon as possible.
+    /// The session ended, and the client will open a new one as soon as it can.
     Recovering {
-        /// Number of guards of the ended session that the program still holds. The next session opens after
-        /// all of them were dropped.
+        /// The number of guards from the ended session that your application still holds. The client doesn't
+        /// open a new session until you have dropped all of them.
         guards: usize,
     },
-    /// The client has no session and will not open another.
+    /// The client's session ended, and the client won't open another one.
     Ended,
 }
 
-/// A resource handle or similar, which the client opens again in each later session.
+/// Something that a client must set up again in each new session, such as a resource handle.
 pub trait Renewal: Send + Sync {
-    /// Opens it in `session`. The future ends when this is done, or when the session has ended.
+    /// Sets this object up again in `session`.
+    ///
+    /// The returned future completes when the setup is done or the session has ended.
     fn renew(self: Arc<Self>, session: Arc<dyn Session>) -> Renewing;
 
-    /// Returns whether this only opens a resource. Such renewals run first. Then the waiting calls follow,
-    /// and then the other renewals.
+    /// Returns `true` if this renewal only opens a resource.
+    ///
+    /// In a new session, the client runs these renewals first. It then submits the calls that were waiting
+    /// for the session, and finally runs the other renewals.
     fn opens_resource(&self) -> bool {
         false
     }
 }
 
-/// What waits for what during a recovery. By default, the recovery waits for guards, and calls wait for
-/// nothing.
+/// Settings that control how guards and calls behave while a client recovers its session.
+///
+/// By default, recovery waits until all guards are dropped, and calls fail instead of waiting for the new
+/// session.
 #[derive(Clone, Copy, Debug, Default)]
 #[non_exhaustive]
 pub struct RecoveryPolicy {
-    /// Whether the next session opens while the program holds guards of the last one.
+    /// Whether the client opens a new session even while the application holds guards from the previous one.
     pub ignores_guards: bool,
-    /// How long a call waits for the next session, counted from the call. `None`: it ends at once.
+    /// How long a call can wait for the new session, measured from when the call was made. With `None`, the
+    /// call fails immediately.
     pub calls: Option<Duration>,
-    /// Maximum bytes of the calls that wait for the next session.
+    /// The maximum total size of the calls that are waiting for the new session, in bytes.
     pub waiting_bytes: usize,
 }
 
-/// The future of a [`Renewal`].
+/// The future that a [`Renewal`] returns.
 pub type Renewing = Pin<Box<dyn Future<Output = ()> + Send>>;
 
 /// Maximum number of renewals that run at the same time.
 const RENEWED_AT_ONCE: usize = 64;
 
-/// Earlier name of [`RecoveringSession`].
+/// A deprecated alias for [`RecoveringSession`].
 #[deprecated(note = "use `RecoveringSession`")]
 pub type Sessions = RecoveringSession;
 
-/// The successive sessions of one client. As a [`Session`], it stands for the current one, which may have
-/// ended.
+/// The series of sessions that a client opens as it recovers from session loss.
 ///
-/// Commands of an ended session are not sent again in a later one, because the cluster could not recognise
-/// them as duplicates.
+/// This type implements [`Session`] by forwarding to the current session, which may have ended.
+///
+/// Commands that were sent in an ended session are never resent in a new one, because the cluster couldn't
+/// recognize them as duplicates.
 // Implements S14 of protocol.md.
 pub struct RecoveringSession {
     myself: Weak<RecoveringSession>,
@@ -114,12 +125,12 @@ struct Inner {
 }
 
 impl RecoveringSession {
-    /// Creates a client with its first session.
+    /// Creates a client from its first session, using the default [`RecoveryPolicy`].
     pub fn new(first: Arc<dyn Session>) -> Arc<Self> {
         Self::with_policy(first, RecoveryPolicy::default())
     }
 
-    /// Creates a client with its first session, and with other rules for a recovery.
+    /// Creates a client from its first session, using the given recovery policy.
     pub fn with_policy(first: Arc<dyn Session>, policy: RecoveryPolicy) -> Arc<Self> {
         Arc::new_cyclic(|myself| RecoveringSession {
             myself: myself.clone(),
@@ -133,21 +144,22 @@ impl RecoveringSession {
         })
     }
 
-    /// Returns the current session, or the last one if it has ended.
+    /// Returns the most recent session, which may have ended.
     #[must_use]
     pub fn current(&self) -> Arc<dyn Session> {
         self.lock().current.clone()
     }
 
-    /// Earlier name of [`RecoveringSession::current`].
+    /// Returns the most recent session. This is a deprecated alias for [`RecoveringSession::current`].
     #[deprecated(note = "use `current`")]
     #[must_use]
     pub fn present(&self) -> Arc<dyn Session> {
         self.current()
     }
 
-    /// Registers `renewal` for each session after `since`. Returns `false` without doing so if a later
-    /// session exists already.
+    /// Registers `renewal` to run in every session that follows `since`.
+    ///
+    /// Returns `false` without registering the renewal if `since` is no longer the current session.
     pub fn renew(&self, since: &Arc<dyn Session>, renewal: Weak<dyn Renewal>) -> bool {
         let mut inner = self.lock();
         let is_current = Arc::ptr_eq(&inner.current, since);
@@ -161,8 +173,10 @@ impl RecoveringSession {
         is_current
     }
 
-    /// Makes `next` the current session. The returned future ends when all renewals are done or the session
-    /// has ended. It does not keep the client alive.
+    /// Makes `next` the current session, and returns a future that runs the registered renewals in it.
+    ///
+    /// The future completes when all renewals are done or the session has ended. It doesn't keep the client
+    /// alive.
     pub fn follow(&self, next: Arc<dyn Session>) -> impl Future<Output = ()> + Send + use<> {
         self.set_held_up(false);
         self.calls.suspend();
@@ -188,15 +202,19 @@ impl RecoveringSession {
         }
     }
 
-    /// Returns whether calls wait for the next session.
+    /// Returns `true` if the recovery policy allows calls to wait for a new session.
     #[must_use]
     pub fn lets_calls_wait(&self) -> bool {
         self.policy.calls.is_some()
     }
 
-    /// Immediately calls `submit`, which submits a call of `bytes` in the session in which its resource is
-    /// open. If that session has ended without doing the call, `submit` is called again in the next one,
-    /// within the time of [`RecoveryPolicy::calls`].
+    /// Submits a call, and submits it again in the next session if the current session ends without having
+    /// carried it out.
+    ///
+    /// `submit` must submit the call in the session in which its resource is currently open. The first
+    /// attempt happens immediately, unless the client is still reopening its resources. The call waits for a
+    /// new session for at most the time in [`RecoveryPolicy::calls`], and `bytes` is the size that it counts
+    /// toward [`RecoveryPolicy::waiting_bytes`].
     pub fn submit_across_sessions(
         self: &Arc<Self>,
         kind: CallKind,
@@ -206,8 +224,9 @@ impl RecoveringSession {
         Completion::recoverable(self.calls.begin(self, kind, waiting_size(bytes), Box::new(submit)))
     }
 
-    /// Waits until the resources are open in a session that goes on. Returns `false` if a call that began at
-    /// `since` should wait no longer: see [`RecoveryPolicy::calls`].
+    /// Waits until the client's resources are open in a session that hasn't ended, and then returns `true`.
+    ///
+    /// Returns `false` if a call that started at `since` should stop waiting. See [`RecoveryPolicy::calls`].
     pub async fn reopened(&self, since: LocalTime) -> bool {
         let Some(limit) = self.policy.calls else { return false };
         let is_open = || !self.calls.is_reopening() && !self.state().is_final();
@@ -224,27 +243,29 @@ impl RecoveringSession {
         self.lets_calls_wait() && !self.is_overdue() && *self.goes_on.borrow()
     }
 
-    /// Returns whether guards have held up the recovery for too long, and still do: see
+    /// Returns `true` if guards have blocked recovery for too long and are still held. See
     /// [`RecoveringSession::set_overdue`].
     #[must_use]
     pub fn is_overdue(&self) -> bool {
         self.is_overdue.load(Ordering::Acquire) && self.holds_guards()
     }
 
-    /// Returns whether the program holds a guard that a recovery would wait for.
+    /// Returns `true` if the application holds a guard that would block recovery.
     #[must_use]
     pub fn holds_guards(&self) -> bool {
         *self.guards.count.borrow() > 0
     }
 
-    /// Notes whether the recovery waits for guards. Meanwhile the errors of calls name them.
+    /// Records whether recovery is currently blocked by guards. While it is, the error messages of failed
+    /// calls list those guards.
     pub fn set_held_up(&self, is_held_up: bool) {
         self.guards.set_blocking_recovery(is_held_up);
         self.is_overdue.store(false, Ordering::Release);
     }
 
-    /// Notes that guards have held up the recovery for too long, so that calls end instead of waiting. Their
-    /// callers may be the holders.
+    /// Records that guards have blocked recovery for too long, so that calls fail instead of waiting.
+    ///
+    /// The calls must fail because their callers may be the ones that hold the guards.
     pub fn set_overdue(&self) {
         self.is_overdue.store(true, Ordering::Release);
         self.refuse_calls();
@@ -262,21 +283,24 @@ impl RecoveringSession {
         self.goes_on.send_modify(|_| ());
     }
 
-    /// Records that no later session follows.
+    /// Records that the client won't open any more sessions.
     pub fn end(&self) {
         self.goes_on.send_replace(false);
         self.guards.set_blocking_recovery(false);
         self.refuse_calls();
     }
 
-    /// Returns whether later sessions may follow. The sender is dropped with the program's last reference to
-    /// the client. During a recovery, receivers are also notified without a change of the value.
+    /// Returns a receiver for watching whether the client may still open new sessions.
+    ///
+    /// The channel closes when the application drops its last reference to the client. During a recovery,
+    /// receivers are notified even if the value hasn't changed.
     pub fn goes_on(&self) -> watch::Receiver<bool> {
         self.goes_on.subscribe()
     }
 
-    /// Waits until `usable` returns `true`, and calls it again after each step of a recovery. Returns `false`
-    /// if no later session will follow.
+    /// Waits until `usable` returns `true`, checking it again after each step of a recovery.
+    ///
+    /// Returns `false` if the client won't open any more sessions, and `true` otherwise.
     pub async fn recovered(&self, usable: impl Fn() -> bool) -> bool {
         let mut goes_on = self.goes_on();
         while *goes_on.borrow_and_update() {
@@ -290,30 +314,32 @@ impl RecoveringSession {
         false
     }
 
-    /// Returns a guard for something that the program holds in the current session.
+    /// Returns a guard that represents something, such as a lock, that the application holds in the current
+    /// session.
     #[track_caller]
     pub fn guard(&self) -> Guard {
         self.guard_from(GuardOrigin::at(Location::caller()))
     }
 
-    /// As [`RecoveringSession::guard`], with the name that logs and errors give the guard.
+    /// Returns a guard that logs and error messages identify by `origin`. See [`RecoveringSession::guard`].
     pub fn guard_from(&self, origin: GuardOrigin) -> Guard {
         if self.policy.ignores_guards { Guard(None) } else { self.guards.add(origin) }
     }
 
-    /// Returns the number of guards that the program holds.
+    /// Returns a receiver for watching the number of guards that the application holds.
     pub fn guards(&self) -> watch::Receiver<usize> {
         self.guards.count.subscribe()
     }
 
-    /// Names the oldest guards that the program holds, each with its path and the line that took it. `None`
-    /// if it holds no guard.
+    /// Returns a description of the oldest guards that the application holds, or `None` if it holds none.
+    ///
+    /// The description includes each guard's resource path and the source line that acquired it.
     #[must_use]
     pub fn guard_names(&self) -> Option<String> {
         self.guards.names()
     }
 
-    /// Returns the error for a command after the end of a session.
+    /// Returns the error for a command that is submitted after the current session has ended.
     #[must_use]
     pub fn refusal(&self) -> NotDone {
         // Guards matter only after the current session has ended.

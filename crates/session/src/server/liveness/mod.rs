@@ -1,4 +1,6 @@
-//! The leader's record of when it last heard from each session. It lasts for one term and is not replicated (S8).
+//! The leader's record of when it last heard from each session.
+//!
+//! The record isn't replicated, and lasts for only one term.
 
 mod storm;
 
@@ -17,19 +19,21 @@ const CONTACTS_WAITING: usize = 8;
 /// still while the leader has a backlog for half of the time.
 const BACKLOG_WEIGHT: u32 = 2;
 
-/// Decides when the leader proposes to expire a session, and which keep-alives are confirmed. Only a
-/// committed entry ends a session.
+/// Decides when the leader should propose that a session expires, and which keep-alives it can confirm.
 ///
-/// A *contact* is any frame of a session's client. A keep-alive is a contact with a number, which the leader
-/// confirms.
+/// A session only ends once the log entry that ends it is committed.
 ///
-/// If the leader's process stalls, clients must not pay for it. So between two calls with `now`, at most one
-/// heartbeat counts as silence. The leader makes such a call, preferably [`Liveness::due`], at every step,
-/// and takes a step with every heartbeat.
+/// Any frame from a session's client counts as a *contact*. A keep-alive is a numbered contact that the
+/// leader confirms.
 ///
-/// After an election, all clients connect at once, and thousands of TLS handshakes can take longer than a
-/// session timeout. So a leader that [has a backlog](Liveness::backlogged) postpones the timeouts while sessions
-/// return. Returns alone postpone nothing.
+/// Sessions shouldn't expire just because the leader's process stalled. The time between two calls that take
+/// `now` therefore counts as at most one heartbeat interval. For this to work, the leader must take a step at
+/// every heartbeat, and must make such a call in every step, preferably to [`Liveness::due`].
+///
+/// After an election, all clients connect at the same time, and thousands of TLS handshakes can take longer
+/// than a session timeout. A leader that [has a backlog](Liveness::backlogged) therefore postpones the
+/// timeouts while sessions are reconnecting. Without a backlog, reconnecting sessions don't postpone
+/// anything.
 #[derive(Debug)]
 pub struct Liveness {
     heartbeat: Duration,
@@ -138,8 +142,9 @@ impl StallFreeClock {
 }
 
 impl Liveness {
-    /// Creates an empty record, as on a server that is not the leader. A jump of the clock counts for at most
-    /// one `heartbeat`.
+    /// Creates an empty record, which is the state of a server that isn't the leader.
+    ///
+    /// A jump of the clock counts as at most one `heartbeat`.
     #[must_use]
     pub fn new(heartbeat: Duration) -> Self {
         Liveness {
@@ -155,7 +160,7 @@ impl Liveness {
         }
     }
 
-    /// Begins a term as leader. Every session gets a full timeout from now.
+    /// Starts a term as the leader. Every session gets a full timeout, starting from `now`.
     pub fn elected(&mut self, now: LocalTime, sessions: &mut dyn Iterator<Item = (SessionId, Duration)>) {
         self.deposed();
         self.extended_at = now;
@@ -165,12 +170,12 @@ impl Liveness {
         }
     }
 
-    /// Clears the record, because this server is no longer the leader.
+    /// Clears the record. Call this when the server stops being the leader.
     pub fn deposed(&mut self) {
         *self = Liveness::new(self.heartbeat);
     }
 
-    /// Adds a session that an applied entry has opened. A known session stays as it is.
+    /// Adds a session that was opened by an applied log entry. Does nothing if the session is already known.
     pub fn opened(&mut self, now: LocalTime, session: SessionId, timeout: Duration) {
         let Some(last_contact) = self.read_clock(now) else {
             return;
@@ -192,7 +197,7 @@ impl Liveness {
         self.checks.insert((check, session));
     }
 
-    /// Removes a session that an applied entry has ended.
+    /// Removes a session that was ended by an applied log entry.
     pub fn ended(&mut self, session: SessionId) {
         let Some(record) = self.sessions.remove(&session) else {
             return;
@@ -205,8 +210,10 @@ impl Liveness {
         }
     }
 
-    /// Notes a contact. `contact` is the number of a keep-alive. `round` is the last quorum round begun: only
-    /// a later one can confirm the keep-alive.
+    /// Records that the leader heard from a session's client.
+    ///
+    /// If the frame was a keep-alive, `contact` is its number. `round` is the most recent quorum round that
+    /// the leader started. Only a later round can confirm the keep-alive.
     // Implements S6 of protocol.md.
     pub fn contact(&mut self, now: LocalTime, session: SessionId, contact: Option<u64>, round: Round) {
         let Some(now) = self.read_clock(now) else {
@@ -241,10 +248,11 @@ impl Liveness {
         }
     }
 
-    /// Notes that connections or frames of clients have waited for this leader during a further `time`.
+    /// Records that client connections or frames were kept waiting by this leader for an additional `time`.
     ///
-    /// The next session that returns moves the start of all timeouts forward by twice that time, but not beyond
-    /// the present. Each session returns only once, so even a lasting overload can't keep a dead session alive.
+    /// When the next session reconnects after the election, the start of all timeouts moves forward by twice
+    /// that time, but never past the present. Each session can trigger this only once, so even a permanent
+    /// overload can't keep a dead session alive.
     pub fn backlogged(&mut self, time: Duration) {
         self.backlog = self.backlog.saturating_add(time);
         self.storm.backlogged(time);
@@ -261,12 +269,15 @@ impl Liveness {
         }
     }
 
-    /// Notes which urgent events a session has not acknowledged: those from `first` on, if any. `applied` is
-    /// the last applied index. The leader calls this after each such event, and after each acknowledgement.
+    /// Records which events a session must acknowledge immediately but hasn't acknowledged yet.
     ///
-    /// While the session owes an event, its contacts don't count, and each keep-alive waits until the client
-    /// has acknowledged the events before it. An acknowledgement of `first` counts as a contact. So a client
-    /// that stays in contact has one timeout for each event.
+    /// `first` is the index of the first such event, if any, and `applied` is the index of the last applied
+    /// entry. The leader must call this method after each such event and after each acknowledgment.
+    ///
+    /// While an acknowledgment is outstanding, the session's contacts don't extend its lifetime, and each
+    /// keep-alive is only confirmed once the client has acknowledged the events that preceded it.
+    /// Acknowledging `first` does count as a contact, so a client that stays in contact gets one session
+    /// timeout for each event.
     // Implements E6 of protocol.md.
     pub fn await_events(&mut self, now: LocalTime, session: SessionId, first: Option<Index>, applied: Index) {
         let Some(now) = self.read_clock(now) else {
@@ -285,9 +296,11 @@ impl Liveness {
         });
     }
 
-    /// Stops counting a session's contacts, and drops its unconfirmed keep-alives. The leader does so for a
-    /// session that was given up. If the client stays in contact, the session expires one timeout from the
-    /// moment at which its contacts stopped counting, at the earliest. A repeated call has no effect.
+    /// Stops counting a session's contacts, and discards its unconfirmed keep-alives.
+    ///
+    /// The leader calls this method when it abandons a session. If the client stays in contact, the session
+    /// expires no sooner than one timeout after its contacts stopped counting. Calling this method again has
+    /// no effect.
     pub fn withhold(&mut self, now: LocalTime, session: SessionId) {
         let Some(since) = self.read_clock(now) else {
             return;
@@ -298,14 +311,18 @@ impl Liveness {
         });
     }
 
-    /// Counts a session's contacts again, and counts this call as one. Has no effect if they count already.
+    /// Resumes counting a session's contacts, and treats this call as a contact. Does nothing if the contacts
+    /// are already being counted.
     #[deprecated(note = "use `await_events`, which keeps the keep-alives of a client that acknowledges")]
     pub fn count_again(&mut self, now: LocalTime, session: SessionId) {
         self.await_events(now, session, None, Index::ZERO);
     }
 
-    /// Notes a completed quorum round of this term. The caller has applied its own no-op. Returns the last
-    /// keep-alive that the round confirms for each session. Sessions whose expiry was proposed are left out.
+    /// Records that a quorum round of the current term completed, and returns the last keep-alive that the
+    /// round confirms for each session.
+    ///
+    /// Sessions whose expiry has already been proposed are omitted. Before calling this method, the leader
+    /// must have applied the no-op entry of its own term.
     pub fn confirmed(&mut self, round: Round) -> Vec<(SessionId, u64)> {
         let mut confirmed = Vec::new();
         while let Some(&(_, session)) = self.unconfirmed.first().filter(|(first, _)| *first < round) {
@@ -340,8 +357,10 @@ impl Liveness {
         }
     }
 
-    /// Returns the sessions that have been silent for their timeout, each once. The caller proposes their
-    /// expiry in its own term.
+    /// Returns the sessions that the leader hasn't heard from within their timeouts. Each session is returned
+    /// only once.
+    ///
+    /// The caller must propose the expiry of these sessions in its current term.
     // Implements S7 of protocol.md.
     pub fn due(&mut self, now: LocalTime) -> Vec<SessionId> {
         let Some(now) = self.read_clock(now) else {
@@ -374,8 +393,8 @@ impl Liveness {
         Some(*check + self.clock?.stalled)
     }
 
-    /// Returns the time on the leader's clock without the stalls of its process. `None` while this server is
-    /// not the leader.
+    /// Returns the time on the leader's clock, excluding any periods in which its process stalled. Returns
+    /// `None` if this server isn't the leader.
     pub fn read_clock(&mut self, now: LocalTime) -> Option<LocalTime> {
         self.clock.as_mut().map(|clock| clock.read(now, self.heartbeat))
     }

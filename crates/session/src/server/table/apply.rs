@@ -12,12 +12,15 @@ use crate::server::levels::LEADERSHIPS;
 use crate::server::state_machine::{Context, Slice, StateMachine};
 
 impl Table {
-    /// Applies an entry of any kind. First it fires the timers that are due, then it continues a pending
-    /// clean-up, then it applies the entry itself. An entry whose payload does not decode has no effect, on
-    /// all replicas alike.
+    /// Applies a log entry of any type, and returns its consequences for clients.
+    ///
+    /// This method first fires the timers that are due, then continues any unfinished session cleanup, and
+    /// finally applies the entry itself. If the entry's payload can't be decoded, every server ignores the
+    /// payload.
     ///
     /// # Panics
-    /// If the entry does not follow the last one applied. Then consensus or its caller has an error.
+    /// Panics if the entry doesn't directly follow the last applied entry, which indicates a bug in Raft or
+    /// in the caller.
     // Implements T2, M2 of protocol.md.
     pub fn apply(&mut self, entry: &Entry, machine: &mut dyn StateMachine) -> Vec<Effect> {
         let mut effects = Vec::new();
@@ -58,7 +61,8 @@ impl Table {
         self.fill_outboxes(false, effects);
     }
 
-    /// Returns what the last applied entry has done on behalf of operators.
+    /// Returns the interventions, such as revocations, that the last applied entry made on behalf of
+    /// operators.
     #[must_use]
     pub fn interventions(&self) -> &[Intervention] {
         &self.interventions

@@ -46,7 +46,8 @@ pub(super) fn client_info(
 }
 
 impl Table {
-    /// Returns the client of an open session, or of the session that has ended last.
+    /// Returns information about the client of an open session, or of the session that ended most recently.
+    /// Returns `None` for any other session.
     #[must_use]
     pub fn client(&self, session: SessionId) -> Option<ClientInfo> {
         let (principal, description) = match self.state.sessions.get(&session) {
@@ -59,25 +60,25 @@ impl Table {
         Some(client_info(session, principal, description.as_deref()))
     }
 
-    /// Returns whether replicas keep descriptions of clients, and the times of entries.
+    /// Returns `true` if the servers keep client descriptions and the times of log entries.
     #[must_use]
     pub fn keeps_clients(&self) -> bool {
         self.state.keeps_clients()
     }
 
-    /// Returns whether a session is open, and no entry has described its client.
+    /// Returns `true` if a session is open, but no log entry has described its client yet.
     #[must_use]
     pub fn lacks_description(&self, session: SessionId) -> bool {
         self.state.sessions.get(&session).is_some_and(|record| record.description.is_none())
     }
 
-    /// Returns the open sessions in a range of ids, in ascending order.
+    /// Returns the IDs of the open sessions within a range, in ascending order.
     pub fn sessions_in(&self, ids: RangeInclusive<SessionId>) -> impl Iterator<Item = SessionId> + '_ {
         let (first, last) = ids.into_inner();
         self.state.sessions.range(first..).map(|(session, _)| *session).take_while(move |id| *id <= last)
     }
 
-    /// Returns the time from an applied entry until `now`.
+    /// Returns the cluster time that passed between the applied entry at `index` and `now`.
     #[must_use]
     pub fn elapsed(&self, index: Index, now: ClusterTime) -> Elapsed {
         self.state.timeline.elapsed(index, now)

@@ -18,7 +18,8 @@ use crate::server::levels::EVENT_ROOM;
 use crate::server::state_machine::Outboxes;
 
 impl Table {
-    /// Returns the events of a session after an index, in order, as far as the log has not trimmed them.
+    /// Returns a session's events after the given index in order, except for those that were already
+    /// acknowledged in the log and removed.
     pub fn events(&self, session: SessionId, after: Index) -> impl Iterator<Item = (Index, &Event)> + '_ {
         let events = self.outbox(session).into_iter().flat_map(move |outbox| outbox.behind(after));
         events.map(|stored| (stored.index, stored.event()))
@@ -28,29 +29,36 @@ impl Table {
         self.state.sessions.get(&session).map(|record| &record.outbox)
     }
 
-    /// Returns the amount of events in a session's outbox after an index. The time does not depend on that
-    /// amount.
+    /// Returns the number and size of the events that are stored for a session after the given index.
+    ///
+    /// The cost of this method doesn't depend on how many events it counts.
     #[must_use]
     pub fn backlog(&self, session: SessionId, after: Index) -> Backlog {
         let record = self.state.sessions.get(&session);
         record.map_or_else(Backlog::default, |record| record.outbox.backlog(after))
     }
 
-    /// Returns the sessions that have not acknowledged the events of an index, according to the log, in
-    /// ascending order. Only events for which a reply or query waits are considered.
+    /// Returns the sessions that, according to the log, haven't acknowledged the events at `index`, sorted by
+    /// ID.
+    ///
+    /// Only events that a response or a query is waiting for are considered.
     pub fn awaited(&self, index: Index) -> impl Iterator<Item = SessionId> + '_ {
         let range = (index, SessionId(0))..=(index, SessionId(u64::MAX));
         self.state.awaited.range(range).map(|(_, session)| *session)
     }
 
-    /// Returns the first event after `after` in a session's outbox that the client must acknowledge at once.
+    /// Returns the index of a session's first stored event after `after` that the client must acknowledge
+    /// immediately.
     #[must_use]
     pub fn first_atomic(&self, session: SessionId, after: Index) -> Option<Index> {
         self.state.sessions.get(&session)?.outbox.first_atomic(after)
     }
 
-    /// Returns the sessions whose contacts don't count according to the log, in ascending order. They were
-    /// given up, or have not acknowledged an urgent event. A new leader begins with this list.
+    /// Returns the sessions that, according to the log, can't be kept alive by contact from their clients,
+    /// sorted by ID.
+    ///
+    /// These sessions were either abandoned, or haven't acknowledged an event that requires an immediate
+    /// acknowledgment. A new leader starts with this list.
     pub fn withheld(&self) -> impl Iterator<Item = SessionId> + '_ {
         let withheld = self
             .state

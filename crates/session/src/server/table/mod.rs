@@ -1,7 +1,8 @@
-//! The replicated state of sessions: which are open, what was applied, and the replies and events that are
-//! kept for them.
+//! The replicated session table, which records the open sessions, the commands that each has applied, and the
+//! responses and events that are kept for them.
 //!
-//! Every replica has a copy. Only log entries change it, and it is part of the snapshot.
+//! Every voter and standby has a copy of the table. It is only changed by log entries, and is included in
+//! snapshots.
 
 mod apply;
 mod clients;
@@ -33,16 +34,19 @@ pub use history_scan::HistoryScan;
 pub use snapshot::Restored;
 pub(crate) use stored_event::StoredEvent;
 
-/// Limits of the table. All replicas must use the same values.
+/// The limits of the session table. All servers must use the same values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// Maximum number of open sessions.
+    /// The maximum number of open sessions.
     pub sessions: usize,
-    /// Maximum number of replies kept per session: the client's window with its reserve.
+    /// The maximum number of responses to keep for each session. This is the number of commands that a client
+    /// can have in flight, including its reserved capacity.
     pub window: u64,
 }
 
-/// The sessions of a cluster at one index. Clones are cheap.
+/// The state of all sessions in a cluster as of one log index.
+///
+/// The table is cheap to clone.
 #[derive(Clone, Debug)]
 pub struct Table {
     limits: Limits,
@@ -84,122 +88,126 @@ struct State {
     awaited: OrdSet<(Index, SessionId)>,
 }
 
-/// What an applied entry means for clients. Only the leader reports it to them.
+/// A consequence for clients of applying a log entry. Only the leader passes these on to the clients.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// A session was opened, or a retry has found it open.
+    /// A session was opened, or a retried request found that its session was already open.
     Opened {
-        /// The session.
+        /// The ID of the session.
         session: SessionId,
-        /// The client.
+        /// The ID of the client.
         client: ClientId,
-        /// Random number of the attempt to open it.
+        /// The random number that identifies the attempt to open the session.
         attempt: u64,
-        /// Session timeout as committed.
+        /// The session timeout that was committed.
         timeout: Duration,
-        /// Whether this entry opened it.
+        /// `true` if this log entry opened the session, and `false` if it was already open.
         new: bool,
     },
-    /// An attempt to open a session was refused. There are too many sessions, or it is a late copy of an
-    /// attempt whose session was taken over.
+    /// An attempt to open a session was rejected. Either there are too many sessions, or the request is a
+    /// late duplicate of an attempt whose session has since been replaced.
     OpenRefused {
-        /// The client.
+        /// The ID of the client.
         client: ClientId,
-        /// Random number of the attempt.
+        /// The random number that identifies the attempt.
         attempt: u64,
     },
-    /// A session's outbox has new events. This effect precedes the reply of the same entry.
+    /// New events were queued for a session. This effect comes before the response from the same log entry.
     Published {
-        /// The session.
+        /// The ID of the session.
         session: SessionId,
-        /// Whether a reply or query waits for their acknowledgement.
+        /// Whether a response or a query is waiting for the events to be acknowledged.
         atomic: bool,
     },
-    /// A session was given up because its outbox was full. Its events are dropped, and it will expire.
+    /// A session was abandoned because it had too many unacknowledged events. Its events are discarded, and
+    /// it will expire.
     GivenUp {
-        /// The session.
+        /// The ID of the session.
         session: SessionId,
     },
-    /// An Acknowledge entry has removed events or replies of sessions.
+    /// An `Acknowledge` entry removed stored events or responses from some sessions.
     Trimmed {
-        /// Number of these sessions.
+        /// The number of affected sessions.
         sessions: u64,
     },
-    /// A command has its reply, from this entry or from an earlier one.
+    /// The response to a command is available, either from this log entry or from an earlier one.
     Reply {
-        /// The session.
+        /// The ID of the session.
         session: SessionId,
-        /// Header of the reply.
+        /// The header of the response.
         header: ReplyHeader,
-        /// The state machine's reply.
+        /// The state machine's response.
         body: Bytes,
-        /// Whether the reply was kept from an earlier entry.
+        /// Whether this is a stored response from an earlier log entry.
         kept: bool,
-        /// Whether the leader must hold the reply until the sessions in [`Table::awaited`] have acknowledged
-        /// the events.
+        /// Whether the leader must hold back the response until the sessions in [`Table::awaited`] have
+        /// acknowledged the command's events.
         atomic: bool,
     },
-    /// A command arrived out of sequence and was not applied.
+    /// A command arrived out of order and wasn't applied.
     Gap {
-        /// The session.
+        /// The ID of the session.
         session: SessionId,
-        /// The next sequence that can be applied.
+        /// The sequence number of the next command that can be applied.
         expected: Sequence,
     },
-    /// A session ended, or a command arrived for one that is not open.
+    /// A session ended, or a command arrived for a session that isn't open.
     Ended {
-        /// The session.
+        /// The ID of the session.
         session: SessionId,
-        /// The reason.
+        /// The reason why the session ended.
         reason: EndReason,
-        /// Whether this entry ended it.
+        /// Whether this log entry is the one that ended the session.
         new: bool,
     },
 }
 
-/// What the table knows about a command before it is logged.
+/// The result of checking whether a command was already applied, before adding it to the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Lookup {
-    /// The command has not been applied.
+    /// The command hasn't been applied yet.
     New,
-    /// The command has been applied. This is its reply, or the notice that the reply is no longer kept. The
-    /// flag is `atomic` of [`Effect::Reply`].
+    /// The command was already applied.
+    ///
+    /// Contains the stored response, or a header that says that the response is no longer available. The flag
+    /// has the same meaning as `atomic` in [`Effect::Reply`].
     Kept(ReplyHeader, Bytes, bool),
-    /// The session is not open.
+    /// The command's session isn't open.
     NoSession(EndReason),
 }
 
-/// The events of one index for one session. Clones share the bodies.
+/// The events that one log entry published to one session. Clones share the event bodies.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Index of the session's previous events; zero if there are none.
+    /// The log index of the session's previous events, or zero if there are none.
     pub previous: Index,
-    /// Whether a reply or query waits for their acknowledgement.
+    /// Whether a response or a query is waiting for these events to be acknowledged.
     pub atomic: bool,
-    /// The distinct bodies.
+    /// The distinct bodies of the events.
     pub bodies: Vec<Bytes>,
-    /// The events in order: the instance of each, and the position of its body in `bodies`.
+    /// The events in order, each as a resource instance and the position of its body in `bodies`.
     pub parts: Vec<(InstanceId, u32)>,
 }
 
-/// Description of an open session.
+/// Information about an open session.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SessionInfo {
-    /// Its client.
+    /// The ID of the client that owns the session.
     pub client: ClientId,
-    /// Secret of the session.
+    /// The session's secret key.
     pub key: SessionKey,
-    /// Session timeout as committed (τ).
+    /// The session timeout that was committed.
     pub timeout: Duration,
-    /// The last sequence applied.
+    /// The sequence number of the session's last applied command.
     pub last_sequence: Sequence,
-    /// Index of its last event; zero if there is none.
+    /// The log index of the session's last event, or zero if there is none.
     pub event_index: Index,
-    /// The event that its client must have before it gets an answer.
+    /// The log index of the event that the client must receive before it receives the response to a query.
     pub needed_event: Index,
-    /// Whether the session was given up. Then it gets no events, and its contacts don't count.
+    /// Whether the session was abandoned. An abandoned session receives no events, and contact from its
+    /// client doesn't keep it alive.
     pub given_up: bool,
-    /// Number of replies kept for it.
+    /// The number of responses that are stored for the session.
     pub replies: usize,
 }
 
@@ -210,21 +218,23 @@ impl Table {
         Table { limits, state: State::default(), published: Published::default(), interventions: Vec::new() }
     }
 
-    /// Sets levels without a log entry. Only for a table that is not replicated, as in tests without a
-    /// cluster.
+    /// Sets the enabled feature versions directly, without a log entry.
+    ///
+    /// You must only use this for a table that isn't replicated, such as in a test without a cluster.
     #[must_use]
     pub fn with_levels(mut self, levels: Levels) -> Self {
         self.state.levels = levels;
         self
     }
 
-    /// Continues after `index`, as if all earlier entries had been applied. For a state with which another
-    /// log begins.
+    /// Advances the table to `index`, as if all entries up to that index had been applied.
+    ///
+    /// Use this when the state becomes the starting point of a new log.
     pub fn skip_to(&mut self, index: Index) {
         self.state.index = self.state.index.max(index);
     }
 
-    /// Looks a command up before it is logged.
+    /// Checks whether a command was already applied, before the command is added to the log.
     #[must_use]
     pub fn lookup(&self, session: SessionId, sequence: Sequence) -> Lookup {
         match self.state.sessions.get(&session) {
@@ -237,7 +247,7 @@ impl Table {
         }
     }
 
-    /// Returns an open session.
+    /// Returns information about a session, or `None` if the session isn't open.
     #[must_use]
     pub fn session(&self, session: SessionId) -> Option<SessionInfo> {
         self.state.sessions.get(&session).map(|record| SessionInfo {
@@ -252,27 +262,28 @@ impl Table {
         })
     }
 
-    /// Returns the open session that this attempt of a client has opened. The caller must compare the key
-    /// before it attaches a link.
+    /// Returns the open session that a client opened with the given attempt, if any.
+    ///
+    /// The caller must check the session's key before it attaches a connection to the session.
     #[must_use]
     pub fn opened_by(&self, client: ClientId, attempt: u64) -> Option<SessionId> {
         let (session, record) = self.state.session_of(client)?;
         (record.attempt == attempt).then_some(session)
     }
 
-    /// Returns the name under which the open session of a client id was opened.
+    /// Returns the client name under which the given client ID's open session was opened.
     #[must_use]
     pub fn principal(&self, client: ClientId) -> Option<&str> {
         self.state.session_of(client).map(|(_, record)| record.principal.as_str())
     }
 
-    /// Counts the open sessions that were opened under a name.
+    /// Returns the number of open sessions that were opened under the given client name.
     #[must_use]
     pub fn count_of(&self, principal: &str) -> usize {
         self.state.by_principal.get(principal).copied().unwrap_or(0)
     }
 
-    /// Returns the open sessions in ascending order, with their timeouts.
+    /// Returns the ID and timeout of each open session, sorted by ID.
     pub fn sessions(&self) -> impl Iterator<Item = (SessionId, Duration)> + '_ {
         self.state.sessions.iter().map(|(session, record)| (*session, record.timeout()))
     }
@@ -283,44 +294,50 @@ impl Table {
         self.state.sessions.len()
     }
 
-    /// Returns whether no session is open.
+    /// Returns `true` if there are no open sessions.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.state.sessions.is_empty()
     }
 
-    /// Returns the committed levels.
+    /// Returns the versions of the features and resource types that the cluster has enabled.
     #[must_use]
     pub fn levels(&self) -> &Levels {
         &self.state.levels
     }
 
-    /// Returns the latest leadership applied, if leaderships are kept yet.
+    /// Returns the most recent Raft leadership that was applied, or `None` if the cluster doesn't record
+    /// leaderships yet.
     #[must_use]
     pub fn leadership(&self) -> Option<Leadership> {
         self.state.leaderships.latest()
     }
 
-    /// Returns whether everything that a client has seen is applied here. `false` may also mean that this
-    /// replica is behind.
+    /// Returns `true` if this server has applied everything that a client has seen.
+    ///
+    /// A result of `false` may simply mean that this server is behind.
     #[must_use]
     pub fn has_seen(&self, seen: &Seen) -> bool {
         seen.index <= self.state.index && self.state.leaderships.contain(seen)
     }
 
-    /// Returns the index and time of the last entry applied.
+    /// Returns the index and cluster time of the last applied log entry.
     #[must_use]
     pub fn applied(&self) -> (Index, ClusterTime) {
         (self.state.index, self.state.time)
     }
 
-    /// Returns the deadline of the next timer. The leader appends a time entry when cluster time reaches it.
+    /// Returns the deadline of the next timer, if any.
+    ///
+    /// When cluster time reaches the deadline, the leader appends an entry that advances the time.
     #[must_use]
     pub fn next_deadline(&self) -> Option<ClusterTime> {
         self.state.timers.next_deadline()
     }
 
-    /// Returns whether clean-ups are pending. The leader appends time entries until they are complete.
+    /// Returns `true` if the cleanup after any ended session is unfinished.
+    ///
+    /// The leader keeps appending entries that advance the time until all cleanups are complete.
     #[must_use]
     pub fn is_cleaning(&self) -> bool {
         !self.state.cleaning.is_empty()

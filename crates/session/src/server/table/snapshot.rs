@@ -94,15 +94,16 @@ struct EventImage {
 /// The bodies of a snapshot, and whether an event uses each.
 type Bodies = BTreeMap<(Index, u32), (Bytes, bool)>;
 
-/// Sessions that were read from a snapshot and are not in use yet.
+/// Session state that was read from a snapshot, but isn't in use yet.
 #[derive(Debug, Default)]
 pub struct Restored(State);
 
 impl Restored {
-    /// Reads a whole snapshot: returns the sessions, and restores the state machine's part into `machine`.
+    /// Reads a whole snapshot, restoring the state machine's part into `machine` and returning the session
+    /// state.
     ///
     /// # Errors
-    /// If the bytes are not a valid snapshot. The state of `machine` is then unspecified.
+    /// Returns an error if the bytes aren't a valid snapshot. The state of `machine` is then unspecified.
     pub fn read(snapshot: &Bytes, machine: &mut dyn StateMachine) -> Result<Self, RestoreError> {
         let (restored, of_machine) = Self::split(snapshot)?;
         machine.restore(of_machine)?;
@@ -189,23 +190,26 @@ impl Table {
         Box::new(Source { state: self.state.clone(), machine: machine.snapshot() })
     }
 
-    /// Replaces the table and the state machine by those of a snapshot.
+    /// Replaces the contents of the table and the state machine with those of a snapshot.
     ///
     /// # Errors
-    /// If the bytes are not a valid snapshot. Both are then unspecified.
+    /// Returns an error if the bytes aren't a valid snapshot. The contents of both are then unspecified.
     pub fn restore(&mut self, snapshot: &Bytes, machine: &mut dyn StateMachine) -> Result<(), RestoreError> {
         self.replace(Restored::read(snapshot, machine)?);
         Ok(())
     }
 
-    /// Replaces the state by a restored one. Returns the former state, so that the caller can drop it
-    /// elsewhere: this takes time.
+    /// Replaces the table's state with a restored one, and returns the previous state.
+    ///
+    /// Dropping the previous state can take a while, so the caller may want to do that on another thread.
     pub fn replace(&mut self, restored: Restored) -> Restored {
         Restored(core::mem::replace(&mut self.state, restored.0))
     }
 
-    /// Returns a hash of the replicated state for checkers. Replicas that applied the same entries have equal
-    /// hashes. The call encodes the whole state in memory.
+    /// Returns a hash of the table's replicated state, for use in consistency checks.
+    ///
+    /// Servers that applied the same entries have the same hash. This method encodes the table's whole state
+    /// in memory.
     #[must_use]
     pub fn digest(&self) -> u64 {
         let mut bytes = Vec::new();
