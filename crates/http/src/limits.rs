@@ -38,7 +38,8 @@ pub struct Limits {
     /// The maximum number of sessions that callers can open through this gateway. Defaults to 8,192.
     ///
     /// Each of these is a session in the cluster. A single access token or certificate can use half of the
-    /// limit, and a single anonymous caller can use seven eighths of it.
+    /// limit, and a single anonymous caller can use seven eighths of it. Anonymous callers are told apart by
+    /// the `program` that they report, or else by their address.
     pub sessions: usize,
     /// The maximum number of locks, permits and similar items that one session can hold or wait for. Defaults
     /// to 1,024.
