@@ -58,8 +58,8 @@ pub struct SessionDetails {
 pub struct Wait {
     /// This client's waiting request.
     pub request: Participant,
-    /// The holders, followed by the earlier waiters, up to ten in total. This client's own entries are
-    /// omitted.
+    /// The clients that are ahead of this request: first the holders, and then the earlier waiters. The list
+    /// has at most ten entries, and omits this client's own.
     pub ahead: Vec<Participant>,
 }
 
@@ -78,7 +78,8 @@ impl Atomix {
         self.sessions_between(SessionId(0), SessionId(u64::MAX)).await
     }
 
-    /// Returns `true` if [`Atomix::sessions`] shows this client the sessions of all clients.
+    /// Returns `true` if this client is allowed to see every client's sessions when it calls
+    /// [`Atomix::sessions`].
     ///
     /// # Errors
     /// Fails for the same reasons as [`Atomix::sessions`].
@@ -134,8 +135,8 @@ impl Atomix {
         Ok(found.pop().map(|request| Wait { request, ahead: found }))
     }
 
-    /// Lists up to ten watchers of the resource at `path` that have left an event unacknowledged for at least
-    /// 300 ms.
+    /// Lists up to ten late watchers of the resource at `path`. A watcher is late if it has left an event
+    /// unacknowledged for at least 300 ms.
     ///
     /// Use this method to find out who is delaying an atomic publish to a topic, or a new member that is
     /// joining a group.
@@ -200,7 +201,8 @@ impl Atomix {
     }
 }
 
-/// Returns one page of the list that [`Atomix::sizes`] returns, and whether more pages follow.
+/// Returns one page of the results of [`Atomix::sizes`], along with a flag that is `true` if more pages
+/// follow.
 ///
 /// The page starts after the path `after`. Pass an empty string to get the first page.
 ///

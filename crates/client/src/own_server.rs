@@ -26,8 +26,8 @@ pub struct OwnServer {
     /// Returns the server's current status. This is a function because a watch channel would block while the
     /// application borrows a status from it.
     pub read_status: Arc<dyn Fn() -> Status + Send + Sync>,
-    /// The fixed list of servers that the server forms a cluster with. The list is empty if the server joins
-    /// a cluster or starts from seeds.
+    /// The fixed list of servers that form the initial cluster. The list is empty if the embedded server
+    /// joins an existing cluster or starts from seeds.
     pub bootstrap: Arc<[Address]>,
     /// Whether the application has been asked to stop.
     pub is_stopping: Arc<AtomicBool>,
@@ -44,8 +44,8 @@ impl fmt::Debug for OwnServer {
 }
 
 impl ClientOptions {
-    /// Returns a copy of these settings with the cluster ID and members that the client's embedded server
-    /// currently knows.
+    /// Returns a copy of these settings with an up-to-date cluster ID and member list. Both come from the
+    /// client's embedded server.
     ///
     /// If the client doesn't belong to an embedded server, the copy is unchanged.
     #[doc(hidden)]

@@ -80,8 +80,8 @@ impl Health {
         self.servers.get_or_init(|| Servers::Fixed(replicas.into_iter().map(Replica::statuses).collect()));
     }
 
-    /// Makes the process report that it is ready whenever at least one of the servers in `controls` is both
-    /// ready and reachable by clients.
+    /// Makes the readiness check follow the servers in `controls`. The process is ready whenever at least one
+    /// of them is both ready and reachable by clients.
     pub fn watch_controlled(&self, controls: Controls) {
         self.servers.get_or_init(|| Servers::Controlled(controls));
     }

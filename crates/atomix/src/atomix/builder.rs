@@ -277,8 +277,8 @@ impl AtomixBuilder {
         self
     }
 
-    /// Makes the client report the program, host, process ID and version of `caller` to the cluster, instead
-    /// of those of this process.
+    /// Makes the client identify itself to the cluster as `caller`. The client reports the program, host,
+    /// process ID and version from `caller` instead of its own.
     ///
     /// A gateway should use this setting. Otherwise, the gateway is listed as the holder of its callers'
     /// locks, and an operator might stop it in order to free one of them. By default, clients created by a
@@ -303,8 +303,8 @@ impl AtomixBuilder {
         self
     }
 
-    /// Replaces the operating system as the client's source of time and random numbers, for example in a
-    /// simulation.
+    /// Sets a custom source of time and random numbers for the client, for example in a simulation. The
+    /// default is the operating system.
     pub fn host(mut self, host: Arc<dyn Host>) -> Self {
         self.options.host = host;
         self

@@ -49,8 +49,8 @@ impl Atomix {
         self.open_with(|session| open(session, path, configuration, sharing)).await
     }
 
-    /// Opens the resource at `path` with a handle that counts as a separate user from the session's other
-    /// handles.
+    /// Opens an independent handle to the resource at `path`. The resource treats this handle as a separate
+    /// user, even though it shares a session with the client's other handles.
     ///
     /// The handle still refers to the same data as every other handle for this path. The difference from
     /// [`Atomix::get`] matters for resources that track their users. For example, a lock handle from this
@@ -156,8 +156,8 @@ impl Atomix {
         Ok(delete(&self.session().await?, path, false).await? == Deleted::Gone)
     }
 
-    /// Deletes the resource at `path` even if it is in use, by first revoking any locks or permits that
-    /// clients hold from it.
+    /// Deletes the resource at `path` even if it is in use. Any locks or permits that clients hold on the
+    /// resource are revoked first.
     ///
     /// If a holder still has its lock or permit when the call completes, this method returns
     /// [`Deleted::Revoking`]. The resource is then deleted as soon as the holder releases it or the holder's

@@ -88,7 +88,8 @@ impl Header {
             && self.meta.last.term >= earlier.meta.last.term
     }
 
-    /// Returns `true` if both backups list a member with the same data directory at the same address.
+    /// Returns `true` if the two backups have a cluster member in common. The member must have the same data
+    /// directory and the same address in both.
     ///
     /// If they don't, then either all servers were moved or replaced, or one cluster runs on copies of the
     /// other cluster's data directories.

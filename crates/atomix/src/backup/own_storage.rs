@@ -39,7 +39,8 @@ pub fn restore_into(
     fill(storage, read(&mut backup)?.0, register(families()))
 }
 
-/// Creates a new single-server cluster in an empty storage from the storage of a stopped server.
+/// Creates a new single-server cluster from a stopped server's data. The data is read from `source` and
+/// written to `storage`, which must be empty.
 ///
 /// Use this function when a majority of the voters is permanently lost. Apart from its source, it behaves
 /// like [`restore_into`].

@@ -169,7 +169,7 @@ pub fn restore(
     })
 }
 
-/// Creates a new single-server cluster in `data_dir` from a backup that is read from a stream.
+/// Reads a backup from a stream and restores it into `data_dir`, creating a new single-server cluster.
 ///
 /// See [`restore`] for the requirements and guarantees.
 ///

@@ -126,7 +126,7 @@ impl Doctor {
         }
     }
 
-    /// Replaces the operating system as the doctor's source of time and random numbers.
+    /// Sets a custom source of time and random numbers for the doctor. The default is the operating system.
     pub fn host(mut self, host: Arc<dyn crate::Host>) -> Self {
         self.options.host = host;
         self

@@ -16,8 +16,8 @@ pub struct Report {
     /// The problems that were found, most severe first. A healthy cluster has no findings more severe than
     /// [`Severity::Advice`].
     pub findings: Vec<Finding>,
-    /// How many more voters can fail without the cluster losing its quorum, no matter which voters they are.
-    /// `None` if the ready voters already fall short of a quorum.
+    /// How many more voter failures the cluster can survive in the worst case without losing its quorum.
+    /// `None` if there are already too few ready voters for a quorum.
     pub survives: Option<usize>,
     /// A report for each cluster member, and for each listed server that isn't a member. A server that has
     /// several addresses appears only once.

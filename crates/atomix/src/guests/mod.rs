@@ -132,8 +132,8 @@ pub struct Reception {
 }
 
 impl Reception {
-    /// Creates a reception from a client builder without connecting, so the gateway doesn't need its own
-    /// session or permissions.
+    /// Creates a `Reception` from a client builder. This method doesn't connect to the cluster, so the
+    /// gateway doesn't need its own session or permissions.
     ///
     /// # Errors
     /// Returns [`Error::Settings`] if a certificate or key can't be used.

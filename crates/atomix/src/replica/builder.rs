@@ -257,7 +257,7 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Prevents a replica that [starts](Self::start) from seeds from forming a new cluster.
+    /// Prevents the replica from forming a new cluster when you [start](Self::start) it with a list of seeds.
     ///
     /// You should set this once the cluster has started for the first time. Otherwise, a second, empty
     /// cluster could form, for example while a DNS name resolves only to new instances.
@@ -316,7 +316,7 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Makes the calls of the replica's own client wait during session recovery instead of failing.
+    /// Makes the replica's own client wait for session recovery instead of failing its calls.
     ///
     /// See [`AtomixBuilder::wait_for_recovery`](crate::AtomixBuilder::wait_for_recovery) for details.
     pub fn wait_for_recovery(mut self) -> Self {

@@ -25,8 +25,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Lets this server use a lease to serve linearizable reads without contacting a quorum while it is the
-    /// leader.
+    /// Enables lease reads. While this server is the leader and holds a lease, it serves linearizable reads
+    /// without contacting a quorum.
     ///
     /// By default, there is no lease, so a quorum must confirm every read, and the correctness of reads
     /// doesn't depend on clocks.
@@ -64,8 +64,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets the maximum session timeout for clients that the ACL rules only allow to read. The default is 5
-    /// seconds.
+    /// Sets the maximum session timeout for clients that have read-only access under the ACL rules. The
+    /// default is 5 seconds.
     ///
     /// This limits how long an unresponsive read-only client can delay writers to topics and groups.
     pub fn reader_session_timeout(mut self, longest: Duration) -> Self {
@@ -175,8 +175,8 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Replaces the operating system as the replica's source of time, random numbers and threads, for example
-    /// in a simulation.
+    /// Sets a custom source of time, random numbers and threads for the replica, for example in a simulation.
+    /// The default is the operating system.
     pub fn host(mut self, host: Arc<dyn Host>) -> Self {
         self.client.host = host.clone();
         self.server_host(host)

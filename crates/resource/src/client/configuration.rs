@@ -52,7 +52,7 @@ where
     })
 }
 
-/// Opens a resource that requires a configuration, and calls `check` to decide whether the resource is
+/// Opens a resource that requires a configuration. The `check` function decides whether the resource is
 /// compatible.
 ///
 /// Use this function instead of [`open_configured`] if comparing configurations for equality is not enough.

@@ -44,7 +44,7 @@ pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, Re
     Ok(state(Feature::Delegation.name()).await? == Some(KindState::On))
 }
 
-/// Checks that the cluster allows a transaction to complete a task that a delegated session holds.
+/// Checks that the cluster supports completing a delegated session's task in a transaction.
 ///
 /// # Errors
 /// Returns [`ResourceError::NotUnderstood`] until the upgrade to 0.1.4 is finished. The call also fails if
@@ -107,7 +107,8 @@ pub fn open_error(reply: OpenReply, wanted: &'static str, path: &str) -> Resourc
     }
 }
 
-/// Receives the events that tell a gateway to resume one poll.
+/// Receives the wake-up events for one poll. A gateway polls while it waits for a lock or other grant, and
+/// each event tells the gateway to resume that poll.
 ///
 /// Dropping this value without calling [`Wakes::end`] [abandons](Action::Abandon) the poll.
 #[must_use = "dropping it abandons the poll"]

@@ -47,7 +47,7 @@ impl<T> fmt::Debug for PerSession<T> {
     }
 }
 
-/// Returns a future that retries `attempt` to restore `owner` in a new session.
+/// Returns a future that restores `owner` in a new session by calling `attempt` until it succeeds.
 ///
 /// The future completes when `attempt` returns `true`, when the session ends, or when the application has
 /// dropped `owner`. It doesn't keep `owner` alive between attempts.

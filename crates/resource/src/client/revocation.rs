@@ -21,7 +21,8 @@ use crate::wire::revocation::{Holding, Order, OrderReply, Progress, Selection};
 const FIRST_PAUSE: Duration = Duration::from_millis(20);
 const MAX_PAUSE: Duration = Duration::from_millis(250);
 
-/// Options for [`revoke`] that select the holders and set how long they have to release their grants.
+/// Options for [`revoke`]. They select the holders to revoke, and set how long those holders have to release
+/// their locks, permits or leadership.
 ///
 /// By default, a revocation applies to whichever session is the holder when the cluster processes it. You
 /// should identify the holder by its token or session, so that a retry or a race can't affect the next
@@ -152,7 +153,8 @@ impl fmt::Debug for Handover {
     }
 }
 
-/// A session that an operator ended, and whose timeout the cluster is still waiting out.
+/// A session that is about to end at an operator's request. The cluster is still waiting for the session's
+/// timeout to elapse.
 ///
 /// Dropping this value doesn't stop the session from ending.
 #[derive(Clone)]

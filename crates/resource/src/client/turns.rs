@@ -31,8 +31,8 @@ const OUTAGE: Duration = Duration::from_secs(2);
 /// Maximum number of doublings of a turn.
 const MAX_DOUBLINGS: u32 = 7;
 
-/// A resource that supports reservations for contended keys, by keeping [`Turns`](crate::turns::Turns) in its
-/// state.
+/// A resource whose clients can reserve a contended key before they update it. The resource keeps the
+/// reservations in a [`Turns`](crate::turns::Turns) value in its state.
 pub trait TakesTurns: Resource + Apply<Self::Take> + Apply<Self::End> {
     /// The command that requests a reservation.
     type Take: Operation<Reply = Turn> + From<TurnRequest>;
@@ -238,7 +238,8 @@ impl Update<'_> {
         self.read_after_pause(handle, get).await
     }
 
-    /// Runs `call`, which should pass the result of the latest read to the application's closure.
+    /// Runs the application's update closure through `call`, which should pass it the result of the latest
+    /// read.
     ///
     /// Writes that the closure makes are recorded, so that the update can detect a conflict that the closure
     /// caused itself.

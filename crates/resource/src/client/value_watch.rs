@@ -129,8 +129,8 @@ impl<T> ValueWatch<T> {
         self.values.poll(cx).map_err(StreamEnd::from)
     }
 
-    /// Converts this watch into a stream that automatically watches again after session recovery or after it
-    /// lags.
+    /// Converts this watch into a stream that automatically restarts the watch if it lags or if the client
+    /// recovers its session.
     ///
     /// If the watch started with the current value, the stream also returns the current value after each gap.
     pub fn resubscribing(self) -> Resubscribing<T, StreamEnd> {
@@ -173,7 +173,7 @@ impl<T: Send + 'static> ValueWatch<T> {
         Self::begin::<R, W, U>(handle, watch, read, Some)
     }
 
-    /// Immediately registers a watch that yields only the values that follow its registration.
+    /// Immediately registers a watch that skips the resource's current value and yields only later values.
     ///
     /// Use this function instead of [`ValueWatch::start`] if the `watch` command doesn't reply with the
     /// current value. The arguments have the same meaning.

@@ -86,8 +86,8 @@ impl Encoder {
         serializer::encode::<key::Key, T>(key, DEPTH, self.max)
     }
 
-    /// Encodes a key within the size limit, and verifies that it can be decoded as a `T` that encodes to the
-    /// same bytes.
+    /// Encodes a key within the size limit, and verifies that it survives a round trip. Decoding the key as a
+    /// `T` and encoding it again must produce the same bytes.
     ///
     /// # Errors
     /// Fails if the key is too large, and in the same cases as
@@ -121,8 +121,8 @@ impl Encoder {
 }
 
 impl EncodingError {
-    /// Converts this error into the error for a call that was never sent because its key or value couldn't be
-    /// encoded.
+    /// Converts this encoding error into a [`ResourceError`]. Use this method when a call was never sent
+    /// because its key or value couldn't be encoded.
     ///
     /// A value that exceeded the size limit becomes [`NotDone::TooLarge`]. Any other error becomes
     /// [`ResourceError::Refused`].

@@ -48,8 +48,8 @@ impl EncodingError {
         EncodingError { effect, ..self }
     }
 
-    /// Returns a lower bound on the value's encoded size if the value exceeded the size limit of an
-    /// [`Encoder`](super::Encoder). Returns `None` for all other errors.
+    /// If the value was too large for an [`Encoder`](super::Encoder), returns a lower bound on its encoded
+    /// size. Returns `None` for all other errors.
     #[must_use]
     #[doc(hidden)]
     pub fn exceeding_length(&self) -> Option<usize> {

@@ -127,7 +127,8 @@ pub fn encode_key<T: Serialize + ?Sized>(key: &T) -> Result<Bytes, EncodingError
     Encoder::UNLIMITED.key(key)
 }
 
-/// Encodes a key, and verifies that it can be decoded as a `T` that encodes to the same bytes.
+/// Encodes a key, and verifies that it survives a round trip. Decoding the key as a `T` and encoding it again
+/// must produce the same bytes.
 ///
 /// This check ensures that an application that reads the key can use it to find the same entry again.
 ///

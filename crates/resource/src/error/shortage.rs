@@ -23,7 +23,8 @@ pub fn is_shortage(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// Returns the error for a full quota, disk or queue if `text` contains its message.
+/// Searches `text` for the message of an error about a full quota, disk or queue, and returns that error if
+/// it is found.
 ///
 /// Some error variants store only the message of the Atomix error that caused them, and can't be changed
 /// because they are already released. They use this function to implement `source`.

@@ -167,8 +167,8 @@ impl Context<'_> {
         self.entry.index()
     }
 
-    /// Returns the [code revision](crate::Resource::REVISION) that all servers had agreed on for this
-    /// resource type before the current log entry.
+    /// Returns this resource type's current [code revision](crate::Resource::REVISION). This is the revision
+    /// that all servers had agreed on before the current log entry.
     ///
     /// The revision is at least 1, and it never decreases. When you change what a deployed operation does,
     /// put the new behavior behind a check such as `if cx.revision() >= 2`. All servers then switch at the
@@ -261,13 +261,15 @@ impl Context<'_> {
         left_out
     }
 
-    /// Drops a part of the state whose size is roughly `bytes`. A large value is freed on another thread.
+    /// Drops `value`, which was removed from the state. `bytes` is its approximate size. A large value is
+    /// freed on another thread.
     #[doc(hidden)]
     pub fn discard(&mut self, bytes: usize, value: impl Send + Sync + 'static) {
         self.garbage.add(bytes as u64, value);
     }
 
-    /// Returns the total size of the events from earlier log entries that a session hasn't acknowledged yet.
+    /// Returns the total size of a session's unacknowledged events. Only events from earlier log entries
+    /// count.
     ///
     /// The size is derived from the log, so it is the same on every server. You can use it to hold back large
     /// events while a client is behind.
@@ -393,16 +395,20 @@ impl Context<'_> {
         self.is_on(Feature::AbsentCallers).then_some(absence)
     }
 
-    /// Returns the requests that the current transaction completes. The transaction is rolled back if any of
-    /// these requests no longer holds what it was granted.
+    /// Returns the requests that the current transaction completes, such as a worker's request for the task
+    /// that it is finishing.
+    ///
+    /// The transaction is rolled back if any of these requests no longer holds what it was granted.
     #[doc(hidden)]
     #[must_use]
     pub fn completions(&self) -> &[Caller] {
         self.completions
     }
 
-    /// Requires a session to release its revoked locks or permits whose tokens are at most `through`. If the
-    /// session doesn't release them in time, it is expelled, just as after an operator's
+    /// Requires a session to release its revoked locks or permits. This applies to those with fencing tokens
+    /// up to and including `through`.
+    ///
+    /// If the session doesn't release them in time, it is expelled, just as after an operator's
     /// [revocation](crate::revocation).
     #[doc(hidden)]
     pub fn enforce_revocation(&mut self, session: SessionId, through: Index) {
@@ -425,8 +431,8 @@ fn instances(callers: impl IntoIterator<Item = Caller>) -> Instances {
 pub struct Caller {
     /// The session that sent the command.
     pub session: SessionId,
-    /// The instance through which the command was sent. An instance is one opening of the resource by a
-    /// session.
+    /// The instance through which the command was sent. An instance is the servers' record that a session
+    /// opened the resource.
     pub instance: InstanceId,
     /// The sequence number of the command within its session.
     pub sequence: Sequence,
@@ -457,7 +463,8 @@ impl CommandContext<'_> {
         self.context.entry.confirm_delivery();
     }
 
-    /// Records a command that empties the resource in the audit log. Does nothing if `removed` is zero.
+    /// Adds an audit log record to show that the current command emptied the resource. Does nothing if
+    /// `removed` is zero.
     #[doc(hidden)]
     pub fn audit_emptying(&mut self, act: &'static str, removed: usize) {
         if removed > 0 {
@@ -493,8 +500,8 @@ pub struct QueryContext {
     pub time: ClusterTime,
     /// The session that sent the query.
     pub session: SessionId,
-    /// The instance through which the query was sent. An instance is one opening of the resource by a
-    /// session.
+    /// The instance through which the query was sent. An instance is the servers' record that a session
+    /// opened the resource.
     pub instance: InstanceId,
 }
 

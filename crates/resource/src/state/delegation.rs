@@ -15,8 +15,8 @@ pub(crate) enum Absence {
     Repeated,
 }
 
-/// What the registry needs to know about a resource type so that delegated sessions can hold its locks or
-/// permits.
+/// Allows delegated sessions to hold a resource type's locks or permits. It tells the registry which commands
+/// those sessions may use, and how to check the status of their requests.
 #[derive(Debug)]
 pub struct Holdable<R> {
     /// Returns the current status of a request.
@@ -62,8 +62,8 @@ pub enum Standing {
 pub struct Held {
     /// The fencing token, if there is one.
     pub token: Option<Index>,
-    /// The time after which the resource may hand the same thing to another request, even though the session
-    /// is still open.
+    /// The time after which the resource may reassign what this request holds, even though the holder's
+    /// session is still open.
     pub until: Option<ClusterTime>,
     /// A description in the resource type's own encoding. It is included in the response to every renewal.
     pub details: Bytes,

@@ -18,7 +18,7 @@ pub enum Keys {
 impl Keys {
     /// The range that contains every key.
     pub const ALL: Keys = Keys::Range(Bytes::new(), None);
-    /// The key that represents the whole state of a resource type that has only one key.
+    /// The key to use for a resource type that has only one key. It stands for the whole state.
     pub const ONLY: Keys = Keys::One(Bytes::new());
 
     pub(crate) fn overlap(&self, other: &Keys) -> bool {
@@ -47,11 +47,11 @@ pub struct KeysRead {
     /// Whether the key was present. This is `None` unless the query reads a single key and its response is
     /// known.
     pub is_present: Option<bool>,
-    /// The number of the resource type's query that takes a key and returns whether it is present. Both the
-    /// key and the response are encoded with postcard.
+    /// The operation number of a query that checks whether a given key is present. Both the key and the
+    /// response are encoded with postcard.
     pub presence_query: Option<u16>,
-    /// The value that the query read, for a resource type whose commands are described by
-    /// [`KeysWritten::Stores`].
+    /// The value that the query read. This field applies only to resource types that describe their commands
+    /// with [`KeysWritten::Stores`].
     pub value: Option<Bytes>,
 }
 

@@ -39,7 +39,8 @@ pub struct Hooks<R: Resource> {
     /// Returns the size of the state cheaply, from counters that the state maintains. Without this hook, the
     /// servers measure the state by encoding it.
     pub state_size: Option<fn(&R) -> StateSize>,
-    /// Returns whether a command only removes data, for commands where that depends on the arguments.
+    /// Returns whether a command only removes data. Use this hook when the answer depends on the command's
+    /// arguments.
     pub is_removal: fn(u16, &Bytes) -> bool,
     /// Predicts how a command would change the size of the current state. Only the leader calls this hook,
     /// and only when the state is close to a quota.
@@ -47,8 +48,10 @@ pub struct Hooks<R: Resource> {
     /// If the hook returns `None`, a command that stores data is assumed to add its own length. If the hook
     /// predicts that a command adds memory, the command counts as storing data regardless of its flags.
     pub size_change: PredictChange<R>,
-    /// Returns the sequence number of the request that a command completes, if any. The response of such a
-    /// command must say whether that request was still held.
+    /// Identifies the commands that complete an earlier request, as when a worker finishes a task that it
+    /// took. Returns the sequence number of that request, or `None` for other commands.
+    ///
+    /// The response to such a command must say whether the request still held what it was granted.
     pub completed_request: fn(u16, &Bytes) -> Option<Sequence>,
     /// Returns the keys that a query's response depends on, so that a client can predict conflicts. `None`
     /// stands for the whole state. No replicated state depends on the result.
@@ -56,11 +59,13 @@ pub struct Hooks<R: Resource> {
     /// Returns the keys that a command changes, so that a client can predict conflicts. No replicated state
     /// depends on the result.
     pub keys_written: fn(u16, &Bytes) -> KeysWritten,
-    /// Shortens the response that is stored in a command's idempotency record, for cases where gateways need
-    /// only part of it. The result is replicated, so you must never change it after a release.
+    /// Shortens a command's response before it is stored in an idempotency record. Use this hook when
+    /// gateways need only part of the response.
+    ///
+    /// The result is replicated, so you must never change it after a release.
     pub reply_for_receipt: fn(u16, &[u8]) -> Option<Bytes>,
-    /// Returns whether the command with this number, which was just applied, made the first write to the
-    /// resource.
+    /// Returns whether the command that was just applied was the first write to the resource. The hook
+    /// receives the command's operation number.
     ///
     /// Until that first write, the servers remove the resource when it is unused, and a client that recovers
     /// its session creates it again. This hook is for resource types that have no configuration and were
@@ -69,11 +74,11 @@ pub struct Hooks<R: Resource> {
     /// Accepts or rejects the token of a [fenced](crate::fencing) command, for resource types whose tokens
     /// aren't log indexes. `None` leaves the decision to [`Resource::held_tokens`].
     pub judge_token: JudgeToken<R>,
-    /// Returns the request that holds a token, so that a transaction can complete that request on behalf of
-    /// its session.
+    /// Finds the request that holds the task with the given token. A gateway's transaction needs this hook to
+    /// complete a task on behalf of the delegated session that took it.
     pub request_of_token: fn(&R, Index) -> Option<Caller>,
-    /// Called with a client's configuration when the client opens the resource while no other session has it
-    /// open. It isn't called when a client reopens the resource during session recovery.
+    /// Called when a client opens the resource while no other session has it open. The hook receives that
+    /// client's configuration. It isn't called when a client reopens the resource during session recovery.
     ///
     /// This hook is for resource types that used to be removed while unused, and whose applications therefore
     /// expect the next client to choose the configuration.

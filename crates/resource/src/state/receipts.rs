@@ -7,8 +7,8 @@ use serde::de::DeserializeOwned;
 use crate::state::fencing::Fenceable;
 use crate::wire::fencing::FenceRefusal;
 
-/// Decodes the postcard response to the command `O` or its fenced form, passes it through `change`, and
-/// encodes the result.
+/// Applies `change` to a postcard-encoded response, and returns the new encoding. The response must belong to
+/// the command `O` or its fenced form.
 ///
 /// Returns `None` if `command` is the number of another operation, or if the response can't be decoded. Use
 /// this function to implement [`Hooks::reply_for_receipt`](crate::Hooks::reply_for_receipt).

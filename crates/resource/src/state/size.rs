@@ -81,8 +81,8 @@ pub enum Measure {
 /// Describes how a command would change the size of a state. The default value means no change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SizeChange {
-    /// Identifies the data that the command replaces within its resource, so that a transaction counts that
-    /// data only once. An empty key stands for all of the resource's data.
+    /// Identifies which of the resource's data the command replaces. A transaction uses this key to avoid
+    /// counting the same data twice. An empty key stands for all of the resource's data.
     pub key: Bytes,
     /// The size of the data that the command replaces, in bytes.
     pub before: usize,
@@ -98,8 +98,8 @@ impl SizeChange {
     }
 }
 
-/// Decodes a postcard-encoded command as `O`. Returns `None` if `number` is neither that of `O` nor that of
-/// its fenced form, or if the body can't be decoded.
+/// Decodes a postcard-encoded command as `O`, accepting both its plain and fenced forms. Returns `None` if
+/// `number` belongs to another operation, or if the body can't be decoded.
 #[must_use]
 pub fn decode_as<O: Fenceable + DeserializeOwned>(number: u16, body: &Bytes) -> Option<O> {
     if number == O::NUMBER {

@@ -20,7 +20,8 @@ const PER_SLICE: usize = 128;
 /// The smallest caller.
 const FIRST: Caller = Caller { session: SessionId(0), instance: InstanceId(0), sequence: Sequence::ZERO };
 
-/// The queues of reservations for a resource's contended keys, as part of the replicated state.
+/// The part of a resource's replicated state in which clients queue to update a contended key. A place in a
+/// key's queue is called a *reservation*.
 ///
 /// For each key, the oldest request is the active reservation, which the API calls having the *turn*.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

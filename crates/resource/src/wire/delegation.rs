@@ -10,7 +10,8 @@ use crate::state::operation::Operation;
 use crate::wire::path::is_valid_path;
 use crate::wire::receipts::{Hash, hash};
 
-/// The sequence number that a resource sees for every request that a delegated session makes for a grant.
+/// The fixed sequence number of a delegated session's requests. A resource sees this number whenever such a
+/// session requests a lock, permit or other grant.
 pub const REQUEST: Sequence = Sequence(1);
 /// The [`Action::End`] code for a task that was completed. A transaction that completes the task records the
 /// same code.
@@ -50,11 +51,12 @@ pub struct Terms {
     pub caller: Hash,
     /// How long the session stays open without a request, in milliseconds.
     pub ttl_ms: u64,
-    /// The gateway and the caller whose session limits this session counts toward.
+    /// The gateway that opened the session, and the caller that it was opened for. The session counts toward
+    /// the session limits of both.
     pub origin: Origin,
-    /// The maximum number of sessions that the origin's gateway may have.
+    /// The maximum number of sessions that the gateway in `origin` may have.
     pub gateway_sessions: u64,
-    /// The maximum number of sessions that the origin's caller may have at that gateway.
+    /// The maximum number of sessions that the caller in `origin` may have at that gateway.
     pub caller_sessions: u64,
 }
 
@@ -67,15 +69,15 @@ pub struct Origin {
     pub caller: u64,
 }
 
-/// The credentials that show that a request comes from the caller who owns a delegated session.
+/// The credentials with which a caller proves that it owns a delegated session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Key {
     /// The ID of the delegated session.
     pub session: SessionId,
     /// The digest of the caller's session secret.
     pub secret: Hash,
-    /// The digest of the session secret and the caller's credentials. If the client has a name, only that
-    /// name counts.
+    /// The digest of the session secret and the caller's credentials. If the client has a name, that name is
+    /// the only credential included.
     pub caller: Hash,
 }
 
@@ -137,7 +139,7 @@ pub struct Ask {
     pub resource_kind: String,
     /// The command that requests the grant.
     pub request: Call,
-    /// The command to apply to the grant when the request is repeated.
+    /// The command to apply if the caller repeats the request, for example to update a group member's data.
     pub repeat: Option<Call>,
     /// The command that cancels the request, or releases a grant that the caller hasn't seen yet.
     pub cancel: Call,
@@ -149,7 +151,7 @@ pub struct Ask {
     pub max_holdings: u64,
 }
 
-/// One period during which a gateway waits for a grant on behalf of its caller.
+/// A gateway's long poll for a lock, permit or other grant. The gateway polls on behalf of its caller.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Poll {
     /// A number that is unique among the polls of the gateway's own session.
@@ -232,7 +234,8 @@ pub enum Shortage {
 /// The result of renewing a delegated session, which lists what the session holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Renewal {
-    /// How long the session stays open, in milliseconds of cluster time from the renewal's log entry.
+    /// How long the session stays open, in milliseconds of cluster time. The period starts at the renewal's
+    /// log entry.
     pub valid_ms: u64,
     /// The grants that the session holds, ordered by number.
     pub grants: Vec<Promise>,
@@ -247,8 +250,8 @@ pub struct Promise {
     pub number: u64,
     /// The name under which the grant was requested.
     pub name: Name,
-    /// How long no other request can get the grant, in milliseconds of cluster time from this response's log
-    /// entry.
+    /// How long the grant is guaranteed not to go to another request, in milliseconds of cluster time. The
+    /// period starts at this response's log entry.
     pub valid_ms: u64,
     /// The ID of the resource that issued the grant.
     pub resource: ResourceId,

@@ -25,7 +25,8 @@ pub const KEPT_FOR: Duration = Duration::from_secs(600);
 #[doc(alias = "MAX_BYTES")]
 pub const MOST_BYTES: usize = 128 << 20;
 
-/// The name of the pseudo resource type under which commands with an idempotency key are sent.
+/// The name of the feature that supports idempotency keys. A command that has such a key is sent with this
+/// name in place of a resource type.
 pub const LEVEL: &str = Feature::Receipts.name();
 /// The maximum size of the note that a gateway can store in an idempotency record, in bytes.
 pub const NOTE_BYTES: usize = 256 << 10;

@@ -194,7 +194,8 @@ pub struct Flags {
     /// has lost access
     #[arg(long, value_name = "NAME,...", value_delimiter = ',', help_heading = "Security")]
     pub superuser: Vec<String>,
-    /// The limits that are given. A given limit applies in every cluster, unlike most defaults.
+    /// The limits that were set explicitly. Unlike most default limits, an explicit limit applies in every
+    /// cluster.
     #[arg(skip)]
     pub limits: Vec<(Limit, u64)>,
     /// Length of a segment of the log

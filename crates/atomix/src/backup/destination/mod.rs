@@ -45,8 +45,8 @@ impl Saved {
         self.is_overtaken
     }
 
-    /// Returns the new path of the backup that the file previously contained, or `None` if there was no such
-    /// backup or it was safe to overwrite.
+    /// Returns the path to which the previous backup was moved to avoid overwriting it. Returns `None` if the
+    /// file didn't contain a backup, or if that backup was safe to overwrite.
     ///
     /// A previous backup is kept under a new name if it might be the only copy of its data. This happens if
     /// any of the following is true:
@@ -59,8 +59,8 @@ impl Saved {
         self.set_aside.as_deref()
     }
 
-    /// Returns a message with the cause and a suggested fix if the file's owner or group couldn't be
-    /// preserved.
+    /// Returns a warning if the file's owner or group couldn't be preserved. The warning explains the cause
+    /// and suggests a fix.
     ///
     /// This can happen because only root can transfer a file to another user.
     #[must_use]

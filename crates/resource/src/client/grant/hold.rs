@@ -168,8 +168,8 @@ impl Hold {
         }
     }
 
-    /// Returns a weak reference to this hold, which a later request can use to release the grant once it is
-    /// lost.
+    /// Returns a weak reference to this hold. If the grant is lost, a later request can use the reference to
+    /// release it.
     #[must_use]
     pub fn downgrade(&self) -> WeakHold {
         WeakHold(Arc::downgrade(&self.grant))
@@ -289,7 +289,7 @@ impl WeakHold {
         drop(guard);
     }
 
-    /// Runs `work` for as long as the grant is valid, from a task that doesn't own the hold.
+    /// Runs `work` for as long as the grant is valid. Use this method in a task that doesn't own the hold.
     ///
     /// This method behaves like [`Hold::run`]. It doesn't depend on the task that owns the hold, so it works
     /// even if that task is blocked.

@@ -197,7 +197,8 @@ impl<S: Granting> Requests<S> {
         self.request_from(Location::caller(), command, deadline)
     }
 
-    /// Requests a grant on behalf of an earlier application call at `location`.
+    /// Requests a lock, permit or other grant. The request is attributed to `location`, which is the source
+    /// location of an earlier call by the application.
     ///
     /// The library uses this method instead of [`Requests::request`] when it makes the request after that
     /// call has returned.
@@ -295,8 +296,8 @@ impl<S: Granting> Requests<S> {
         }
     }
 
-    /// Immediately submits a command that requests a grant that doesn't need to be released, such as
-    /// permission to pass a barrier.
+    /// Immediately submits a request for a one-time grant, such as permission to pass a barrier. Unlike a
+    /// lock, such a grant doesn't need to be released.
     ///
     /// The resource doesn't keep track of such a grant, so the future resolves to the grant's log index and
     /// data instead of a hold. Dropping the future cancels the request.
@@ -353,8 +354,8 @@ impl<S: Granting> Requests<S> {
         Box::pin(self.across_sessions(command, deadline, repetition, attempt))
     }
 
-    /// Immediately submits a command that requests a grant, and returns a future that resolves as soon as the
-    /// request is queued.
+    /// Immediately submits a request for a lock, permit or other grant. The returned future resolves as soon
+    /// as the request is queued.
     ///
     /// Use the returned [`Queued`] to wait for the grant itself.
     ///
@@ -372,7 +373,8 @@ impl<S: Granting> Requests<S> {
         self.enqueue_from(Location::caller(), command)
     }
 
-    /// Queues a request for a grant on behalf of an earlier application call at `location`.
+    /// Queues a request for a lock, permit or other grant. The request is attributed to `location`, which is
+    /// the source location of an earlier call by the application.
     ///
     /// The library uses this method instead of [`Requests::enqueue`] when it makes the request after that
     /// call has returned.

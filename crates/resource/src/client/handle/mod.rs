@@ -149,8 +149,8 @@ impl<R: Resource> Handle<R> {
         Handle::new(self.untyped.pinned())
     }
 
-    /// Returns a copy of this handle for commands that the library sends automatically, such as releasing a
-    /// lock or reporting that a task is done.
+    /// Returns a copy of this handle for the library's internal commands, such as those that release a lock
+    /// or report that a task is done.
     ///
     /// Under backpressure, these commands wait instead of being rejected, no matter how many of the
     /// application's calls are already waiting.
@@ -159,8 +159,8 @@ impl<R: Resource> Handle<R> {
         Handle::new(self.untyped.reserved())
     }
 
-    /// Returns a value that all [shared](Sharing::Shared) handles to this resource have in common within this
-    /// client.
+    /// Returns a client-side value for this resource. All of the client's [shared](Sharing::Shared) handles
+    /// to the resource get the same value.
     ///
     /// Use this method for client-side state on which those handles must agree. The first call runs `create`
     /// to build the value. `handle_of` must return the handle that is stored in the value. Neither function
@@ -214,8 +214,8 @@ impl<R: Resource> Handle<R> {
         self.untyped.keyed.is_some()
     }
 
-    /// Converts a copy of this handle into a handle for the resource type `Q`, which must have the same
-    /// operations and events as `R`.
+    /// Returns a copy of this handle that treats the resource as type `Q`. `Q` must have the same operations
+    /// and events as `R`.
     #[must_use]
     pub fn as_kind<Q>(&self) -> Handle<Q>
     where
@@ -277,7 +277,7 @@ impl<R: Resource> Handle<R> {
         }
     }
 
-    /// Returns the error to report for a call that was not done because the session ended.
+    /// Returns the error to report when the session ended before a call could take effect.
     #[must_use]
     pub fn session_ended(&self) -> ResourceError {
         ResourceError::NotDone(
@@ -334,8 +334,8 @@ impl<R: Resource> Handle<R> {
         self.submit(&Fenced { token: guard.fencing_token(), operation }, Submission::Fenced)
     }
 
-    /// Submits a command immediately, and returns a future that resolves once the reply has arrived and all
-    /// live clients have received the command's events.
+    /// Submits a command immediately, and waits for its events to be delivered. The returned future resolves
+    /// once the reply has arrived and all live clients have received the events.
     ///
     /// For this to work, the resource must call
     /// [`CommandContext::confirm_delivery`](crate::CommandContext::confirm_delivery) when it applies the
@@ -424,8 +424,8 @@ impl<R: Resource> Handle<R> {
         self.untyped.instance_ref.session()
     }
 
-    /// Returns the ID of this handle's instance, which is the servers' record that the session has the
-    /// resource open.
+    /// Returns the ID of this handle's instance. When a session opens a resource, the servers keep a record
+    /// of that, which is called an *instance*.
     #[must_use]
     pub fn instance(&self) -> InstanceId {
         self.untyped.instance_ref.current().id

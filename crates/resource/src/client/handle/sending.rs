@@ -109,7 +109,8 @@ impl<R: Resource> Handle<R> {
         Subscription::new(move || drop((waiting, subscription)))
     }
 
-    /// Returns a copy of this handle for a write that you send through [`Handle::in_open_session`].
+    /// Returns the copy of this handle that you should use to send a write through
+    /// [`Handle::in_open_session`].
     ///
     /// If the client holds any guard, the write may depend on that guard for protection. The returned handle
     /// is then bound to the current session, so that the write isn't repeated in a new session after the

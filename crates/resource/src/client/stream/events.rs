@@ -64,7 +64,8 @@ impl<R: Resource> Handle<R> {
         Events { events, _subscription: subscription }
     }
 
-    /// Returns a stream of this instance's events that continues after session recovery and after it lags.
+    /// Returns a stream of the events that the resource publishes to this handle's instance. The stream
+    /// subscribes again if it lags or if the client recovers its session.
     ///
     /// `subscribe` must submit the command that asks the resource to publish its events. It is called
     /// immediately, and again after each gap.

@@ -48,7 +48,7 @@ pub enum Interruption {
     End,
 }
 
-/// A stream that automatically subscribes again after session recovery or after it lags.
+/// An event stream that automatically subscribes again if it lags or if the client recovers its session.
 ///
 /// To get such a stream, call `resubscribing` on a watch or a subscription. Where events may have been
 /// missed, the stream returns [`StreamItem::Gap`]. It subscribes again only while you are waiting for the

@@ -115,8 +115,8 @@ impl HasEffect for TransactionError {
     }
 }
 
-/// Identifies a part of a transaction in error messages, by the name of the method that added it and an
-/// optional key.
+/// Identifies a read, condition or write in a transaction's error messages. A label consists of the name of
+/// the method that was called and an optional key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Label {
     method: &'static str,

@@ -111,8 +111,8 @@ impl<R: Resource> Scope<'_, R> {
         Read { draft: self.transaction.draft.clone(), part, key, decode: CodecOf::<R>::decode }
     }
 
-    /// Calls `access` with a client-side value that all handles to this resource share during the current
-    /// attempt of the transaction.
+    /// Calls `access` with a client-side value that lasts for the current attempt of the transaction. All
+    /// handles to this resource share the value.
     ///
     /// The value starts as `L::default()`. `access` must not use the transaction.
     pub fn local<L: Any + Default + Send, T>(&self, access: impl FnOnce(&mut L) -> T) -> T {
@@ -284,8 +284,8 @@ impl<R: Resource> Scope<'_, R> {
         result
     }
 
-    /// Adds a command that returns a `Result` to the transaction. If the command returns an `Err`, the whole
-    /// transaction is rejected.
+    /// Adds a command whose reply is a `Result`. If the command returns an `Err`, the whole transaction is
+    /// rejected.
     ///
     /// `explain` turns the command's error into a message. You can pass [`describe`] if the error type
     /// doesn't implement `Display`.
@@ -310,7 +310,7 @@ impl<R: Resource> Scope<'_, R> {
         result
     }
 
-    /// Adds a command that reports success as a `bool` to the transaction.
+    /// Adds a command whose reply is a `bool` that indicates success.
     ///
     /// If the command returns `false`, the whole transaction is rejected, with `reason` as the message.
     pub fn sure_effect<O>(&self, label: impl Into<Label>, command: &O, reason: &'static str) -> Deferred<bool>
@@ -346,8 +346,8 @@ impl<R: Resource> Scope<'_, R> {
         self.add_write(label.into(), fence, command, None)
     }
 
-    /// Adds a command that returns a `Result` to the transaction, using its [`Fenced`] form if `fence` is
-    /// set.
+    /// Adds a command whose reply is a `Result`. If `fence` is set, the transaction uses the command's
+    /// [`Fenced`] form.
     ///
     /// This method behaves like [`Scope::write`], except that an `Err` rejects the whole transaction.
     #[doc(hidden)]
@@ -373,8 +373,10 @@ impl<R: Resource> Scope<'_, R> {
         self.transaction.draft.lock().withdraw(number);
     }
 
-    /// Makes the next write act on behalf of the delegated session that holds the task with this token. That
-    /// write must complete the task.
+    /// Lets the transaction complete a task that a delegated session holds. `token` identifies the task.
+    ///
+    /// The next write that you add acts on behalf of that session, and must be the write that completes the
+    /// task.
     #[doc(hidden)]
     pub fn act_for_delegated(&self, token: Index) {
         let mut draft = self.transaction.draft.lock();

@@ -83,7 +83,8 @@ impl<R: Content> ViewChanges<R> {
         }
     }
 
-    /// Converts this stream into one that reports a gap and continues when it lags, instead of ending.
+    /// Converts this stream into one that doesn't end when it lags. The new stream reports a gap and
+    /// continues instead.
     ///
     /// After a gap, you should read the view again to pick up the changes that you missed. Session recovery
     /// doesn't cause a gap.

@@ -60,7 +60,7 @@ pub trait Content: Resource + Apply<Self::Watch> + Apply<Self::Unwatch> + Answer
     }
 }
 
-/// The change to a resource's contents that one event reports to a [`View`].
+/// Tells a [`View`] how an event changed the resource's contents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fact<K, V> {
     /// The key now has this value, or was removed if the value is `None`.

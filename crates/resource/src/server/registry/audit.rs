@@ -51,8 +51,8 @@ impl Registry {
         })
     }
 
-    /// Lists the remaining records in the registry that are needed only while sessions are open or timers are
-    /// pending.
+    /// Lists the temporary records that the registry still has. None should remain once all sessions have
+    /// ended and no timers are pending.
     #[doc(hidden)]
     #[must_use]
     pub fn describe_leftovers(&self) -> Vec<String> {

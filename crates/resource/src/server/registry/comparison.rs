@@ -38,7 +38,7 @@ impl Registry {
         own.flat_map(|kind| kind.names.iter().map(|(number, _)| kind.describe(*number))).collect()
     }
 
-    /// Returns a description of a session's encoded request, such as the operation that it calls or the
+    /// Decodes a session's request and describes it, for example by naming the operation that it calls or the
     /// resource type that it opens.
     #[doc(hidden)]
     #[must_use]

@@ -15,8 +15,8 @@ use crate::wire::request::{Query, Request};
 use crate::wire::transaction::{Call, Commit};
 
 impl Registry {
-    /// Makes the registry behave like an older binary that supports the operations of `kind` only up to the
-    /// number `level`.
+    /// Makes the registry behave like an older binary, in which `level` is the highest operation number of
+    /// the resource type `kind`.
     ///
     /// A `level` of zero removes the resource type, or the feature with that name, entirely.
     #[doc(hidden)]

@@ -18,8 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::machine::{AnyMachine, Kind};
 use super::state::{Slot, State};
 
-/// The name of the pseudo resource type with which servers announce that they can read the release
-/// information in a snapshot.
+/// The name of the feature that adds release information to snapshots. A server announces that it can read
+/// this information by listing the name as if it were a resource type.
 pub const RELEASES: &str = Feature::Releases.name();
 
 /// What the code of a kind can do.

@@ -312,7 +312,8 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
         C::IS_HELD.then(|| selected.map(|(request, (token, _))| (*request, *token)).collect())
     }
 
-    /// Notifies a session that its locks or permits with tokens up to `through` were revoked.
+    /// Notifies a session that its locks or permits were revoked. This applies to those with fencing tokens
+    /// up to and including `through`.
     ///
     /// Call this method from [`Resource::revoke_grants`](crate::Resource::revoke_grants). The locks or
     /// permits count as held until the session releases them. The session's waiting requests move to the end

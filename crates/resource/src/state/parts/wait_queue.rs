@@ -269,7 +269,8 @@ impl<T: Clone> WaitQueue<T> {
         self.queue.values().map(|(command, wants)| (*command, wants))
     }
 
-    /// Returns whether a command that holds nothing is still waiting or has left the queue.
+    /// Returns whether a command is still waiting or has left the queue. Call this method only for a command
+    /// that doesn't hold a lock or permit.
     #[doc(hidden)]
     #[must_use]
     pub fn standing(&self, command: Caller) -> Standing {

@@ -136,8 +136,8 @@ impl<S: Ord + Clone> Watchers<S> {
         self.tell_and_take(cx, scopes, event);
     }
 
-    /// Publishes an event to the watchers of the given scopes, as [`Watchers::tell`] does, and returns the
-    /// scopes of the watches that were removed because they lagged.
+    /// Publishes an event to the watchers of the given scopes, like [`Watchers::tell`]. If any watches are
+    /// removed because they lagged, returns their scopes.
     #[doc(hidden)]
     pub fn tell_and_take<E: Serialize>(
         &mut self,
