@@ -44,7 +44,7 @@ pub use crate::queue::{DistributedQueue, DistributedTaskQueue, QueueError, Taken
 pub use crate::register::register;
 pub use crate::set::{DistributedSet, SetChange, SetStream};
 
-/// The internals of maps, sets and multimaps that `atomix export` and `atomix import` use.
+/// Internal types of maps, sets and multimaps, exposed for `atomix export` and `atomix import`.
 #[doc(hidden)]
 pub mod tables {
     pub use crate::map::table::{Maps, MultiMaps, Sets, Table, op, stored_entries};

@@ -49,7 +49,7 @@ impl State {
     }
 }
 
-/// Records that the current run reached the situation called `name`.
+/// Sets a mark called `name`, which records that the current run reached a situation that you want to test.
 ///
 /// A test proves nothing about a situation that it never reaches. Set a mark where the situation occurs, and
 /// pass the same name to [`Simulation::must_reach`](crate::Simulation::must_reach). The test then fails if no

@@ -94,7 +94,7 @@ impl fmt::Display for Line {
     }
 }
 
-/// Totals over all runs of a simulation that passed.
+/// The totals for a simulation that passed, added up over all of its runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Summary {

@@ -219,14 +219,15 @@ pub enum WatchEnd {
 }
 
 impl WatchEnd {
-    /// Returns `true` if the failure behind this error definitely changed nothing, as when the stream lagged.
+    /// Returns `true` if the failure that caused this error definitely had no effect on the cluster. For
+    /// example, a stream that lagged has no effect.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone
     }
 
-    /// Returns `true` if calls that were in progress when the stream closed may have taken effect. This is
-    /// the case when the session ended, for example.
+    /// Returns `true` if the stream closed for a reason that leaves the outcome of other calls unknown. For
+    /// example, when the session ends, calls that were in progress may or may not have taken effect.
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown

@@ -227,8 +227,8 @@ where
         async move { Ok(put?.reply.await?.1.before.is_none()) }
     }
 
-    /// Returns a handle to the same multimap that makes each pair that it adds expire after `ttl`. See
-    /// [`DistributedMap::with_ttl`] for details.
+    /// Returns a new handle to the same multimap. Pairs that you add through the new handle expire after
+    /// `ttl`. See [`DistributedMap::with_ttl`] for details.
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         DistributedMultiMap(self.0.with_ttl(ttl))

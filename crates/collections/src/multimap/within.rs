@@ -23,8 +23,8 @@ impl<K, V> DistributedMultiMap<K, V> {
     }
 }
 
-/// Reads and writes a multimap as part of a [transaction](atomix_resource::transaction). Reads, conditions
-/// and writes follow the same rules as those of a [`MapWithin`].
+/// A handle for reading and writing a multimap as part of a [transaction](atomix_resource::transaction).
+/// Reads, conditions and writes follow the same rules as for a [`MapWithin`].
 #[derive(Debug)]
 pub struct MultiMapWithin<'a, K, V>(MapWithin<'a, (K, V), ()>);
 

@@ -76,7 +76,7 @@ impl From<ResourceError> for QueueError {
 }
 
 impl QueueError {
-    /// Returns `true` if the operation changed nothing and never will, so that you can safely retry it.
+    /// Returns `true` if the operation definitely had no effect, which means that it is safe to retry.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone

@@ -220,8 +220,8 @@ impl QueueSettings {
         self
     }
 
-    /// Limits all workers together to starting at most `tasks` attempts within any `period`. By default,
-    /// there is no rate limit.
+    /// Limits how fast tasks start. In any `period`, at most `tasks` attempts can start across all workers.
+    /// By default, there is no rate limit.
     ///
     /// Retries count toward the limit. `tasks` is raised to at least 1, and `period` to at least one
     /// millisecond.
@@ -261,7 +261,8 @@ impl QueueSettings {
         self.limits.capacity
     }
 
-    /// Returns the first and the longest wait of the [backoff](QueueSettings::backoff), in that order.
+    /// Returns the initial delay and the maximum delay of the [backoff](QueueSettings::backoff), in that
+    /// order.
     #[must_use]
     pub fn get_backoff(&self) -> (Duration, Duration) {
         (Duration::from_millis(self.timing.first_wait_ms), Duration::from_millis(self.timing.longest_wait_ms))

@@ -109,8 +109,8 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
 
 /// # Time to live
 impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
-    /// Adds `value` to the set so that it expires after `ttl`, or resets its TTL if it is already in the set.
-    /// Returns `true` if the value is new.
+    /// Adds `value` to the set and makes it expire after `ttl`. If the value is already in the set, its TTL
+    /// is reset. Returns `true` if the value is new.
     ///
     /// You can use this method as a heartbeat: the value remains in the set as long as each call comes within
     /// `ttl` of the previous one.
@@ -147,8 +147,8 @@ impl<T: Serialize + DeserializeOwned> DistributedSet<T> {
         async move { Ok(add?.reply.await?.1.before.is_none()) }
     }
 
-    /// Returns a handle to the same set that makes each value that it adds expire after `ttl`. See
-    /// [`DistributedMap::with_ttl`] for details.
+    /// Returns a new handle to the same set. Values that you add through the new handle expire after `ttl`.
+    /// See [`DistributedMap::with_ttl`] for details.
     #[must_use]
     pub fn with_ttl(&self, ttl: Duration) -> Self {
         DistributedSet(self.0.with_ttl(ttl))
@@ -271,8 +271,8 @@ impl<T> Clone for DistributedSet<T> {
     }
 }
 
-/// An item of a [`SetStream`]: either a change to the set, or an existing value that you requested with
-/// [`SetStream::current_first`].
+/// An item that a [`SetStream`] yields, usually a change to the set. If you called
+/// [`SetStream::current_first`], an item can also be a value that was already in the set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SetChange<T> {
     /// A value that is already in the set. You only receive this variant if you called

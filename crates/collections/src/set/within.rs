@@ -23,8 +23,8 @@ impl<T> DistributedSet<T> {
     }
 }
 
-/// Reads and writes a set as part of a [transaction](atomix_resource::transaction). Reads, conditions and
-/// writes follow the same rules as those of a [`MapWithin`].
+/// A handle for reading and writing a set as part of a [transaction](atomix_resource::transaction). Reads,
+/// conditions and writes follow the same rules as for a [`MapWithin`].
 #[derive(Debug)]
 pub struct SetWithin<'a, T>(MapWithin<'a, T, ()>);
 

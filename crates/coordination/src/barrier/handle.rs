@@ -24,7 +24,7 @@ use crate::guard::wait_limit::{WaitLimit, attempt};
 #[derive(Clone, Debug)]
 pub struct DistributedBarrier(Arc<Contender<Barrier>>);
 
-/// The result of waiting at a barrier, which each party receives once all parties have arrived.
+/// The result of waiting at a barrier. Each party receives one when the last party arrives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Passage {
     /// Identifies the round. All parties in a round get the same value, and later rounds get higher values.

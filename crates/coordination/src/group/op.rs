@@ -128,7 +128,7 @@ pub enum Status {
     Dead,
 }
 
-/// The work that is making no progress on a member.
+/// A report of the handlers and tasks that are stuck on a group member.
 ///
 /// Stalled work doesn't count toward the limit on how many tasks the member can have at the same time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

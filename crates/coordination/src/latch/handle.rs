@@ -59,7 +59,7 @@ impl DistributedCountDownLatch {
     }
 
     /// Waits for the latch to open, for at most `limit` from the time of the call. Returns `true` if the
-    /// client learned within that time that the latch is open, and `false` otherwise.
+    /// latch opened and the client found out in time, and `false` otherwise.
     ///
     /// With a `limit` of zero, the call checks the latch once and waits for the cluster's response.
     ///

@@ -26,7 +26,8 @@ operations! {
     close { 5 }
 }
 
-/// The counts of a latch and the number of requests that are waiting for it to open.
+/// The status of a latch: its initial count, its remaining count, and how many requests are waiting for it to
+/// open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inspection {
     /// The count that the latch was created with.

@@ -39,7 +39,7 @@ pub struct Inspection {
     pub available: u32,
     /// The number of requests that are waiting for permits.
     pub waiting: u64,
-    /// The holders, with one entry per successful request: its session and the number of permits that it
-    /// holds. The list is limited to 100 entries.
+    /// The current holders, as pairs of a session and the number of permits that it holds. Each successful
+    /// request has its own entry. The list is limited to 100 entries.
     pub holders: Vec<(SessionId, u32)>,
 }

@@ -66,7 +66,8 @@ operations! {
     close { 14 }
 }
 
-/// The additional settings that a process sends to the servers along with its [`Join`].
+/// Additional settings for a shard member, such as its stop timeout and application version. A process sends
+/// them to the servers along with its [`Join`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Terms {
     /// How long the process may take to release a shard when asked to, in milliseconds. `None` means that
@@ -144,7 +145,8 @@ pub struct Inspection {
     pub is_resizing: bool,
     /// The status of each member, sorted by name.
     pub members: Vec<MemberStatus>,
-    /// The first 100 shards that have no owner, each with the member that it is assigned to, if any.
+    /// The first 100 shards that have no owner. If a shard is already assigned to a member, its entry
+    /// includes that member's name.
     pub unowned: Vec<(ShardId, Option<String>)>,
 }
 
@@ -185,7 +187,7 @@ pub enum Presence {
     Leaving,
 }
 
-/// The key of a row in the table of owners.
+/// The key of a [`Row`] in the table that tells clients who owns each shard.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Key {
     /// The key of the [`Row::Count`] row.
@@ -196,7 +198,7 @@ pub enum Key {
     Grant(ShardId),
 }
 
-/// A row in the table of owners.
+/// A row in the table that tells clients who owns each shard.
 ///
 /// A process's data is stored in a single row, no matter how many shards the process holds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -30,7 +30,8 @@ operations! {
     close { 6 }
 }
 
-/// Identifies a registration by the client's session and the open instance of the bus that created it.
+/// Identifies a client's registration with a bus. The ID consists of the client's session and the open
+/// instance of the bus that it registered through.
 pub type PlaceId = (SessionId, InstanceId);
 
 /// A client's registration with a bus, which tells other clients where it listens and which names it serves.

@@ -25,7 +25,7 @@ impl<T> DistributedTopic<T> {
     }
 }
 
-/// Publishes to a topic as part of a [transaction](atomix_resource::transaction). It is returned by
+/// A handle for publishing to a topic as part of a [transaction](atomix_resource::transaction), returned by
 /// [`DistributedTopic::within`].
 pub struct TopicWithin<'a, T> {
     topic: &'a DistributedTopic<T>,

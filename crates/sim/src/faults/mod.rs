@@ -108,8 +108,8 @@ pub enum Fault {
 }
 
 impl Fault {
-    /// The faults under which guards keep their guarantees, and which don't require
-    /// [instances](World::instances).
+    /// The standard set of faults. These faults don't break the guarantees of a guard, and you can inject
+    /// them in a world that has no [instances](World::instances).
     ///
     /// This list contains every fault except [`Fault::PauseVm`] and those in [`Fault::OF_INSTANCES`].
     pub const USUAL: &[Fault] = &[
@@ -152,7 +152,7 @@ impl Fault {
 }
 
 impl World {
-    /// Runs the simulation for a duration of `time` while injecting random faults.
+    /// Runs the simulation for the given `time` while injecting random faults.
     ///
     /// The seed chooses a fault every 2.5 seconds on average. It chooses from [`Fault::USUAL`], and also from
     /// [`Fault::OF_INSTANCES`] if the world has instances. All of these faults are over when this method
@@ -168,7 +168,7 @@ impl World {
         self.run_with(&[Fault::USUAL, Fault::OF_INSTANCES].concat(), time);
     }
 
-    /// Runs the simulation for a duration of `time` while injecting random faults from the list `kinds`.
+    /// Runs the simulation for the given `time` while injecting faults that are chosen randomly from `kinds`.
     ///
     /// To make a fault more likely, list it more than once. In all other respects, this method behaves like
     /// [`World::run_with_faults`].

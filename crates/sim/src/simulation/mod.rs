@@ -99,8 +99,8 @@ impl Simulation {
         self
     }
 
-    /// Sets the most verbose level at which your program's `tracing` events are recorded in the timeline. The
-    /// default is `INFO`.
+    /// Sets the maximum `tracing` level for your program's events. Events that are more verbose aren't
+    /// recorded in the timeline. The default is `INFO`.
     pub fn level(mut self, level: Level) -> Self {
         self.settings.level = level;
         self

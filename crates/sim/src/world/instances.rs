@@ -22,7 +22,7 @@ pub(crate) enum AfterStop {
 }
 
 impl World {
-    /// Starts `count` instances of an application in which every instance embeds a server.
+    /// Starts `count` instances of an application, each of which embeds a server.
     ///
     /// The instances run `program` on machines called `instance-1`, `instance-2` and so on. Your program
     /// should [start](atomix::ReplicaBuilder::start) its replica with [`Process::seeds`], and should shut

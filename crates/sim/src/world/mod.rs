@@ -126,8 +126,8 @@ impl World {
         self.add_servers((1..=servers).map(|number| format!("server-{number}")), Kind::Server, &program);
     }
 
-    /// Starts a program that embeds a server on each of the named machines. Together, these servers form the
-    /// cluster.
+    /// Starts `program` on each of the named machines. Each copy of the program embeds a server, and together
+    /// these servers form the cluster.
     ///
     /// Use this method only for servers with fixed roles, and [`World::instances`] otherwise. See
     /// [`World::processes`] for what happens when a program returns, fails or crashes.

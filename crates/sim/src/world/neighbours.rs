@@ -5,7 +5,7 @@ use crate::shared::{State, state};
 use crate::{Process, Result, Source};
 
 impl World {
-    /// Adds a machine that runs a server of a second, neighboring cluster.
+    /// Adds a *neighbor*, which is a machine whose server belongs to a second cluster.
     ///
     /// Use a neighbor to test what happens when your servers encounter another cluster. If `copy_of` names a
     /// machine, the neighbor starts with a copy of that machine's disk. This method doesn't advance virtual
@@ -52,7 +52,8 @@ impl World {
         }
     }
 
-    /// Adds a [neighbor](World::add_neighbour) that starts with a copy of the disk of the machine `original`.
+    /// Clones the machine `original`. The clone is a [neighbor](World::add_neighbour) that starts with a copy
+    /// of the original's disk.
     ///
     /// Unlike other neighbors, the clone can connect to every machine. This simulates a cloned machine that
     /// is started in the same network as the original.
@@ -85,8 +86,8 @@ impl World {
         state().clones.push(machine);
     }
 
-    /// Adds the named machines to the addresses that [`Process::seeds`] resolves to, to simulate outdated DNS
-    /// records.
+    /// Simulates outdated DNS records. After this call, [`Process::seeds`] also resolves to the addresses of
+    /// the named machines.
     ///
     /// Each call replaces the machines from the previous call. See [`World::add_neighbour`] for an example.
     ///

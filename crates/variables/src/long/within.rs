@@ -27,8 +27,8 @@ assert_eq!(sum.get()?, 5);
     }
 }
 
-/// Reads and changes a counter as part of a [transaction](atomix_resource::transaction). It is returned by
-/// [`DistributedLong::within`].
+/// A handle for reading and changing a counter as part of a [transaction](atomix_resource::transaction),
+/// returned by [`DistributedLong::within`].
 ///
 /// Reads see the transaction's earlier writes. Conditions, on the other hand, are checked against the value
 /// that the counter had before the transaction.

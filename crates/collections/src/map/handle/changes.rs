@@ -23,8 +23,8 @@ use crate::map::Version;
 use crate::map::error::WatchEnd;
 use crate::map::table::op::{Entry, MapEvent, Page, Scope};
 
-/// An item of a [`MapStream`]: either a change to the map, or an existing entry that you requested with
-/// [`MapStream::current_first`].
+/// An item that a [`MapStream`] yields, usually a change to the map. If you called
+/// [`MapStream::current_first`], an item can also be an entry that already existed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum MapChange<K, V> {
     /// An entry that already exists, for a key that the stream hasn't reported yet. You only receive this
@@ -168,8 +168,8 @@ impl<K, V> MapStream<K, V> {
 }
 
 impl<K: DeserializeOwned, V: DeserializeOwned> MapStream<K, V> {
-    /// Makes the stream start with the existing entries of the watched keys, each as a
-    /// [`MapChange::Current`], followed by the changes to them.
+    /// Makes the stream yield the existing entries for the watched keys before it yields changes to them.
+    /// Each existing entry arrives as a [`MapChange::Current`].
     ///
     /// The entries are fetched in pages as you poll the stream. Between two pages, the stream may yield
     /// changes to keys that it has already reported.

@@ -75,7 +75,7 @@ assert_eq!(map.entries().await?, [("b".to_owned(), 2)]);
     }
 }
 
-/// A migration from one map to another that is in progress. It is returned by [`DistributedMap::copy_from`].
+/// An unfinished migration from one map to another, returned by [`DistributedMap::copy_from`].
 ///
 /// Further changes to the old map are only copied when you call [`catch_up`](Self::catch_up) or
 /// [`finish`](Self::finish).

@@ -122,8 +122,8 @@ where
         self.backend.path()
     }
 
-    /// Opens the map at `path`, creating it if it doesn't exist. All of a session's handles to the same path
-    /// share one open map.
+    /// Opens the map at `path`, creating it if it doesn't exist. If a session opens the same path more than
+    /// once, the handles share one open map.
     ///
     /// Most applications should call `atomix.map(path)` instead. This function is for code that has only a
     /// [`Session`], such as a test that runs without a cluster.

@@ -50,7 +50,8 @@ where
         self.with_lifetime(Lifetime::of(ttl)).put(key, value)
     }
 
-    /// Returns a handle to the same map whose writes make the entry expire after `ttl`.
+    /// Returns a new handle to the same map. Entries that you write through the new handle expire after
+    /// `ttl`.
     ///
     /// Use this method instead of [`put_for`](DistributedMap::put_for) to set a TTL with other kinds of
     /// writes, such as `put_if_absent` or `update`.
@@ -68,7 +69,8 @@ map.put("ada", &2).await?; // `map` has no TTL, so the entry no longer expires.
         self.with_lifetime(self.lifetime.with_ttl(ttl))
     }
 
-    /// Returns a handle to the same map whose writes preserve the expiry time of an existing entry.
+    /// Returns a new handle to the same map. When you overwrite an entry through the new handle, the entry
+    /// keeps its expiry time.
     ///
     /// An existing entry that has no TTL remains without one. If you combine this method with
     /// [`with_ttl`](DistributedMap::with_ttl), only new entries get that TTL.

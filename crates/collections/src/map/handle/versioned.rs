@@ -9,8 +9,7 @@ use super::read::read_pair;
 use crate::map::MapError;
 use crate::map::table::op::When;
 
-/// Stores `value` under `key`, or removes the key if `value` is `None`, provided that the condition `when`
-/// holds.
+/// Writes to `key` if the condition `when` holds. Pass `Some` to store a value, or `None` to remove the key.
 ///
 /// Returns the version of the write and whether the key previously existed, or `None` if the condition didn't
 /// hold. The HTTP gateway uses the version as an `ETag`.

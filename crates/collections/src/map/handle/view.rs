@@ -185,8 +185,8 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
         }
     }
 
-    /// Returns a clone of the view whose reads return the last known entries, instead of failing, after the
-    /// view has [stopped updating](MapView::end).
+    /// Returns a clone of this view that you can still read after it has [stopped updating](MapView::end).
+    /// Reads then return the last known entries instead of failing.
     pub fn allowing_old(&self) -> Self {
         MapView { allows_old: true, ..self.clone() }
     }
@@ -202,8 +202,8 @@ assert_eq!(view.allowing_old().get("a")?, Some(1));
         }
     }
 
-    /// Waits until the map has a change that this clone of the view hasn't seen, and then marks all changes
-    /// so far as seen.
+    /// Waits for a change to the map that hasn't been seen yet, and then marks all changes so far as seen.
+    /// Each clone of the view keeps track of this separately.
     ///
     /// As with tokio's `watch` channel, a change that happens between two calls isn't missed: the next call
     /// returns immediately. If you drop the future before it completes, no change is marked as seen.
@@ -229,7 +229,8 @@ assert!(!view.has_changed());
         }
     }
 
-    /// Returns `true` if the map has a change that this clone of the view hasn't seen.
+    /// Returns `true` if there is a change that hasn't been marked as seen yet. Each clone of the view keeps
+    /// track of this separately.
     #[must_use]
     pub fn has_changed(&self) -> bool {
         match &self.copy {
@@ -238,8 +239,8 @@ assert!(!view.has_changed());
         }
     }
 
-    /// Marks all changes so far as seen by this clone of the view, so that [`MapView::changed`] waits for a
-    /// new one.
+    /// Marks all changes so far as seen, so that [`MapView::changed`] waits for a new one. Other clones of
+    /// the view aren't affected.
     pub fn mark_unchanged(&self) {
         match &self.copy {
             ViewBackend::Table(view) => view.mark_unchanged(),

@@ -141,7 +141,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
 
 /// # Reading and watching
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Returns the number of waiting items, which excludes items that are taken or dead.
+    /// Returns the number of waiting items. Items that are taken or dead aren't counted.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -270,7 +270,8 @@ impl<T> DistributedQueue<T> {
 
 /// # Fencing
 impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
-    /// Returns a handle to the same queue whose writes carry the fencing token of `guard`.
+    /// Returns a new handle to the same queue. Writes through the new handle carry `guard`'s fencing
+    /// token.
     ///
     /// Once the guard's lock has a newer holder, writes through the returned handle fail with
     /// [`ResourceError::Fenced`]. See [`Handle::fenced`] for details.

@@ -33,7 +33,7 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         self.scope.read("peek", &Peek {}).and_then(|item| item.as_ref().map(read).transpose())
     }
 
-    /// Returns the number of waiting items, which excludes items that are taken or dead.
+    /// Returns the number of waiting items. Items that are taken or dead aren't counted.
     pub fn len(&self) -> impl Future<Output = Result<u64, TransactionError>> + Send + use<T> {
         let inspection = self.scope.read("len", &Inspect {});
         async move { Ok(inspection.await?.ready) }
@@ -129,8 +129,8 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
         self.0.scope.effect("cancel_by_key", &Cancel { task: Selector::Key(key.into()) })
     }
 
-    /// Completes the task with the given fencing token on behalf of a gateway's caller, when the transaction
-    /// commits.
+    /// Completes a task when the transaction commits. The HTTP gateway uses this method for a task that one
+    /// of its callers holds, and `token` is that task's fencing token.
     ///
     /// This is the gateway's equivalent of [`TakenWithin::done`]. You can't use both methods in one
     /// transaction.

@@ -47,7 +47,8 @@ impl Extras {
     }
 }
 
-/// The details that a delegated session receives about a task that it holds, in addition to the task's value.
+/// Information about a task in progress, such as its ID and attempt number. The queue sends it along with the
+/// task's value to a delegated session, which the HTTP gateway uses to hold tasks for a caller.
 #[doc(hidden)]
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Assignment {
@@ -63,7 +64,8 @@ pub struct Assignment {
     pub extras: Extras,
 }
 
-/// The range of dead tasks that a bulk operation, such as reviving all dead tasks, still has to process.
+/// Tracks the progress of a bulk operation on dead tasks, such as reviving all of them. The cursor describes
+/// the range of tasks that remain to be processed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Cursor {
     /// The ID of the last task that the operation visited.
@@ -92,6 +94,6 @@ pub struct QueueStatus {
     pub settings: RatedSettings,
     /// Whether the queue is paused.
     pub is_paused: bool,
-    /// How long the oldest waiting task has been due, in milliseconds.
+    /// How long the oldest waiting task has waited since it became due, in milliseconds.
     pub longest_wait_ms: u64,
 }

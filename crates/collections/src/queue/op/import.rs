@@ -5,7 +5,8 @@ use serde::{Deserialize, Serialize};
 
 use super::{AttemptEnd, Extras, NewTask, Returned, ScheduleRecord, Span};
 
-/// Identifies the input of an import, usually by its hash.
+/// Identifies the data that is being imported, so that the queue can skip records that it already received.
+/// The ID is usually a hash of the input.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ImportId(pub [u8; 16]);
 

@@ -207,7 +207,8 @@ pub enum Returned {
     Cancelled,
 }
 
-/// The result that the queue delivers for a successful [`Take`], [`Claim`] or [`Submit`].
+/// What a client receives when a [`Take`], [`Claim`] or [`Submit`] succeeds: either an item or the outcome of
+/// a task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Given {
     /// The item that was delivered for a [`Take`] or [`Claim`].

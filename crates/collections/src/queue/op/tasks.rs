@@ -27,8 +27,8 @@ pub struct NewTask {
     pub delay_ms: u64,
     /// The task's priority. Tasks with a higher priority are delivered first.
     pub priority: i8,
-    /// The task's deduplication key. Unless it is a rerun, the task isn't added while another task with this
-    /// key is waiting or in progress.
+    /// The task's deduplication key. If another task with this key is waiting or in progress, the new task
+    /// isn't added unless it is a rerun.
     pub key: Option<String>,
 }
 
@@ -73,19 +73,20 @@ impl HasEffect for Rejected {
     }
 }
 
-/// Identifies the type into which a worker decodes tasks, so that the queue can offer an unreadable task to
-/// workers with a different type.
+/// Identifies the type that a worker decodes its tasks into. If a worker can't decode a task, the queue uses
+/// this to offer the task to workers that have a different type.
 ///
 /// Workers that fail to decode the same tasks should have the same `Reader`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Reader(pub u32);
 
 impl Reader {
-    /// The value for a worker that hasn't failed to decode any task so far.
+    /// The `Reader` that a worker uses until it first fails to decode a task.
     pub const ANY: Reader = Reader(0);
 }
 
-/// The task and attempt details that a worker receives for a [`Claim`](super::Claim).
+/// The details of a task and its current attempt, which a worker receives in response to a
+/// [`Claim`](super::Claim).
 ///
 /// A ticket is encoded as the value of an [`Item`], so that all of a client's handles can decode the event
 /// that carries it.
@@ -99,8 +100,8 @@ pub struct Ticket {
     pub is_last: bool,
     /// Whether another task was available for this worker when this one was delivered.
     pub has_more: bool,
-    /// Whether the task is suspected of crashing its workers, because its last two attempts ended in session
-    /// expiry and those workers haven't reported that they survived.
+    /// Whether the task is suspected of crashing its workers. A task is suspected if the worker's session
+    /// expired during each of its last two attempts, and those workers haven't reported that they survived.
     pub is_suspect: bool,
     /// The task's deduplication key, if it has one.
     pub key: Option<String>,
@@ -155,10 +156,10 @@ pub enum TaskState {
 pub struct Overview {
     /// All of the queue's settings except the rate limit.
     pub settings: AllSettings,
-    /// Whether the queue's task queue features are enabled, which happens when it first applies a command
-    /// that is specific to task queues.
+    /// Whether task queue features are enabled for this queue. They are enabled the first time that the queue
+    /// applies a command that only task queues use.
     pub is_extended: bool,
-    /// Whether a client has declared the backoff and the time limit.
+    /// Whether a client has told the queue which backoff and time limit to use.
     pub is_timing_declared: bool,
     /// Whether the settings were set by [`Configure`](super::Configure) or
     /// [`Reconfigure`](super::Reconfigure).
@@ -261,14 +262,14 @@ impl Span {
     }
 }
 
-/// A queue's record of a schedule, which it uses to add only one task for each scheduled time.
+/// What the queue remembers about a schedule, so that it adds only one task for each scheduled time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ScheduleRecord {
-    /// The description of the schedule's times, as provided by the client that most recently started or
+    /// A description of when the schedule runs. It comes from the client that most recently started or
     /// changed the schedule.
     pub text: String,
-    /// The spans of time that have been handled, so that scheduled times within them get no more tasks. The
-    /// spans are in ascending order, and never touch or overlap.
+    /// The time spans that the queue has already handled. The queue adds no more tasks for scheduled times
+    /// within these spans. The spans are in ascending order, and never touch or overlap.
     pub covered: Vec<Span>,
     /// The scheduled time of the last task that was added, in Unix milliseconds.
     pub last_tick: Option<u64>,

@@ -24,11 +24,11 @@ type Items = Box<dyn Iterator<Item = Read<(Index, Item)>>>;
 pub struct StoredQueue<I> {
     /// The queue's settings.
     pub settings: QueueSettings,
-    /// Whether the settings were set with `configure`, in which case opening the queue doesn't replace them.
+    /// Whether the settings were set with `configure`. If they were, opening the queue doesn't replace them.
     pub is_configured: bool,
     /// Whether the queue is paused.
     pub is_paused: bool,
-    /// An iterator over the queue's tasks, ordered by ID, followed by its schedules. Tasks that were in
+    /// An iterator that yields the queue's tasks in order of ID, and then its schedules. Tasks that were in
     /// progress are reported as waiting.
     pub records: I,
 }

@@ -20,7 +20,8 @@ use crate::guard::Leadership;
 use crate::guard::contender::{Contender, PendingGuard};
 use crate::guard::inner::Usage;
 
-/// A client's candidacy in an election, which yields a [`Leadership`] each time the client is elected.
+/// Represents this client as a candidate in an election. It yields a [`Leadership`] each time the client is
+/// elected.
 ///
 /// Dropping this value withdraws the candidacy, but doesn't end a leadership that you already hold.
 ///

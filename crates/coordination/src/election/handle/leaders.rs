@@ -73,7 +73,7 @@ async fn read_with_retries(handle: Handle<Election>) -> Result<Option<LeaderWith
 
 type Reading = Pin<Box<dyn Future<Output = Result<Option<LeaderWithData>, StreamEnd>> + Send>>;
 
-/// A watch that yields the leader of an election, with its data, whenever the leader changes.
+/// Watches an election, and yields the new leader and its data whenever the leader changes.
 ///
 /// Each item shows who the leader was at some moment after the previous item. If you read slowly, the watch
 /// skips leaders that have already been replaced. Dropping this value cancels the watch.

@@ -16,7 +16,7 @@ use crate::group::error::{GroupError, output};
 use crate::group::op::{Cancel, Execute, Listed, Status, TaskEnd};
 use crate::group::state::Group;
 
-/// A member of a group, which you can use to read the member's data or to send it tasks.
+/// A member of a group. You can use this value to read the member's data or to send tasks to the member.
 ///
 /// This value is a snapshot. Its status and data don't change when the member does.
 #[must_use = "a client leaves the group when it has dropped the handle that has joined, and all members from it"]

@@ -118,7 +118,8 @@ impl<M> Members<M> {
         Some(GroupMember::new(self.group.clone(), id.into(), member))
     }
 
-    /// Returns whether the copy is known to contain every member whose `join` has completed.
+    /// Returns `true` if the local copy is known to be up to date, meaning that it includes every member that
+    /// has finished joining.
     ///
     /// The result is `false` while the client is out of contact with the cluster or is reloading the members.
     #[must_use]
@@ -134,7 +135,8 @@ impl<M> Members<M> {
         Ok(self.view.refresh().await?)
     }
 
-    /// Waits for a change to the members that this view hasn't reported yet.
+    /// Waits until the member list changes. Returns immediately if there is a change that this view hasn't
+    /// reported yet.
     ///
     /// As with tokio's `watch` channel, a change that happens between two calls is remembered, and each clone
     /// keeps track of changes separately. This method is cancel safe: dropping the future doesn't lose a
@@ -204,7 +206,8 @@ pub enum MemberChange<M = ()> {
     Left(GroupMember<M>),
 }
 
-/// A stream that reports changes to a group, as either members or [`MemberChange`] values.
+/// A stream of the changes to a group. Depending on how you created the stream, each item is either the
+/// affected member or a [`MemberChange`].
 ///
 /// The stream continues after the client recovers from a lost session, and then reports the differences
 /// between the old and new member lists.
@@ -252,7 +255,8 @@ impl<M, T> MemberStream<M, T> {
         poll_fn(|cx| self.poll_item(cx)).await
     }
 
-    /// Converts this stream into one that reports a gap and continues if you read it too slowly.
+    /// Converts this stream into one that stays open if you read it too slowly. The new stream reports a gap
+    /// and then continues.
     ///
     /// A gap means that changes may be missing, so you should read the members again whenever you receive
     /// one.

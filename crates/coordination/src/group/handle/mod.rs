@@ -136,7 +136,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         async move { Ok(leaving.await?) }
     }
 
-    /// Waits until this client is not a member of the group.
+    /// Waits until this client is no longer a member of the group. If the client isn't a member, the future
+    /// resolves immediately.
     ///
     /// The future resolves in any of these cases:
     ///
@@ -210,7 +211,8 @@ assert_eq!(joined.next().await?.id(), member.id());
         Ok(self.view().await?.changes(left))
     }
 
-    /// Returns a stream that yields a persistent member whenever it becomes dead or comes back to life.
+    /// Returns a stream of status changes. It yields a persistent member whenever that member changes from
+    /// alive to dead, or from dead to alive.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]
@@ -301,8 +303,8 @@ impl<M: Serialize + DeserializeOwned> DistributedMembershipGroup<M> {
         self.handle().command(&Remove { id: id.into() }).reply()
     }
 
-    /// Returns a handle whose [persistent members](Self::join_as) are removed automatically once they have
-    /// been dead for `limit`.
+    /// Returns a new handle to the same group that limits how long dead members are kept. A
+    /// [persistent member](Self::join_as) is removed automatically once it has been dead for `limit`.
     ///
     /// The setting applies to members that join through the returned handle. By default, a dead member is
     /// kept until you remove it.

@@ -13,7 +13,7 @@ use crate::guard::LockGuard;
 use crate::guard::wait_limit::{WaitLimit, attempt};
 use crate::token::Holder;
 
-/// A handle to a distributed lock, which only one holder in the cluster can have at a time.
+/// A handle to a distributed lock. The lock has at most one holder at a time across the whole cluster.
 ///
 /// You get this handle from `atomix.lock(path)`. Opening the handle doesn't acquire the lock; call
 /// [`DistributedLock::lock`] for that. See the [module documentation](crate::lock) for the guarantees and an

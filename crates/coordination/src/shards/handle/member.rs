@@ -57,8 +57,8 @@ enum Step {
 
 /// # Settings
 impl ShardMember {
-    /// Sets the version of your application, such as a version number or an image tag, so that a rolling
-    /// deployment moves each shard only about once.
+    /// Sets the version of your application, such as a version number or an image tag. The cluster uses the
+    /// version during a rolling deployment, so that each shard usually has to move only once.
     ///
     /// While members are running different versions, the cluster postpones rebalancing and treats the version
     /// that joined most recently as the new one:
@@ -75,8 +75,8 @@ impl ShardMember {
         ShardMember { release: Some(release.into()), ..self }
     }
 
-    /// Sets the restart grace period, which is how long the member's shards are reserved for its next
-    /// process. The default is 10 seconds.
+    /// Sets the restart grace period, which is how long the cluster reserves this member's shards while it
+    /// waits for the member to restart. The default is 10 seconds.
     ///
     /// The grace period starts when this process leaves or its session ends. Nobody works on the shards
     /// during that time, so you should set it to zero if fast failover matters more than avoiding moves
@@ -109,8 +109,8 @@ impl ShardMember {
 
 /// # Running handlers that borrow
 impl ShardMember {
-    /// Joins as a member and runs a clone of `handler` for each owned shard, without spawning tasks, until
-    /// `stop` resolves.
+    /// Joins as a member and runs until `stop` resolves. For each shard that the member owns, this method
+    /// runs a clone of `handler`. It doesn't spawn any tasks.
     ///
     /// All handlers run inside the returned future, as they would with `join!`. They can therefore borrow
     /// local data and don't need to be `Send`. However, they share one core, and a handler that blocks delays
@@ -146,8 +146,8 @@ impl ShardMember {
         }
     }
 
-    /// Joins as a member and runs a clone of `handler` for each owned shard, without spawning tasks. The call
-    /// returns only if it fails.
+    /// Joins as a member and runs until an error occurs. For each shard that the member owns, this method
+    /// runs a clone of `handler`. It doesn't spawn any tasks.
     ///
     /// If you need to shut the member down gracefully, use [`run_until`](Self::run_until) instead.
     ///

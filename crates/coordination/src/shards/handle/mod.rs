@@ -64,7 +64,7 @@ impl<M> DistributedShards<M> {
 
 /// # Finding an owner
 impl<M> DistributedShards<M> {
-    /// Returns a local table of the owners of all shards, which the client keeps up to date.
+    /// Returns a local table that lists the owner of each shard. The client keeps the table up to date.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(watch)]

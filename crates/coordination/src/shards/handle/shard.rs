@@ -91,8 +91,8 @@ impl Shard {
         self.0.token.token.into()
     }
 
-    /// Returns whether the handler should finish its work and return, because the shard has to move, the
-    /// member is stopping or the guard is no longer valid.
+    /// Returns `true` if the handler should finish its work and return. This happens when the shard has to
+    /// move, when the member is stopping, or when the guard is no longer valid.
     #[must_use]
     pub fn is_stopping(&self) -> bool {
         let recalled = self.0.signals.borrow().recalled;

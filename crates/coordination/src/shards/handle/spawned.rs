@@ -13,8 +13,8 @@ use crate::shards::op::Departure;
 
 /// # Running
 impl ShardMember {
-    /// Joins as a member and spawns a clone of `handler` for each shard that the member owns, until `stop`
-    /// resolves.
+    /// Joins as a member and runs until `stop` resolves. For each shard that the member owns, this method
+    /// spawns a clone of `handler`.
     ///
     /// Each handler runs as a tokio task, so a handler that is busy or blocked doesn't delay the others as
     /// long as the runtime has a free thread. To cancel a handler, the member aborts its task, and releases

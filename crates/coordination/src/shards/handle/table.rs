@@ -60,7 +60,8 @@ impl<M> ShardTable<M> {
         rows.keys().filter_map(owner).collect()
     }
 
-    /// Waits for a change to the table that this clone hasn't reported yet.
+    /// Waits until the table changes. Returns immediately if there is a change that this clone of the table
+    /// hasn't reported yet.
     ///
     /// This method is cancel safe: dropping the future doesn't lose a change.
     ///

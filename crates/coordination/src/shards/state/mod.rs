@@ -50,7 +50,7 @@ const NODES_MEMORY: usize = 4 << 10;
 /// Identifies a member: the index of the entry in which its name first joined.
 type MemberId = Index;
 
-/// The shards, their members, and the grants.
+/// The server-side state of a shards resource: its shards, its members, and the current owner of each shard.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Shards {
     /// Number of shards. `None` if they have names.
@@ -171,7 +171,8 @@ impl Shards {
         self.supervision.terms.get(&process).map(|(terms, _)| terms)
     }
 
-    /// Returns the layout, and whether a command has set it.
+    /// Returns the layout for use in an export. The flag is `true` if a client set the layout after the
+    /// shards were created.
     #[doc(hidden)]
     #[must_use]
     pub fn exported(&self) -> (Layout, bool) {

@@ -91,8 +91,8 @@ impl Drop for Responder {
     }
 }
 
-/// Receives the requests that are sent to a name on a message bus. Each request contains a message of type
-/// `Q` and expects a response of type `A`.
+/// The receiving side of a message bus. A consumer is registered under a name and receives requests that are
+/// sent to that name. Each request contains a message of type `Q` and expects a response of type `A`.
 ///
 /// Dropping the consumer unregisters it.
 ///

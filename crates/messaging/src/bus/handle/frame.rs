@@ -54,7 +54,7 @@ impl Serialize for Body<'_> {
     }
 }
 
-/// The outcome of a request at the client that received it.
+/// The outcome of a request, as reported by the client that received it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum End<B = Bytes> {
     /// A consumer handled the request. Contains the encoded response.

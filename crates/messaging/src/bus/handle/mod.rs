@@ -270,8 +270,8 @@ impl DistributedMessageBus {
         Self::find_on(Arc::new(System), session, path, transport)
     }
 
-    /// Returns a handle to the bus at `path` that gets its random numbers from `host`, creating the bus if it
-    /// doesn't exist.
+    /// Returns a handle to the bus at `path`, creating the bus if it doesn't exist. The handle gets its
+    /// random numbers from `host`.
     ///
     /// Use this function instead of [`find`](Self::find) in a simulation, where all randomness must come from
     /// the simulated host.

@@ -21,8 +21,8 @@ use crate::bus::error::BusError;
 /// Default timeout of a request.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends requests over a message bus to the consumers that are registered under one name. It is returned by
-/// [`DistributedMessageBus::producer`].
+/// The sending side of a message bus, returned by [`DistributedMessageBus::producer`]. A producer sends its
+/// requests to the consumers that are registered under one name.
 #[derive(Clone, Debug)]
 pub struct Producer {
     bus: DistributedMessageBus,
@@ -63,8 +63,8 @@ impl Producer {
         self
     }
 
-    /// Sets how many bytes of requests can be unfinished before this producer's calls fail with
-    /// [`BusError::Busy`]. The default is 256 MiB.
+    /// Limits the total size of unfinished requests, in bytes. Once the limit is reached, this producer's
+    /// calls fail with [`BusError::Busy`]. The default is 256 MiB.
     ///
     /// The unfinished requests of all producers that share this open bus count toward the limit.
     ///

@@ -221,8 +221,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         DistributedValue { lifetime: Lifetime::of(ttl), ..self.clone() }.set(value)
     }
 
-    /// Returns a handle to the same resource whose writes make the value expire after `ttl`. A value never
-    /// expires early.
+    /// Returns a new handle to the same resource. A value that you write through the new handle expires after
+    /// `ttl`, and never earlier.
     ///
     /// Use this method instead of [`set_for`](Self::set_for) to set a TTL with other kinds of writes, such as
     /// `update`.
@@ -234,7 +234,8 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
         DistributedValue { lifetime: self.lifetime.with_ttl(ttl), ..self.clone() }
     }
 
-    /// Returns a handle to the same resource whose writes preserve the expiry time of an existing value.
+    /// Returns a new handle to the same resource. When you overwrite the value through the new handle, the
+    /// value keeps its expiry time.
     ///
     /// An existing value that has no TTL remains without one. If you combine this method with
     /// [`with_ttl`](DistributedValue::with_ttl), that TTL only applies when no value was set before the

@@ -7,8 +7,8 @@ use super::{DistributedValue, encoded};
 use crate::value::ValueError;
 use crate::value::op::When;
 
-/// Stores `value`, or removes the current value if `value` is `None`, provided that the condition `when`
-/// holds.
+/// Writes the value if the condition `when` holds. Pass `Some` to store a new value, or `None` to remove the
+/// current one.
 ///
 /// Returns the version of the write and whether a value was previously set, or `None` if the condition didn't
 /// hold. The HTTP gateway uses the version as an `ETag`.

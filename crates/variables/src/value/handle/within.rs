@@ -14,8 +14,8 @@ use super::{DistributedValue, encoded, read};
 use crate::value::op::{Get, Set, SetKeeping, When};
 use crate::value::state::Value;
 
-/// Reads and writes a value as part of a [transaction](atomix_resource::transaction). It is returned by
-/// [`DistributedValue::within`].
+/// A handle for reading and writing a value as part of a [transaction](atomix_resource::transaction),
+/// returned by [`DistributedValue::within`].
 ///
 /// Reads see the transaction's earlier writes. Conditions, on the other hand, are checked against the value
 /// as it was before the transaction.

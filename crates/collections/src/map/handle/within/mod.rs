@@ -56,8 +56,8 @@ assert_eq!(map.get("bob").await?, Some(30));
     }
 }
 
-/// Reads and writes a map as part of a [transaction](atomix_resource::transaction). It is returned by
-/// [`DistributedMap::within`].
+/// A handle for reading and writing a map as part of a [transaction](atomix_resource::transaction), returned
+/// by [`DistributedMap::within`].
 ///
 /// Reads see the transaction's earlier writes. Conditions, on the other hand, are checked against the map as
 /// it was before the transaction, so you can call `require_absent` even after a `put` of the same key.

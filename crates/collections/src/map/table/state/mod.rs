@@ -39,8 +39,8 @@ use crate::map::table::op::{Entry, MOST_WATCHES, MapEvent, MapRefusal, Page};
 /// Maximum number of keys that one command removes from a range.
 const MAX_REMOVED: usize = 1_000;
 
-/// A marker for the collection that a [`Table`] implements. Maps, sets and multimaps are separate resource
-/// types, but they share the same operations.
+/// A marker trait that says whether a [`Table`] stores a map, a set or a multimap. These are separate
+/// resource types, but they share the same operations.
 pub trait TableKind: Clone + Debug + Default + PartialEq + Eq + Send + Sync + 'static {
     /// The name of the resource type.
     const KIND: &'static str;

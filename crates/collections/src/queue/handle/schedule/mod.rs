@@ -26,8 +26,8 @@ use crate::queue::state::Queue;
 /// Maximum sleep between two readings of the wall clock, which may jump.
 const MAX_SLEEP: Duration = Duration::from_secs(5);
 
-/// A rule that determines when [`DistributedTaskQueue::schedule`](crate::DistributedTaskQueue::schedule)
-/// submits a task, based on either a fixed interval or a cron expression.
+/// A fixed interval or a cron expression that tells
+/// [`DistributedTaskQueue::schedule`](crate::DistributedTaskQueue::schedule) when to submit a task.
 ///
 /// ```
 /// use std::time::{Duration, UNIX_EPOCH};
@@ -53,8 +53,8 @@ enum Times {
     Cron(std::sync::Arc<cron::Cron>),
 }
 
-/// The policy for scheduled times that were missed because no client was running the schedule or the cluster
-/// was unavailable.
+/// What a schedule does about the runs that it missed. A run can be missed because no client was running the
+/// schedule, or because the cluster was unavailable.
 ///
 /// A scheduled time counts as missed once it is overdue by more than the schedule's
 /// [tolerance](Schedule::tolerance).
@@ -133,12 +133,12 @@ impl Schedule {
         Ok(Schedule::new(Times::Cron(cron::Cron::parse(expression, time_zone)?.into())))
     }
 
-    /// Sets the policy for scheduled times that were missed. The default is [`Missed::Latest`].
+    /// Sets what the schedule does about the runs that it missed. The default is [`Missed::Latest`].
     pub fn missed(self, missed: Missed) -> Self {
         Schedule { missed, ..self }
     }
 
-    /// Sets how overdue a scheduled time can be before it counts as missed.
+    /// Sets how late a scheduled run can be before it counts as missed.
     ///
     /// The default is one minute, which allows for a leader change, a restart, or clocks that differ by less
     /// than a minute. The tolerance is raised to at least one second, because a task is never submitted

@@ -199,7 +199,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         self.handle().query(&Count {}, Consistency::Linearizable).reply()
     }
 
-    /// Returns how long the oldest waiting task has been due.
+    /// Returns how long the oldest waiting task has waited since it became due.
     ///
     /// The result is zero if no task is due. It is also zero while any server runs a version older than
     /// 0.1.3.

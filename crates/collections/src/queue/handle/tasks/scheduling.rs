@@ -15,7 +15,8 @@ use crate::queue::op::{ScheduleRecord, Schedules, Unschedule};
 
 /// # Schedules
 impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
-    /// Submits `task` at each of a schedule's times, for as long as the returned future runs.
+    /// Submits `task` repeatedly, at the times that `schedule` specifies. The schedule runs for as long as
+    /// the returned future does.
     ///
     /// A new schedule submits its first task at the next scheduled time, not immediately.
     ///
@@ -77,8 +78,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(schedules.await?.1.into_iter().map(info).collect()) }
     }
 
-    /// Deletes the queue's record of a schedule, including which scheduled times it has handled. Returns
-    /// `false` if the queue has no schedule with this name.
+    /// Deletes the queue's record of a schedule, so that the queue no longer remembers which scheduled times
+    /// it handled. Returns `false` if the queue has no schedule with this name.
     ///
     /// Use this method to clean up a schedule that your application no longer runs. It doesn't stop any
     /// [`DistributedTaskQueue::schedule`] future, and a future that is still running recreates the record at

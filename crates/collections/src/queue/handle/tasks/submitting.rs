@@ -265,8 +265,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         }
     }
 
-    /// Submits a task on behalf of a gateway's caller, and has the queue keep its outcome so that `track` can
-    /// look it up later.
+    /// Submits a task and tells the queue to keep its outcome, which you can look up later with `track`. The
+    /// HTTP gateway uses this method to submit tasks for its callers.
     #[doc(hidden)]
     pub fn submit_tracked(
         &self,
@@ -278,7 +278,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         async move { Ok(adding?.await?.1?) }
     }
 
-    /// Returns whether a task that was submitted with `submit_tracked` has finished, and if so, its outcome.
+    /// Looks up a task that was submitted with `submit_tracked`. The result says whether the task has
+    /// finished and, if so, how.
     #[doc(hidden)]
     pub fn track(&self, id: Index) -> impl Future<Output = Result<Tracking, QueueError>> + Send + use<T> {
         self.handle().query(&Track { task: id }, Consistency::Linearizable).reply()

@@ -17,8 +17,8 @@ use crate::queue::op::{Extend, Extras, Ticket};
 use crate::queue::settings::milliseconds;
 use crate::queue::state::Queue;
 
-/// A handle to one run of a task, through which a handler can get information about the task, ask for more
-/// time, and fence its writes.
+/// A handle to one run of a task. Your handler can use it to get information about the task, to ask for more
+/// time, and to fence its writes.
 ///
 /// An `Attempt` is cheap to clone. Keeping a clone doesn't keep the task assigned to this worker.
 ///

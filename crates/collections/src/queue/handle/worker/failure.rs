@@ -25,7 +25,7 @@ type Cast = fn(*const ()) -> *const (dyn Error + 'static);
 /// The error types of the crates that this one can't name: see [`Failure::recognize`].
 static FURTHER_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new());
 
-/// The error type of a task handler, which says why the attempt failed and when the task should run again.
+/// The error that a task handler returns. It says why the attempt failed and when the task should run again.
 ///
 /// The `?` operator converts errors and strings into a `Failure`, whose message includes the messages of the
 /// error's sources. If the task has attempts left, it is then retried after the queue's

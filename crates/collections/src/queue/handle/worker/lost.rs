@@ -11,8 +11,11 @@ use crate::queue::op::{Acquit, BATCH_TASKS};
 use crate::queue::state::Queue;
 
 impl<T> DistributedTaskQueue<T> {
-    /// Records attempts that this process lost through another handle without crashing, so that the queue
-    /// won't suspect their tasks of causing a crash. Each entry is a task ID and an attempt number.
+    /// Tells this handle about attempts that were interrupted even though the process didn't crash, so that
+    /// the queue won't suspect their tasks of causing a crash.
+    ///
+    /// Use this method for attempts that the process lost while it was using another handle. Each entry is a
+    /// task ID and an attempt number.
     #[doc(hidden)]
     pub fn note_outlived(&self, attempts: Vec<(Index, u32)>) {
         self.lost.add(attempts);

@@ -134,8 +134,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
 
 /// # Running handlers that borrow
 impl<T: Serialize + DeserializeOwned> Worker<T> {
-    /// Runs `handler` for each task until `stop` resolves, and then shuts down gracefully, without spawning
-    /// any tokio tasks.
+    /// Runs `handler` for each task until `stop` resolves, and then shuts down gracefully. This method
+    /// doesn't spawn any tokio tasks.
     ///
     /// Use this method if your handler borrows data or isn't `Send`. Otherwise, use
     /// [`run_spawned_until`](Self::run_spawned_until), whose documentation also describes the shutdown.
@@ -188,8 +188,8 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         end.and(has_reported)
     }
 
-    /// Runs `handler` for each task until the returned future is dropped or an error occurs, without spawning
-    /// any tokio tasks.
+    /// Runs `handler` for each task until you drop the returned future or an error occurs. This method
+    /// doesn't spawn any tokio tasks.
     ///
     /// Dropping the future cancels the running handlers and returns their tasks to the queue, as described in
     /// the [module documentation](crate::queue). For a graceful shutdown, use [`run_until`](Self::run_until)

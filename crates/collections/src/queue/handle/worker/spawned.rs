@@ -84,8 +84,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
         self.run_until(stop, spawning).await
     }
 
-    /// Runs `handler` for each task, with each attempt in a separate tokio task, until the returned future is
-    /// dropped or an error occurs.
+    /// Runs `handler` for each task until you drop the returned future or an error occurs. Each attempt runs
+    /// in a separate tokio task.
     ///
     /// Dropping the future cancels the running handlers and returns their tasks to the queue. For a graceful
     /// shutdown, use [`run_spawned_until`](Self::run_spawned_until) instead.

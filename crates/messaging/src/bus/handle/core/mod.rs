@@ -30,7 +30,7 @@ const CONFIRMED_BYTES: usize = 1 << 20;
 /// Stands for this client where callers are named by their link. No link has this number.
 pub(super) const OWN: u64 = 0;
 
-/// Identifies a request, and who sent it, at the client that handles the request.
+/// Identifies an incoming request and its sender, so that the response can be sent back.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Asker {
     /// This client sent the request to itself. Contains the request number.
@@ -73,7 +73,7 @@ pub enum Output {
     Ended(u64, Result<Bytes, BusError>),
 }
 
-/// A notification for a client's consumers about a sender or one of its requests.
+/// Tells this client's consumers that something happened to a sender or to one of its requests.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Notice {
     /// A new sender connected.
@@ -201,8 +201,8 @@ pub struct Core {
 }
 
 impl Core {
-    /// Creates a state machine with no requests or connections. `own` is the random identity in this client's
-    /// registration.
+    /// Creates a state machine with no requests or connections. `own` is the random number that identifies
+    /// this client in its registration with the bus.
     pub fn new(own: u64) -> Self {
         Core { connections: Connections { own, ..Connections::default() }, ..Core::default() }
     }
@@ -256,7 +256,8 @@ impl Core {
         }
     }
 
-    /// Tells a sender that the consumers of `name` have taken all of its requests, in response to its probe.
+    /// Responds to a sender's probe. The response tells the sender that the consumers of `name` have taken
+    /// all of its requests.
     pub fn ready(&mut self, caller: u64, name: &str) {
         if caller == OWN {
             self.update(name, self.connections.own, Share::ready);
@@ -358,8 +359,8 @@ impl Core {
         }
     }
 
-    /// Sends the waiting requests for which a consumer now has capacity, and times out overdue requests and
-    /// handshakes.
+    /// Sends any waiting requests that a consumer now has capacity for. This method also times out overdue
+    /// requests and handshakes.
     pub fn tick(&mut self, now: Duration) {
         // Even a request without any time goes to a consumer that has room.
         self.dispatch_changed(now);
