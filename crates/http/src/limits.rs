@@ -32,8 +32,9 @@ pub struct Limits {
     ///
     /// The gateway opens a session in the cluster for each caller.
     ///
-    /// Until an upgrade from version 0.1.2 is finished, each of the callers' own sessions needs a separate
-    /// connection. During that time, this value or 128, whichever is higher, also limits `sessions`.
+    /// While an upgrade from version 0.1.2 is unfinished, each session that a caller opens needs a separate
+    /// connection. During that time, [`sessions`](Self::sessions) is therefore capped at this value or 128,
+    /// whichever is higher.
     pub callers: usize,
     /// The maximum number of sessions that callers can open through this gateway. Defaults to 8,192.
     ///

@@ -107,8 +107,7 @@ pub enum Limit {
     BytesInFlight,
     /// The rate at which one client adds data to the log, in bytes per second.
     LogRate,
-    /// A quota on the size that all resources together have in a snapshot, in bytes. By default, there is no
-    /// quota.
+    /// A quota on the total size of all resources in a snapshot, in bytes. By default, there is no quota.
     ///
     /// You should normally use [`Limit::StateMemory`]. Set this quota as well only if the disk is smaller
     /// than three times the memory quota.

@@ -101,7 +101,7 @@ pub enum ChangeRefused {
     /// The member with the given ID already uses the address, and isn't being removed.
     #[error("server {0} already has that address")]
     AddressInUse(ServerId),
-    /// The change would make a server a voter without it being a standby (learner) first.
+    /// The change would make a server a voter even though the server isn't a standby (learner).
     ///
     /// A new member must be added as a standby or a reserve member, and only a standby can be promoted to
     /// voter.

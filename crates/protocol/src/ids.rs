@@ -1,4 +1,4 @@
-//! A newtype for each sort of ID, so that the compiler catches you if you mix them up.
+//! A separate newtype for each ID, so that the compiler prevents you from mixing them up.
 
 use alloc::string::{String, ToString};
 use core::fmt;

@@ -31,7 +31,7 @@ pub const SESSION_TIMEOUT_MAX: Duration = Duration::from_secs(24 * 60 * 60);
 ///
 /// This is also the longest time for which such a client can delay a writer.
 pub const READER_SESSION_TIMEOUT: Duration = SESSION_TIMEOUT;
-/// The maximum rate at which a clock is assumed to run faster or slower than real time, as a fraction.
+/// The largest fraction by which any clock is assumed to run faster or slower than real time.
 pub const CLOCK_DRIFT: f64 = 0.05;
 /// The maximum clock drift, [`CLOCK_DRIFT`], in parts per million.
 pub const CLOCK_DRIFT_PPM: u32 = 50_000;
@@ -58,8 +58,8 @@ pub const REPLY_BYTES: usize = FRAME_BYTES - crate::oversize::HEADER_BYTES;
 /// The maximum nesting depth of options, lists, maps and enum variants in postcard data that a client sends
 /// or reads.
 pub const NESTING: usize = 20_000;
-/// The maximum number of zero-sized items, such as `()`, in the lists and maps of postcard data that a client
-/// sends or reads.
+/// The maximum number of items that encode to zero bytes, such as `()`, in the lists and maps of postcard
+/// data that a client sends or reads.
 pub const EMPTY_ITEMS: u64 = 1 << 22;
 /// The maximum length of a key, in bytes.
 pub const KEY_BYTES: usize = 64 << 10;
@@ -159,7 +159,7 @@ pub const LOG_MEMORY_BYTES: u64 = 64 << 20;
 pub const LOG_TAIL_BYTES: u64 = 16 << 20;
 /// The size of a log segment file, in bytes.
 pub const SEGMENT_BYTES: u64 = 64 << 20;
-/// The minimum amount of log that is written between two snapshots, in bytes.
+/// The amount of new log at which a server normally takes a snapshot, in bytes.
 ///
 /// A server takes a snapshot when the log since the previous snapshot is larger than both this value and that
 /// snapshot.

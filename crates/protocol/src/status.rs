@@ -144,7 +144,8 @@ impl Status {
     /// Returns `true` if the server can serve requests: it knows the leader, has caught up and hasn't been
     /// removed, its disk is neither full nor hung, and none of its resources is hung.
     ///
-    /// Unlike [`is_ready`](Status::is_ready), this method doesn't check whether the server can vote.
+    /// Unlike [`is_ready`](Status::is_ready), this method doesn't check the server's ability to vote, its own
+    /// client or its seeds.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         let can_store = !self.full && !self.disk_hangs();
@@ -227,6 +228,7 @@ pub struct Counters {
     pub events_sent: u64,
     /// The number of sent events that had already been sent on a previous connection of the same session.
     pub events_resent: u64,
-    /// The number of sessions that the cluster abandoned because they had too many unacknowledged events.
+    /// The number of sessions that the cluster abandoned, either because they had too many unacknowledged
+    /// events or because a read-only client took too long to acknowledge an event.
     pub sessions_given_up: u64,
 }

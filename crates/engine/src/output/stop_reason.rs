@@ -37,7 +37,7 @@ pub enum StopReason {
     Removed(String),
     /// The leader removed this server from the cluster. Applies only to servers that started from seeds.
     ///
-    /// The driver then moves the server's data aside and starts the server again.
+    /// The server normally recovers by moving its data aside and joining the cluster again.
     #[error(
         "the leader has removed this member, because it was gone or has left; start it with an empty storage"
     )]

@@ -18,8 +18,9 @@ pub struct ConnectionLimits {
     /// The number is also capped by [`file_percent`](Self::file_percent). At the limit, a new connection
     /// replaces the connection that has been idle the longest.
     ///
-    /// A sixteenth of the connections are reserved for probes, so that the server can still reject other
-    /// requests with an explanation.
+    /// A sixteenth of the connections are reserved for [probes](super::ServerBuilder::probe), such as health
+    /// checks. The rest determine the *request limit*, which is how many other requests can be in progress at
+    /// once. The reserve also lets the server reject requests beyond that limit with an explanation.
     pub connections: usize,
     /// The percentage of the process's open file limit that connections may use. Defaults to 25.
     pub file_percent: u8,

@@ -168,8 +168,9 @@ impl ServerBuilder {
     ///
     /// To make space for new connections, the server may close an HTTP/2 connection in these cases:
     ///
-    /// - The server uses TLS, and the caller presented no certificate.
-    /// - The connection was rejected at the request limit, and therefore only carries probes.
+    /// - The server uses TLS, the caller presented no certificate, and none of its requests other than probes
+    ///   has succeeded yet.
+    /// - The connection was rejected at the request limit, and therefore only carries [probes](Self::probe).
     ///
     /// Some gRPC clients send an invalid `:authority`, such as a list of addresses. The server replaces such
     /// a value with a string of `x` characters before it passes the request to the router.

@@ -59,7 +59,7 @@ pub trait Session: Send + Sync + 'static {
     /// The sink stays registered until you drop the returned subscription or the session ends, at which point
     /// the session drops the sink. An instance can have several sinks.
     ///
-    /// If a command causes events, the sinks receive them before the command completes. The client
+    /// The sinks receive the events of a log entry before the command in that entry completes. The client
     /// acknowledges events after the sinks have returned.
     ///
     /// The session holds its internal lock while it calls the sink, so the sink may only update local state
@@ -98,8 +98,9 @@ pub trait Session: Send + Sync + 'static {
 
     /// Returns the local time until which the session is guaranteed not to have expired.
     ///
-    /// This time only moves backward if the local clock missed some time, for example because the machine was
-    /// paused.
+    /// This time moves backward if the local clock missed some time, for example because the machine was
+    /// paused, or if the leader lowered the session timeout. It becomes zero when the client asks to close
+    /// the session.
     fn valid_until(&self) -> LocalTime;
 
     /// Returns the local time from which it is safe to rely on an acquired lock.
@@ -161,7 +162,8 @@ pub trait Session: Send + Sync + 'static {
 
     /// Runs `task` in the background on a dedicated thread.
     ///
-    /// Use this instead of [`Session::spawn`] for application code that might block its thread.
+    /// Use this instead of [`Session::spawn`] for application code that might block its thread. The default
+    /// implementation drops the task without running it.
     fn spawn_apart(&self, task: Task) -> Subscription {
         drop(task);
         Subscription::new(|| ())

@@ -24,8 +24,8 @@ pub enum Intervention {
         /// How long the holder has to release what was revoked.
         grace: Duration,
     },
-    /// A session didn't release something that was revoked within the grace period. The session table
-    /// abandons the session, which then expires.
+    /// The grace period of a revocation passed before the session released what was revoked. The session
+    /// table abandons the session, which then expires.
     Ignored {
         /// The holder's session.
         session: SessionId,

@@ -99,7 +99,7 @@ pub enum Growth {
     /// The command stores no more data than it replaces. It is accepted above the quota.
     Replaces,
     /// The command stores no more data than it removes elsewhere, unless an earlier command removes the same
-    /// data first. Above the quota, only one such command is accepted at a time.
+    /// data first. While the state is above its quota, only one such command is accepted at a time.
     Exchanges,
 }
 

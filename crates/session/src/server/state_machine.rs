@@ -467,8 +467,8 @@ impl<'a> Context<'a> {
         self.published.holds_reply = savepoint.holds_reply;
     }
 
-    /// Replaces events that don't fit in a session's frame with empty events. Only events that were published
-    /// since `savepoint` are affected.
+    /// Replaces each event that doesn't fit in a recipient's frame with an empty event, for that recipient
+    /// only. Only events that were published since `savepoint` are affected.
     ///
     /// The empty event tells the client that it missed something. Without this replacement, the client would
     /// lose its session.
@@ -503,7 +503,8 @@ impl<'a> Context<'a> {
 
     /// Returns an encoding of the events and timer changes since `savepoint`.
     ///
-    /// The bytes should be the same on every server, so the servers hash them to detect divergence.
+    /// The bytes are the same on every server whose state machine behaved identically, so the servers hash
+    /// them to detect divergence.
     #[must_use]
     pub fn done_since(&self, savepoint: &Savepoint) -> Bytes {
         let events = self.published.events.get(savepoint.events..).unwrap_or_default();

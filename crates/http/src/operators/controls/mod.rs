@@ -60,8 +60,9 @@ enum Condition {
 }
 
 impl Controls {
-    /// Takes ownership of a cluster so that a gateway can control it. None of the cluster's servers may be
-    /// frozen or isolated.
+    /// Takes ownership of a cluster so that a gateway can control it.
+    ///
+    /// You must not pass a cluster in which a server is currently frozen or isolated.
     #[must_use]
     pub fn new(cluster: Cluster) -> Self {
         let server = |(place, address)| {

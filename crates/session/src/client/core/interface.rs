@@ -35,7 +35,7 @@ pub struct Options {
     pub reserve: u64,
     /// The maximum size of a command, in bytes.
     pub command_bytes: usize,
-    /// The maximum rate at which a clock is assumed to run faster or slower than real time, as a fraction.
+    /// The largest fraction by which any clock is assumed to run faster or slower than real time.
     pub clock_drift: f64,
     /// The server to send reads to, or `None` to send them to the leader.
     pub read_from: Option<Address>,

@@ -224,8 +224,9 @@ impl Core {
     /// *unknown*, but the client keeps resending it until a server responds.
     ///
     /// # Errors
-    /// Returns an error if the command is too large, or if the session has ended or is closing. Anything that
-    /// the session holds is then released when the session ends.
+    /// Returns an error if the command is too large, or if the session has ended or is closing. A release
+    /// that fails because the session is ending needs no retry, since ending a session releases everything
+    /// that it holds.
     pub fn submit_reserved(
         &mut self,
         now: LocalTime,

@@ -42,7 +42,8 @@ impl Core {
     /// Returns `true` if a connection was only probing for a direct route to the servers, or was a spare
     /// connection.
     ///
-    /// The failure of such a connection isn't a reason for the client having no session.
+    /// If such a connection fails, the driver shouldn't report that as the reason why the client has no
+    /// session.
     #[must_use]
     #[doc(alias = "is_side_link")]
     pub fn is_scout(&self, link: LinkId) -> bool {

@@ -21,7 +21,7 @@ use crate::client::session::{Session, Subscription};
 /// Whether a call is a command or a query.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CallKind {
-    /// A call that may change something. It takes effect even if you drop its future.
+    /// A call that may change something. Dropping its future doesn't cancel it.
     Command,
     /// A call that only reads. Dropping its future cancels it.
     Query,

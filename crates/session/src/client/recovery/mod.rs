@@ -213,8 +213,11 @@ impl RecoveringSession {
     ///
     /// `submit` must submit the call in the session in which its resource is currently open. The first
     /// attempt happens immediately, unless the client is still reopening its resources. The call waits for a
-    /// new session for at most the time in [`RecoveryPolicy::calls`], and `bytes` is the size that it counts
-    /// toward [`RecoveryPolicy::waiting_bytes`].
+    /// new session for at most the time in [`RecoveryPolicy::calls`]. While it waits, its size, `bytes`,
+    /// counts toward [`RecoveryPolicy::waiting_bytes`].
+    ///
+    /// A command that is submitted while the application holds a guard never waits for the next session,
+    /// because the command may have relied on that guard.
     pub fn submit_across_sessions(
         self: &Arc<Self>,
         kind: CallKind,
@@ -300,7 +303,7 @@ impl RecoveringSession {
 
     /// Waits until `usable` returns `true`, checking it again after each step of a recovery.
     ///
-    /// Returns `false` if the client won't open any more sessions, and `true` otherwise.
+    /// Returns `true` once `usable` does, or `false` if the client won't open any more sessions.
     pub async fn recovered(&self, usable: impl Fn() -> bool) -> bool {
         let mut goes_on = self.goes_on();
         while *goes_on.borrow_and_update() {

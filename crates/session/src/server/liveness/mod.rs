@@ -39,6 +39,7 @@ pub struct Liveness {
     heartbeat: Duration,
     /// `None` while this server is not the leader.
     clock: Option<StallFreeClock>,
+    /// The contacts of each session, which only the leader keeps (S8).
     sessions: BTreeMap<SessionId, SessionContacts>,
     /// When to check each session again. Sessions whose expiry was proposed are not in it. An entry is never
     /// later than the session's deadline. It moves when it is reached, not with every contact.

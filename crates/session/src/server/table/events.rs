@@ -57,7 +57,7 @@ impl Table {
     /// Returns the sessions that, according to the log, can't be kept alive by contact from their clients,
     /// sorted by ID.
     ///
-    /// These sessions were either abandoned, or haven't acknowledged an event that requires an immediate
+    /// Each of these sessions either was abandoned or hasn't acknowledged an event that requires an immediate
     /// acknowledgment. A new leader starts with this list.
     pub fn withheld(&self) -> impl Iterator<Item = SessionId> + '_ {
         let withheld = self

@@ -1,5 +1,5 @@
-//! The replicated session table, which records the open sessions, the commands that each has applied, and the
-//! responses and events that are kept for them.
+//! The replicated session table, which records the open sessions, which of their commands were applied, and
+//! the responses and events that are kept for them.
 //!
 //! Every voter and standby has a copy of the table. It is only changed by log entries, and is included in
 //! snapshots.
@@ -271,7 +271,8 @@ impl Table {
         (record.attempt == attempt).then_some(session)
     }
 
-    /// Returns the client name under which the given client ID's open session was opened.
+    /// Returns the client name that was recorded when the client with the given ID opened its session, or
+    /// `None` if that client has no open session.
     #[must_use]
     pub fn principal(&self, client: ClientId) -> Option<&str> {
         self.state.session_of(client).map(|(_, record)| record.principal.as_str())
