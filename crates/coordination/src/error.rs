@@ -35,8 +35,8 @@ pub enum LockError {
 impl LockError {
     /// Returns `true` if the operation did not take effect and cannot take effect later.
     ///
-    /// If the operation was a request for a lock, the request neither acquired the lock nor is waiting for
-    /// it.
+    /// If the operation was a request for a lock, your application didn't get the lock, and won't get it from
+    /// that request.
     #[must_use]
     pub fn is_not_done(&self) -> bool {
         self.effect() == Effect::NotDone

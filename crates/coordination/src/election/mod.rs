@@ -5,17 +5,20 @@
 //! # Candidates
 //!
 //! A client becomes a candidate by calling [`DistributedLeaderElection::on_election`], and can be elected
-//! once that call completes. Candidates are elected in the order in which they registered. When the leader
-//! resigns, closes its session or lets its session expire, the next candidate is elected in the same log
-//! entry.
+//! once that call completes. Candidates are elected in the order in which they registered. An election has
+//! the same [exceptions to this order](crate::lock#acquiring-and-releasing) as a lock, and you can also
+//! change the order with [`DistributedLeaderElection::promote`].
+//!
+//! When the leader resigns, closes its session or lets its session expire, the next candidate is elected in
+//! the same log entry that removes the leader.
 //!
 //! A candidate can attach data, such as its address, with [`DistributedLeaderElection::on_election_with`].
 //! Any client can then read or watch the leader together with its data.
 //!
 //! # Epochs and fencing
 //!
-//! Each leadership has a unique [`Leadership::epoch`], which is higher than the epochs of all earlier leaders
-//! in the cluster. The epoch is the leader's fencing token.
+//! Each leadership has a [`Leadership::epoch`], which is higher than the epochs of all earlier leaders of the
+//! same election. The epoch is the leader's fencing token.
 //!
 //! A client can still believe that it is the leader after it was replaced, for example because it was paused.
 //! [`Leadership::run`] cancels the leader's work as soon as the client can detect the loss, and

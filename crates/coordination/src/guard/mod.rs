@@ -32,11 +32,11 @@ use crate::token::Token;
 /// until you do. A task can also reacquire the lock with `guard = lock.lock().await?`, under the conditions
 /// described for [`DistributedLock::lock`](crate::DistributedLock::lock).
 ///
-/// If someone force-deletes the lock, the guard is lost immediately. The cluster gives you time to stop your
-/// work: it deletes the lock only after you drop the guard or your session ends.
+/// If someone force-deletes the lock, the guard is lost as soon as the client is notified. The cluster gives
+/// you time to stop your work: it deletes the lock only after you drop the guard or your session ends.
 ///
-/// If an operator [revokes](atomix_resource::revocation) the lock, the guard is also lost immediately. If you
-/// then keep the guard beyond a grace period, the cluster ends your session.
+/// If an operator [revokes](atomix_resource::revocation) the lock, the guard is also lost as soon as the
+/// client is notified. If you then keep the guard beyond a grace period, the cluster ends your session.
 #[must_use = "dropping it gives the lock back"]
 pub struct LockGuard(pub(crate) GuardInner);
 
@@ -150,8 +150,11 @@ impl Permit {
 macro_rules! guard {
     ($guard:ident) => {
         impl $guard {
-            /// Returns how much longer the guard is guaranteed to be valid, even if the client hears nothing
-            /// more from the cluster. Returns zero once the guard is lost or released.
+            /// Returns how much longer the guard remains valid if the client hears nothing more from the
+            /// cluster. Returns zero once the guard is lost.
+            ///
+            /// The guard can be lost sooner than that, for example if an operator revokes it or you close the
+            /// client.
             ///
             /// The time is measured on the session's clock. The [`lock`](crate::lock#clocks) module explains
             /// what this assumes about clocks.

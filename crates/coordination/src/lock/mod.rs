@@ -8,14 +8,20 @@
 //! cluster. Dropping a pending call cancels its request, and dropping a guard releases the lock. Both work
 //! even outside an async runtime.
 //!
+//! There are two exceptions to this order:
+//!
+//! - If an operator revokes the lock, the holder's waiting requests move to the back of the queue.
+//! - A client of the HTTP API waits by repeating its request, and can be overtaken between two requests.
+//!
 //! # Losing the lock
 //!
 //! If the cluster doesn't hear from the holder for a whole session timeout, it expires the session and gives
-//! the lock to the next waiter. The holder finds out first: by then, [`LockGuard::valid_for`] has reached
-//! zero and [`LockGuard::lost`] has resolved.
+//! the lock to the next waiter. The holder's guard is lost before that happens, as long as the [assumptions
+//! about clocks](#clocks) hold. From then on, [`LockGuard::valid_for`] returns zero and [`LockGuard::lost`]
+//! resolves.
 //!
-//! If someone force-deletes the lock, the guard is lost immediately, and the lock is deleted once the guard
-//! is dropped.
+//! If someone force-deletes the lock, the guard is lost as soon as the client is notified. The lock is
+//! deleted once the guard is dropped or its session ends.
 //!
 //! # Clocks
 //!
@@ -23,16 +29,17 @@
 //! situations:
 //!
 //! - The clock runs up to 5% fast or slow ([`CLOCK_DRIFT`](atomix_resource::limits::CLOCK_DRIFT)).
-//! - The machine is suspended. On Linux, the guard is lost as soon as the machine resumes. On other systems,
-//!   `lost` may resolve late, so you should call `valid_for`.
+//! - The machine is suspended. On Linux, the time spent asleep counts against the guard. If the guard's time
+//!   ran out, it is lost as soon as the machine resumes. On other systems, `lost` may resolve late, so you
+//!   should call `valid_for`, which relies on the system's monotonic clock counting the time spent asleep.
 //! - The process is stopped or slow. `valid_for` is correct at the moment that you call it.
 //! - The client's runtime is stalled. [`LockGuard::run`] checks the guard before each poll, and `lost`
 //!   resolves on time on any other thread.
 //!
 //! Relying on the clock is **not** safe when a host pauses or migrates a virtual machine. The virtual
 //! machine's clock stops during the pause, so `valid_for` can return a positive duration while another client
-//! holds the lock. On Linux, the guard is lost when the machine's wall clock is corrected, so you should
-//! configure the host to correct the clock whenever it resumes a machine.
+//! holds the lock. On Linux, the pause is subtracted from the guard's remaining time when the machine's wall
+//! clock is corrected, so you should configure the host to correct the clock whenever it resumes a machine.
 //!
 //! Cloning a running virtual machine is also unsafe, because it results in two processes that share one
 //! session.

@@ -21,9 +21,10 @@ use crate::lock::operations::{Acquire, Share, Shares};
 /// A task can, however, reacquire the lock while it still has a lost guard, under the conditions described
 /// for [`DistributedLock::lock`](crate::DistributedLock::lock).
 ///
-/// Each method submits its request when you call it, not when you first poll the future. Dropping the future
-/// cancels the request, and releases the lock if it was already acquired. The handle is cheap to clone, and
-/// all clones refer to the same lock.
+/// Each method normally submits its request when you call it, not when you first poll the future.
+/// [`DistributedLock`](crate::DistributedLock) describes the exception. Dropping the future cancels the
+/// request, and releases the lock if it was already acquired. The handle is cheap to clone, and all clones
+/// refer to the same lock.
 #[derive(Clone, Debug)]
 pub struct DistributedReadWriteLock(Arc<Contender<Lock>>);
 
@@ -53,7 +54,8 @@ impl DistributedReadWriteLock {
     /// the lock or is waiting for it.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`DistributedReadWriteLock::read`].
+    /// Fails for the same reasons as [`DistributedReadWriteLock::read`], except that it never returns
+    /// [`LockError::QueueFull`].
     #[track_caller]
     pub fn try_read(&self) -> impl Future<Output = Result<Option<ReadGuard>, LockError>> + Send + use<> {
         let request = attempt(self.share(WaitLimit::NONE));
@@ -64,7 +66,8 @@ impl DistributedReadWriteLock {
     /// writer holds the lock.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`DistributedReadWriteLock::read`].
+    /// Fails for the same reasons as [`DistributedReadWriteLock::read`], except that it never returns
+    /// [`LockError::QueueFull`].
     #[track_caller]
     pub fn try_write(&self) -> impl Future<Output = Result<Option<LockGuard>, LockError>> + Send + use<> {
         let request = attempt(self.acquire(WaitLimit::NONE));
@@ -107,6 +110,8 @@ impl DistributedReadWriteLock {
 /// # Inspecting
 impl DistributedReadWriteLock {
     /// Returns the number of readers that currently hold the lock.
+    ///
+    /// While the lock is being force-deleted, the result is zero even if readers still have their guards.
     ///
     /// The read is linearizable, but the result can be out of date by the time you use it.
     ///

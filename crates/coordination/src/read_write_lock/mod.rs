@@ -2,8 +2,9 @@
 //!
 //! # Ordering
 //!
-//! Requests acquire the lock in the order in which they were made, whether they are for reading or writing. A
-//! reader never overtakes a waiting writer, so no request starves.
+//! Requests acquire the lock in the order in which they were made, whether they are for reading or writing.
+//! New readers line up behind a waiting writer, so writers don't starve. The
+//! [`lock`](crate::lock#acquiring-and-releasing) module lists the exceptions to this order.
 //!
 //! # Relationship to the plain lock
 //!

@@ -3,20 +3,22 @@
 //! # Ordering
 //!
 //! Requests acquire their permits in the order in which they were made. If the first request in the queue
-//! needs more permits than are available, smaller requests wait behind it, so no request starves.
+//! needs more permits than are available, smaller requests wait behind it, so large requests don't starve.
+//! The exceptions to this order are the same as for a [lock](crate::lock#acquiring-and-releasing).
 //!
 //! # The number of permits
 //!
 //! The number of permits is set when the semaphore is created. Every client passes the number when it opens
-//! the semaphore, and gets an error if it doesn't match. The cluster removes a semaphore automatically when
-//! no client has it open and no permit is held.
+//! the semaphore, and gets an error if it doesn't match. Unless you change the number, the cluster removes a
+//! semaphore automatically when no client has it open and no permit is held.
 //!
 //! # Changing the number of permits
 //!
 //! [`DistributedSemaphore::set_permits`] changes the number while the semaphore is in use. After that call,
 //! the cluster keeps the semaphore until you delete it, so the new number survives an outage of your service.
 //! Clients can then also open the semaphore with any number, so an instance that runs an older version of
-//! your application can still start.
+//! your application can still start. The exception is a client built with a version of Atomix that predates
+//! `set_permits`, which must pass the current number.
 //!
 //! To deploy a version of your application that uses a new number, open the semaphore with
 //! [`DistributedSemaphore::open_as_is`] and then call `set_permits`.

@@ -93,7 +93,8 @@ impl Elections {
     /// the future doesn't withdraw the candidacy.
     ///
     /// If the session is lost and the client recovers, the call continues in the new session, again at the
-    /// back of the queue. The new session opens only after your application has dropped its other guards.
+    /// back of the queue. The new session opens only after your application has dropped its other guards,
+    /// unless the client was built with `recover_despite_guards()`.
     ///
     /// # The previous leadership
     /// You must stop the leader's work before you call this method again. If the previous [`Leadership`] is
@@ -121,8 +122,13 @@ leadership = elections.next().await?;
 assert!(leadership.epoch() > first);
 "#)]
     /// # Errors
-    /// Fails for the same reasons as
-    /// [`DistributedLeaderElection::on_election`](crate::election::DistributedLeaderElection::on_election).
+    /// - [`LockError::Deleted`] if the election was deleted.
+    /// - [`LockError::Resource`] if retrying can't help, for example because the session ended and the client
+    ///   won't open another one. A client without session recovery also gets this error if the outcome of the
+    ///   registration is unknown.
+    ///
+    /// After other temporary failures, such as a full queue of candidates, the call pauses and registers
+    /// again.
     #[expect(clippy::should_implement_trait, reason = "it returns a future, as the `next` of all streams")]
     #[track_caller]
     pub fn next(&mut self) -> impl Future<Output = Result<Leadership, LockError>> + Send {

@@ -101,8 +101,9 @@ impl LeaderWatch {
     /// This method is cancel safe: dropping the future doesn't lose a change.
     ///
     /// # Errors
-    /// Returns a [`StreamEnd`] if the election was deleted or the client has shut down. Every later call
-    /// returns the same error.
+    /// Returns a [`StreamEnd`] if the watch can't continue, for example because the election was deleted, or
+    /// because the session ended and the client won't open another one. Every later call returns the same
+    /// error.
     pub async fn next(&mut self) -> Result<Option<LeaderWithData>, StreamEnd> {
         poll_fn(|cx| self.poll_leader(cx)).await
     }

@@ -27,8 +27,9 @@ use crate::token::Token;
 /// which serves as its fencing token. See the [module documentation](crate::election) for the guarantees and
 /// an example.
 ///
-/// Each method submits its request when you call it, not when you first poll the future. The handle is cheap
-/// to clone, and all clones refer to the same election.
+/// Each method normally submits its request when you call it, not when you first poll the future.
+/// [`DistributedLock`](crate::DistributedLock) describes the exception. The handle is cheap to clone, and all
+/// clones refer to the same election.
 #[derive(Clone, Debug)]
 pub struct DistributedLeaderElection(Arc<Contender<Election>>);
 
@@ -43,11 +44,13 @@ let mut elections = election.on_election().await?;
 let leadership = elections.next().await?; // Waits until this client is elected.
 assert!(election.is_leader(leadership.epoch()).await?);
 "#)]
-    /// If the calling task still has a lost leadership, this call gives it up, as [`Elections::next`] does.
+    /// If the calling task still has a lost leadership of this election, this call may give it up. It does so
+    /// if the task learned about the loss from the guard, and no other task has used the guard.
     ///
     /// # Errors
     /// - [`LockError::QueueFull`] if too many candidates are already waiting.
     /// - [`LockError::Deleted`] if the election was deleted.
+    /// - [`LockError::Resource`] if the request fails, for example because the session has ended.
     ///
     /// It is safe to retry after any error. If the outcome is unknown, the client withdraws the candidacy.
     #[track_caller]
@@ -114,7 +117,8 @@ impl DistributedLeaderElection {
     /// Returns the current leader with its data, or `None` if there is no leader. The read is linearizable.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`DistributedLeaderElection::is_leader`].
+    /// Fails for the same reasons as [`DistributedLeaderElection::is_leader`]. Unlike that method, it can
+    /// also fail because the session has ended.
     pub fn leader_with_data(
         &self,
     ) -> impl Future<Output = Result<Option<LeaderWithData>, LockError>> + Send + use<> {
@@ -167,7 +171,8 @@ assert_eq!(leaders.next().await?.map(|leader| leader.epoch), Some(leadership.epo
     /// Returns the current leader and the waiting candidates. The read is linearizable.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`DistributedLeaderElection::is_leader`].
+    /// Fails for the same reasons as [`DistributedLeaderElection::is_leader`]. Unlike that method, it can
+    /// also fail because the session has ended.
     pub fn inspect(&self) -> impl Future<Output = Result<Inspection, LockError>> + Send + use<> {
         self.0.handle().query(&Inspect {}, Consistency::Linearizable).reply()
     }
@@ -179,7 +184,7 @@ impl DistributedLeaderElection {
     /// current one.
     ///
     /// The next candidate is elected only after the evicted leader drops its
-    /// [`Leadership`](crate::Leadership), asks for its next leadership, or loses its session.
+    /// [`Leadership`](crate::Leadership), gives it up through [`Elections::next`], or loses its session.
     ///
     /// # Errors
     /// Returns [`LockError::Deleted`] if the election was deleted.

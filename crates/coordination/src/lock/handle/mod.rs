@@ -22,7 +22,10 @@ use crate::token::Holder;
 /// The lock is not reentrant. If your application already holds it, a second request waits like any other.
 ///
 /// Each method submits its request when you call it, not when you first poll the future, so requests are
-/// queued in the order of the calls. The handle is cheap to clone, and all clones refer to the same lock.
+/// queued in the order of the calls. The exception is a request that first has to wait for session recovery
+/// or for a cluster upgrade. Such a request is submitted later, when you poll the future.
+///
+/// The handle is cheap to clone, and all clones refer to the same lock.
 #[derive(Clone, Debug)]
 pub struct DistributedLock(LockBackend);
 
@@ -51,13 +54,18 @@ guard.unlock().await?;
     /// another task is keeping a guard that it knows is lost, the client logs a warning that says where that
     /// guard was acquired.
     ///
-    /// If the guard was lost because the session ended, you must drop the guard first. The client can't open
-    /// a new session until all of its guards are dropped.
+    /// If the guard was lost because the session ended, the request needs a new session. A client built with
+    /// `recover()` opens one only after all of its guards are dropped, so you must drop the guard first. If
+    /// the client was built with `recover_despite_guards()`, it opens the new session even if you keep the
+    /// guard.
     ///
     /// # Errors
     /// - [`LockError::QueueFull`] if too many requests are already waiting.
     /// - [`LockError::Deleted`] if the lock was deleted.
     /// - [`LockError::Resource`] if the request fails, for example because the session ends while waiting.
+    ///
+    /// If the client was built with `wait_for_recovery()`, a request whose session ends waits for the next
+    /// session and then joins the back of the queue.
     ///
     /// It is safe to retry after any error. If the failed request did acquire the lock, the lock is released.
     #[track_caller]
@@ -72,7 +80,8 @@ let guard = lock.try_lock().await?.expect("the lock is free");
 assert!(lock.try_lock().await?.is_none());
 "#)]
     /// # Errors
-    /// Fails for the same reasons as [`DistributedLock::lock`].
+    /// Fails for the same reasons as [`DistributedLock::lock`], except that it never returns
+    /// [`LockError::QueueFull`].
     #[track_caller]
     pub fn try_lock(&self) -> impl Future<Output = Attempt> + Send + use<> {
         self.request(WaitLimit::NONE)
@@ -100,6 +109,8 @@ assert!(waiting.await?.is_none());
 /// # Inspecting
 impl DistributedLock {
     /// Returns the current holder of the lock, or `None` if nobody holds it exclusively.
+    ///
+    /// While the lock is being force-deleted, the result is `None` even if the holder still has its guard.
     ///
     /// The read is linearizable, but the result can be out of date by the time you use it.
     #[doc = example!(r#"

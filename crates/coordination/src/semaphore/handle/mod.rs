@@ -24,9 +24,10 @@ const AS_IS: u64 = 1 << 32;
 /// You get this handle from `atomix.semaphore(path, permits)`. See the [module
 /// documentation](crate::semaphore) for the guarantees and an example.
 ///
-/// Each method submits its request when you call it, not when you first poll the future. Dropping the future
-/// cancels a request for permits, and releases any permits that it already acquired. The handle is cheap to
-/// clone, and all clones refer to the same semaphore.
+/// Each method normally submits its request when you call it, not when you first poll the future.
+/// [`DistributedLock`](crate::DistributedLock) describes the exception. Dropping the future cancels a request
+/// for permits, and releases any permits that it already acquired. The handle is cheap to clone, and all
+/// clones refer to the same semaphore.
 #[derive(Clone, Debug)]
 pub struct DistributedSemaphore(Arc<Contender<Semaphore>>);
 
@@ -37,8 +38,8 @@ impl DistributedSemaphore {
     /// A request for zero permits succeeds when it reaches the front of the queue, and the resulting guard
     /// protects nothing.
     ///
-    /// If the calling task still has a lost [`Permit`], the call releases it, under the conditions described
-    /// for [`DistributedLock::lock`](crate::DistributedLock::lock).
+    /// If the calling task still has a lost [`Permit`] of this semaphore, the call releases it, under the
+    /// conditions described for [`DistributedLock::lock`](crate::DistributedLock::lock).
     ///
     /// # Errors
     /// - [`LockError::TooMany`] if `permits` exceeds the semaphore's total, including when the total is
@@ -58,7 +59,8 @@ impl DistributedSemaphore {
     /// permits are available, or if another request is already waiting.
     ///
     /// # Errors
-    /// Fails for the same reasons as [`DistributedSemaphore::acquire`].
+    /// Fails for the same reasons as [`DistributedSemaphore::acquire`], except that it never returns
+    /// [`LockError::QueueFull`].
     #[track_caller]
     pub fn try_acquire(
         &self,

@@ -29,10 +29,10 @@ use crate::wire::fencing::FencingToken;
 /// Losing a grant is permanent. Once [`Hold::valid_for`] has returned zero or [`Hold::lost`] has resolved,
 /// the grant never becomes valid again, even if the session recovers.
 ///
-/// A grant counts as lost as soon as it is revoked. To give your application time to stop its work, the
-/// cluster waits until the hold is dropped or the session ends before it grants the same thing to another
-/// client. If an operator revoked the grant, that time is limited, as described in
-/// [`revocation`](crate::revocation).
+/// A grant counts as lost as soon as the client learns that it was revoked. To give your application time to
+/// stop its work, a resource built on [`Grants`](crate::grant::Grants) waits until the grant is released or
+/// the session ends before it grants the same thing to another client. If an operator revoked the grant, that
+/// time is limited, as described in [`revocation`](crate::revocation).
 #[must_use = "dropping it gives the grant back"]
 pub struct Hold {
     grant: Arc<Grant>,
@@ -58,10 +58,10 @@ struct Grant {
     guard: Mutex<Option<Guard>>,
 }
 
-/// The error returned when work is canceled because the lock or other grant that it relied on was lost.
+/// The error returned when the lock or other grant that some work relied on was lost.
 ///
-/// The work's future was dropped and may have been partly completed, so the effect of this error is
-/// *unknown*.
+/// The work's future was dropped. The work may never have started, may be partly done, or may have finished
+/// just as the grant was lost, so the effect of this error is *unknown*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[error("what was held is lost")]
 pub struct Lost;
@@ -178,15 +178,16 @@ impl Hold {
     /// Waits until the grant is lost.
     ///
     /// A grant is lost when its session ends, when it is revoked, or when [`Hold::valid_for`] reaches zero.
-    /// The future resolves on time even if the client's runtime is stalled.
+    /// The future resolves on time even if the client's runtime is stalled, as long as the thread that polls
+    /// the future is still running.
     pub fn lost(&self) -> Joinable<impl Future<Output = ()> + Send> {
         Joinable::new(self.downgrade().wait_for_loss())
     }
 
     /// Runs `work` for as long as the grant is valid, and returns its output.
     ///
-    /// This method checks the grant before each poll of `work`, and drops `work` as soon as the grant is
-    /// lost.
+    /// This method checks the grant before each poll of `work`, and drops `work` instead of polling it if the
+    /// grant is lost. It can't interrupt a poll that is already running.
     ///
     /// # Errors
     /// Returns [`Lost`] if the grant is lost. This includes a grant that was lost before the call, or during
@@ -270,7 +271,8 @@ impl WeakHold {
     /// This covers a grant that ran out of time, or that an operator revoked, while its session may still be
     /// open. A grant that the resource withdrew is left in place so that its holder has time to stop.
     ///
-    /// Even after the release, the hold prevents the client from opening a new session.
+    /// Even after the release, the hold prevents the client from opening a new session, unless the client was
+    /// built with `recover_despite_guards()`.
     pub fn give_back_if_lapsed(&self) {
         if let Some(grant) = self.lost().filter(|grant| !grant.is_revoked() || grant.is_revoked_by_operator())
         {
@@ -278,7 +280,7 @@ impl WeakHold {
         }
     }
 
-    /// Releases the grant if it was lost for any reason, and allows the client to open a new session.
+    /// Releases the grant if it was lost for any reason, and stops the hold from blocking session recovery.
     ///
     /// For a lost grant, this has the same effect as dropping the hold.
     pub fn give_up_if_lost(&self) {

@@ -52,8 +52,8 @@ impl<G: Send + 'static> Queued<G> {
     /// Waits until the request is granted.
     ///
     /// # Errors
-    /// - Returns [`Denied::Refused`] if the resource rejects the request, for example because its queue is
-    ///   full.
+    /// - Returns [`Denied::Refused`] if the resource rejects the request, for example because the resource is
+    ///   deleted while the request is waiting.
     /// - Returns [`Denied::Resource`] if the request fails, for example because the session ends.
     pub fn granted(self) -> Pending<G> {
         Pending(Box::pin(self.request.grant(ready(self.reply), None)))

@@ -74,6 +74,10 @@ impl Denied {
 /// Sends requests for grants to an open resource, and tracks them until they are decided.
 ///
 /// The typed handles of the resource share one `Requests` value.
+///
+/// The methods that submit a request do so when you call them. The exception is a request that first has to
+/// wait for session recovery or for a cluster upgrade. Such a request is submitted later, when you poll the
+/// future.
 pub struct Requests<S: Granting> {
     handle: Handle<S>,
     present: PerSession<InSession<S>>,
@@ -144,10 +148,13 @@ impl<S: Granting> Requests<S> {
     /// Waits until a denied request can be retried. Returns `true` if you can retry the request, and `false`
     /// if you should report the error.
     ///
-    /// If the request failed because the session ended, this method waits for the client's next session.
-    /// After a temporary rejection, such as for a full disk, it only pauses briefly.
+    /// If the request failed because the session ended, this method waits for the client's next session, or
+    /// returns `false` if the client won't open one. After a temporary rejection, such as for a full disk, it
+    /// only pauses briefly.
     ///
     /// Retrying is safe even if the request's outcome was unknown, because the client cancels such a request.
+    /// However, if the client doesn't use session recovery, this method returns `false` for an unknown
+    /// outcome.
     pub async fn recover_from(&self, denied: &Denied) -> bool {
         self.wait_to_recover(denied, &mut Backoff::default()).await
     }

@@ -18,7 +18,8 @@ use super::hold::Lost;
 /// wake up later after a pause.
 ///
 /// # Errors
-/// Drops `work` and returns [`Lost`] if the grant is lost.
+/// Drops `work` and returns [`Lost`] if the grant is lost. This includes a loss during the poll in which
+/// `work` finished, in which case the output is discarded.
 #[doc(hidden)]
 // Implements L2 of protocol.md.
 pub async fn run_while_valid<F: Future>(
