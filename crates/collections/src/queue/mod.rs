@@ -2,8 +2,8 @@
 //!
 //! This module has two handles, which use the same resource type on the servers. Use [`DistributedQueue`] to
 //! take items in your own loop. Use [`DistributedTaskQueue`] to have workers call your code for each task and
-//! retry the tasks that fail. Items that have no delay or priority are delivered in the order in which they
-//! were added.
+//! retry the tasks that fail. Items are delivered in the order in which they were added, unless a task's
+//! options or a retry change that order.
 //!
 //! # Plain queues
 //!
@@ -17,9 +17,10 @@
 //!
 //! # Task queues
 //!
-//! A [`DistributedTaskQueue`] stores tasks until a [`Worker`] completes them by running your handler. Tasks
-//! are never lost: each one is either completed or, after its last attempt fails, kept as a dead task that
-//! you can inspect and revive. A task can run more than once, so you must make your handlers idempotent.
+//! A [`DistributedTaskQueue`] stores tasks until a [`Worker`] completes them by running your handler. Unless
+//! you remove a task, it remains in the queue until it is completed. A task that runs out of attempts or
+//! fails permanently is kept as a dead task, which you can inspect and revive. A task can run more than once,
+//! so you must make your handlers idempotent.
 //!
 //! Use [`TaskOptions`] to delay, prioritize or deduplicate a task, or to run related tasks in order. Use a
 //! [`Schedule`] to submit tasks at regular times.
@@ -55,7 +56,7 @@
 //! |---|---|---|
 //! | The handler returns `Ok`. | | The task is complete and is removed from the queue. |
 //! | The handler returns an error or panics, or the worker's session expires. | Yes | The task is retried after its [backoff](QueueSettings::backoff), unless the [`Failure`] asks for something else. |
-//! | The handler exceeds the [visibility timeout](QueueSettings::patience). | Yes | The task is retried after its backoff. The handler keeps running until the task is delivered again or becomes dead. |
+//! | The handler exceeds the [visibility timeout](QueueSettings::patience). | Yes | The task is retried after its backoff. The handler keeps running until the worker loses the task, for example because it is delivered again. |
 //! | The handler exceeds the [time limit](QueueSettings::time_limit). | Yes | The handler is canceled, and the task is retried after its backoff. |
 //! | The handler is canceled during a [graceful shutdown](Worker::run_spawned_until). | No | The task returns to its position in the queue. |
 //! | The worker's future is dropped, or its client is closed. | Not the first three times for each task | The task returns to its position in the queue. From the fourth time on, it is retried after its backoff. |
@@ -68,9 +69,9 @@
 //! ## When a worker loses a task
 //!
 //! Only one worker owns a task at a time. A worker can lose its task, for example when its session expires,
-//! and it cancels the handler as soon as it finds out. Because that takes a moment, the old handler may
-//! briefly overlap with the next attempt. The queue ignores the old handler's result, and the cluster rejects
-//! its [fenced writes](Attempt).
+//! and it cancels the handler as soon as it finds out. Because that takes a moment, and because a handler can
+//! be canceled only at an await point, the old handler may overlap with the next attempt. The queue ignores
+//! the old handler's result, and the cluster rejects its [fenced writes](Attempt).
 //!
 //! # How long a queue exists
 //!
@@ -85,7 +86,8 @@
 //! [`ResourceError::NotUnderstood`](crate::ResourceError::NotUnderstood).
 //!
 //! Workers built with older and newer versions can share a queue. A task that fails on a worker from version
-//! 0.1.1 or older returns to the queue without a backoff, like an item from [`DistributedQueue::take`].
+//! 0.1.1 or older returns to the queue without a backoff, like an item from [`DistributedQueue::take`]. If
+//! such a worker can't decode a task, that uses up an attempt.
 //!
 //! # Limits
 //!

@@ -108,37 +108,39 @@ impl QueueSettings {
     ///
     /// # Which worker gets the last attempt
     ///
-    /// A broken worker, such as one with the wrong password for a mail server, could use up the attempts of
-    /// tasks that other workers would complete. To limit the damage, the queue tries to give each task's last
-    /// attempt to a healthy worker. This rule applies when `attempts` is 2 or more, and only once the cluster
-    /// has finished upgrading to version 0.1.6.
+    /// Suppose that worker A has the wrong password for a mail server, while worker B works correctly. A
+    /// could use up the attempts of tasks that B would complete. To limit the damage, the queue saves each
+    /// task's last attempt for B, even if B is busy. A still gets earlier attempts. This rule applies when
+    /// `attempts` is 2 or more, and only once the cluster has finished upgrading to version 0.1.6.
     ///
-    /// A worker *keeps failing* once it has failed three different tasks with no success in between. Errors,
-    /// panics, [`Failure::retry_after`](super::Failure::retry_after), and exceeding the
-    /// [visibility timeout](Self::patience) or the [time limit](Self::time_limit) all count as failures.
-    /// Permanent failures, postponements and tasks that the worker can't decode don't count. A worker that
-    /// the queue marked as [unhealthy](super::Worker) is treated as one that keeps failing, too. Every other
-    /// worker is *healthy*, and one success makes a worker healthy again.
+    /// The queue tells the two workers apart by their recent results:
     ///
-    /// A worker that keeps failing doesn't get any task's last attempt while there is a healthy worker that
-    /// can decode the task, even if that worker is busy. The failing worker still gets earlier attempts. The
-    /// queue waits for a healthy worker only while that worker is asking for a task or running one, and for
-    /// one session timeout afterward. A handler that exceeded a timeout no longer counts as running.
+    /// - A worker *keeps failing* once it has failed three different tasks with no success in between, or
+    ///   once the queue has marked it as [unhealthy](super::Worker).
+    /// - Any other worker is *healthy*. One success makes a worker healthy again.
     ///
-    /// The wait for a healthy worker is limited. If five minutes pass in which none of those healthy workers
-    /// asks for, receives or finishes a task, the queue gives the oldest waiting last attempt to a failing
-    /// worker, and the five minutes start again. A worker that hangs or is shutting down therefore can't
-    /// block the queue forever, and neither can a handler that is waiting for a subtask. `atomix doctor`
-    /// reports a `long-wait` finding once a last attempt has waited for the time set with `--long-wait`.
+    /// Errors, panics, [`Failure::retry_after`](super::Failure::retry_after), and exceeding the [visibility
+    /// timeout](Self::patience) or the [time limit](Self::time_limit) all count as failures here. Permanent
+    /// failures, postponements and tasks that the worker can't decode don't count.
+    ///
+    /// A last attempt waits for the healthy worker B only if both of these conditions hold:
+    ///
+    /// - B is asking for a task or running one, or was doing so within the last session timeout. A handler
+    ///   that exceeded a timeout no longer counts as running.
+    /// - B can decode the task, as far as the queue knows.
+    ///
+    /// The wait is limited, because B may be hung, shutting down or waiting for a subtask. If no healthy
+    /// worker makes progress for five minutes, the queue gives the oldest waiting last attempt to a failing
+    /// worker, and the five minutes start again. A worker makes progress when it receives a task, reports a
+    /// result, or asks for a task while none is due. `atomix doctor` reports a `long-wait` finding once a
+    /// last attempt has waited for the time set with `--long-wait`.
     ///
     /// In all other cases, a last attempt doesn't wait for a particular worker. If a task has failed on only
-    /// one worker, its last attempt goes to a different worker only when both of these conditions hold:
+    /// one worker, the queue passes over that worker only when another worker meets both of these conditions:
     ///
-    /// - The other worker is asking for a task at that moment.
+    /// - The other worker is asking for a task at that moment, and can receive this one.
     /// - The other worker has failed no more tasks than the first worker, counting from each worker's own
     ///   last success.
-    ///
-    /// Otherwise, the worker that failed the task also gets its last attempt.
     ///
     /// The queue also slows down a worker whose failed tasks are then completed by other workers. See
     /// [`Worker`](super::Worker) for details.
@@ -154,9 +156,12 @@ impl QueueSettings {
     /// - After the queue has recognized a broken worker, that worker can still make one task dead every five
     ///   minutes while the healthy workers are occupied with long tasks, such as ones that take an hour.
     /// - The queue identifies a worker by its session. A restarted worker has a new session, so its count of
-    ///   failures starts again from zero. Workers that share a client count as one worker.
+    ///   failures starts again from zero, as it does after a success. Workers that share a client count as
+    ///   one worker.
     /// - If you lower `attempts`, a retry that was already waiting can become the task's last attempt. Any
     ///   worker may receive that attempt.
+    /// - If the only healthy worker itself fails three different tasks in a row, the queue holds nothing back
+    ///   until that worker succeeds again.
     /// - If every worker keeps failing, for example because a shared dependency is down, the queue holds
     ///   nothing back. You should [pause](super::DistributedTaskQueue::pause) the queue until the dependency
     ///   recovers.
@@ -171,8 +176,9 @@ impl QueueSettings {
     /// counts as failed and the queue offers it again. By default, there is no visibility timeout.
     ///
     /// The timeout doesn't cancel a worker's handler. The handler keeps running, and its result still counts,
-    /// until the task is delivered again or becomes dead. If the timeout expires during the last attempt, the
-    /// task becomes dead immediately.
+    /// until the worker loses the task. That happens when the task is delivered again, becomes dead or is
+    /// canceled, when the time limit is reached, or when the session expires. If the visibility timeout
+    /// expires during the last attempt, the task becomes dead immediately.
     ///
     /// A handler that is making progress can call [`Attempt::extend`](super::Attempt::extend) to get more
     /// time. For a deadline that cancels the handler, use [`QueueSettings::time_limit`].

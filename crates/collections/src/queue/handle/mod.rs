@@ -78,8 +78,8 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     /// crashes. Waiting clients receive items in the order in which they asked for them.
     ///
     /// # Errors
-    /// - Returns [`QueueError::Unreadable`] if the item can't be decoded. The item returns to its position in
-    ///   the queue.
+    /// - Returns [`QueueError::Unreadable`] if the item can't be decoded. This uses up an attempt, and the
+    ///   item returns to its position in the queue unless it has no attempts left.
     /// - Returns [`QueueError::TooManyWait`] if too many requests are already waiting for an item.
     ///
     /// You can safely retry after any error. If the servers had already delivered an item, it returns to the

@@ -190,8 +190,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
     /// Returns the numbers of tasks that are due, delayed, unreadable, in progress and dead.
     ///
-    /// If you poll a large queue often and don't need the waiting tasks broken down,
-    /// [`inspect`](DistributedTaskQueue::inspect) is cheaper.
+    /// This call doesn't scan the tasks, so you can poll it even on a large queue. To get the queue's
+    /// settings, use [`inspect`](DistributedTaskQueue::inspect).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -202,7 +202,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Returns how long the oldest waiting task has waited since it became due.
     ///
     /// The result is zero if no task is due. It is also zero while any server runs a version older than
-    /// 0.1.3.
+    /// 0.1.3. In a queue with task groups, the result can be too low, because the queue checks only some of
+    /// the tasks that had to wait for their group.
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]
@@ -213,8 +214,8 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
 
     /// Returns the queue's settings and the numbers of tasks that are waiting, in progress and dead.
     ///
-    /// The cost of this call doesn't depend on the size of the queue, so it is suitable for frequent polling.
-    /// To find out why tasks are waiting, use [`counts`](DistributedTaskQueue::counts).
+    /// This call doesn't scan the whole queue, so you can poll it even on a large one. To find out why tasks
+    /// are waiting, use [`counts`](DistributedTaskQueue::counts).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(read)]

@@ -87,8 +87,9 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// Cancels the waiting task with the given [deduplication key](TaskOptions::key), which removes it from
     /// the queue. Returns `false` if no task with that key is waiting.
     ///
-    /// A waiting [rerun](TaskOptions::rerun) with this key is canceled too, but a task in progress is never
-    /// canceled. To cancel a task by its ID, use [`cancel`](DistributedTaskQueue::cancel).
+    /// A waiting [rerun](TaskOptions::rerun) with this key is canceled too, but a task in progress is not. A
+    /// task that exceeded its [visibility timeout](QueueSettings::patience) counts as waiting, even if its
+    /// handler is still running. To cancel a task by its ID, use [`cancel`](DistributedTaskQueue::cancel).
     ///
     /// # Errors
     #[doc = atomix_resource::errors_doc!(write)]

@@ -21,7 +21,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// A new schedule submits its first task at the next scheduled time, not immediately.
     ///
     /// Schedules are run by clients, not by the servers, so you should run the schedule under the same `name`
-    /// in every instance of your service. Each scheduled time still produces exactly one task, which is
+    /// in every instance of your service. Each scheduled time still produces at most one task, which is
     /// submitted by the first client whose wall clock reaches that time.
     ///
     /// The queue remembers which times it has handled, even while no client runs the schedule.
@@ -39,10 +39,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// ```
     ///
     /// # Errors
-    /// The future resolves only with an error, which happens in these cases:
+    /// The future resolves only with an error, for example in these cases:
     ///
     /// - The queue was deleted.
-    /// - The queue already has 1,000 other schedules.
+    /// - The queue already has 1,000 other schedules, or `name` is longer than 1,024 bytes.
     /// - The session ended and the client doesn't recover.
     /// - A server runs an older version that doesn't support the schedule.
     /// - The task is one that [`DistributedTaskQueue::submit`] could never add, for example because it is too

@@ -65,7 +65,9 @@ impl TaskOptions {
     /// Sets the task's priority. The default is 0.
     ///
     /// Among the tasks that are due, workers receive those with the highest priority first. Tasks with the
-    /// same priority are delivered in the order in which they became due.
+    /// same priority are normally delivered in the order in which they became due. A task in a
+    /// [group](TaskOptions::group) takes its place in that order only once the earlier tasks in the group
+    /// have finished.
     pub fn priority(self, priority: i8) -> Self {
         TaskOptions { priority, ..self }
     }
@@ -87,7 +89,8 @@ impl TaskOptions {
     ///
     /// If a task with the same key is already waiting, no new task is added. Instead, the waiting task's
     /// value is replaced with the new one, so that the last run uses the latest data. The waiting task keeps
-    /// its ID, options and attempt count.
+    /// its ID, options and attempt count. A task whose handler is still running after its visibility timeout
+    /// is treated as in progress here.
     ///
     /// This option has no effect on a task without a key.
     pub fn rerun(self) -> Self {

@@ -89,9 +89,9 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// A broken worker, such as one with a wrong password, can fail tasks much faster than other workers complete
 /// them. The queue limits the damage in two ways.
 ///
-/// First, if a worker keeps failing, the queue saves each task's last attempt for a worker that doesn't, even
-/// if that worker is busy. However, the wait for that worker is bounded, and the queue needs a few failures
-/// to recognize a broken worker, so some tasks can still become dead. See
+/// First, if a worker keeps failing, the queue saves each task's last attempt for a healthy worker, if there
+/// is one, even if that worker is busy. However, the wait for that worker is limited, and the queue needs a
+/// few failures to recognize a broken worker, so some tasks can still become dead. See
 /// [`QueueSettings::attempts`](crate::queue::QueueSettings::attempts) for the full rule and for how many
 /// tasks can be affected.
 ///
@@ -104,7 +104,7 @@ pub(super) async fn work<T: Serialize + DeserializeOwned, E>(
 /// A task that crashes its process also fails every other task that was running there. If a task was in
 /// progress during two crashes in a row, the queue suspects it of causing them. A worker that receives a
 /// suspect task takes no new tasks until its running handlers have finished, or for at most 30 seconds. This
-/// keeps the suspect task from using up all the attempts of the tasks that ran alongside it.
+/// makes it less likely that the suspect task uses up all the attempts of the tasks that ran alongside it.
 #[must_use = "a worker does nothing until it runs"]
 pub struct Worker<T> {
     tasks: DistributedTaskQueue<T>,

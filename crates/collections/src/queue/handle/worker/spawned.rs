@@ -44,9 +44,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     /// Once `stop` resolves, the worker stops taking tasks and waits for its running handlers to finish. If
     /// this method returns `Ok`, the cluster has received their results.
     ///
-    /// If the cluster is unreachable, the worker stops waiting for it one second after the
-    /// [grace period](Worker::grace) ends. Without a grace period, an outage delays the shutdown by at most
-    /// about one session timeout.
+    /// If the cluster is unreachable, the worker stops waiting for it at most one second after the [grace
+    /// period](Worker::grace) ends. Without a grace period, an outage delays the shutdown by at most about
+    /// one session timeout.
     ///
     /// # Handler cancellation
     ///
@@ -87,8 +87,9 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
     /// Runs `handler` for each task until you drop the returned future or an error occurs. Each attempt runs
     /// in a separate tokio task.
     ///
-    /// Dropping the future cancels the running handlers and returns their tasks to the queue. For a graceful
-    /// shutdown, use [`run_spawned_until`](Self::run_spawned_until) instead.
+    /// Dropping the future cancels the running handlers and returns their tasks to the queue, as described in
+    /// the [module documentation](crate::queue). For a graceful shutdown, use
+    /// [`run_spawned_until`](Self::run_spawned_until) instead.
     ///
     /// # Errors
     /// This method fails in the same cases as [`Worker::run_spawned_until`].

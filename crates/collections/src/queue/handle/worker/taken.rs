@@ -166,8 +166,9 @@ impl<T> TakenTask<T> {
     /// The call takes effect even if you drop the future.
     ///
     /// # Errors
-    /// If the error's `is_not_done()` is true, the task returns to the queue. If `is_unknown()` is true, the
-    /// task was either removed or will return to the queue.
+    /// If the error's `is_not_done()` is true, the task wasn't completed. It returns to the queue, or becomes
+    /// dead if it has no attempts left. If `is_unknown()` is true, the task may or may not have been
+    /// completed.
     pub fn done(self) -> impl Future<Output = Result<bool, QueueError>> + Send + use<T> {
         self.claim.take().report(Ok(()))
     }
@@ -177,8 +178,8 @@ impl<T> TakenTask<T> {
     /// The [`Failure`] determines whether and when the task is retried.
     ///
     /// # Errors
-    /// Returns an error if the cluster didn't confirm the report, for example because the session ended. The
-    /// task returns to the queue anyway.
+    /// Returns an error if the cluster didn't confirm the report, for example because the session ended. This
+    /// client gives up the task anyway, so the task returns to the queue or becomes dead.
     pub fn fail<F: Into<Failure>>(
         self,
         failure: F,
@@ -188,6 +189,9 @@ impl<T> TakenTask<T> {
 
     /// Returns the task to its position in the queue without using up an attempt. The result is `false` if
     /// this client had already lost the task.
+    ///
+    /// If the visibility timeout has already expired, the attempt has been counted, and this call doesn't
+    /// undo that.
     ///
     /// # Errors
     /// This method fails in the same cases as [`TakenTask::fail`].
