@@ -104,10 +104,11 @@ impl ReplicaBuilder {
     /// # Forming a new cluster
     ///
     /// A new cluster forms only after every seed, and every server that the seeds know of, has confirmed that
-    /// it has no data. To rule out a second cluster forming by accident, your seeds must meet two conditions:
+    /// it has no data. There must also be at least as many servers as [voters](Self::voters). To rule out a
+    /// second cluster forming by accident, your seeds must meet two conditions:
     ///
-    /// - Before the cluster's first start, the seed lists of any two instances must have a running instance
-    ///   in common.
+    /// - Before the cluster's first start, the seed lists of any two instances must have an instance in
+    ///   common that keeps running while the cluster forms.
     /// - After that, the seeds of every instance without data must include an instance that has data. Use
     ///   [`expect_cluster`](Self::expect_cluster) as a safeguard in case they don't.
     ///
@@ -202,8 +203,10 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets a separate address for client connections. By default, clients and servers connect to the same
-    /// address.
+    /// Sets the address that the cluster gives to clients for reaching this server. By default, clients and
+    /// servers connect to the same address.
+    ///
+    /// The server doesn't open a second listener, so this address must lead to the one that it listens on.
     pub fn client_address(mut self, address: impl Into<Address>) -> Self {
         self.server.client_address = Some(address.into());
         self
@@ -244,10 +247,15 @@ impl ReplicaBuilder {
     /// By default, the directory is assumed to be persistent. A replica with an ephemeral disk must
     /// [start](Self::start) from seeds.
     ///
-    /// With an ephemeral disk, [`Replica::shutdown`] also removes the server from the cluster. The remaining
-    /// instances therefore keep their quorum, even if you scale down to a single one. The last member
-    /// [waits](Self::hand_over_timeout) for a successor before it stops, because the data would otherwise be
-    /// lost.
+    /// With an ephemeral disk, [`Replica::shutdown`] also removes the server from the cluster. As long as
+    /// instances shut down gracefully, the remaining ones therefore keep their quorum, even if you scale down
+    /// to a single one. The last member [waits](Self::hand_over_timeout) for a successor before it stops,
+    /// because the data would otherwise be lost.
+    ///
+    /// **Turning this on for an existing cluster in a rollout at new addresses can lose the majority.** The
+    /// old servers can keep their votes when they stop, and readiness checks don't prevent this. You must
+    /// follow the procedure in `docs/operations/automatic-roles.md#switch-to-ephemeral-disks` instead of an
+    /// ordinary rollout.
     ///
     /// ```
     /// let builder = atomix::Replica::builder("10.0.0.7:8701").data_dir("/tmp/data").ephemeral_disk(true);
@@ -280,10 +288,13 @@ impl ReplicaBuilder {
     /// Sets how long a voter can be unresponsive before a standby replaces it. The default is 30 seconds.
     ///
     /// This setting applies to a cluster that [starts](Self::start) from seeds, and only the leader's value
-    /// is used. It also determines two other periods:
+    /// is used. It must not be shorter than the maximum [election timeout](Self::election_timeout). It also
+    /// determines these periods:
     ///
-    /// - A standby can replace a voter only after it has been responding for a fifth of this time, which is 6
-    ///   seconds by default.
+    /// - A standby can replace an unresponsive voter only after the standby has been responding for a fifth
+    ///   of this time, which is 6 seconds by default.
+    /// - If a new server joins while the voter is unresponsive, as in a deployment, the leader waits only a
+    ///   fifth of this time for the voter.
     /// - A non-voting member is removed after it has been unresponsive for ten times as long, which is 5
     ///   minutes by default.
     pub fn replace_after(mut self, time: Duration) -> Self {
@@ -291,10 +302,11 @@ impl ReplicaBuilder {
         self
     }
 
-    /// Sets how long [`Replica::shutdown`] waits for another member to take over as a voter. The default is
-    /// 20 seconds.
+    /// Sets how long, at most, [`Replica::shutdown`] and [`Replica::leave`] wait for another member to take
+    /// over as a voter. The default is 20 seconds.
     ///
-    /// You should allow more time than a new instance needs to copy the data.
+    /// This setting applies to a replica that [starts](Self::start) from seeds. You should allow more time
+    /// than a new instance needs to copy the data.
     pub fn hand_over_timeout(mut self, timeout: Duration) -> Self {
         self.server.hand_over_timeout = timeout;
         self

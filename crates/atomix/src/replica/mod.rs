@@ -104,7 +104,8 @@ impl Replica {
     ///
     /// If the wait takes longer than three seconds, the replica logs a warning that says what it is waiting
     /// for. To see the warning, install a `tracing` subscriber, for example with
-    /// `tracing_subscriber::fmt::init()`. The same message is available in [`Status::notice`].
+    /// `tracing_subscriber::fmt::init()`. If the server itself knows the cause, the same message is available
+    /// in [`Status::notice`].
     ///
     /// # Errors
     /// Fails if the server stops, or if the cluster rejects the replica's client.
@@ -178,23 +179,29 @@ impl Replica {
     /// identity or a panic.
     ///
     /// After a disk failure, the server still responds to status requests until you shut it down or drop it.
+    ///
+    /// A server with a [fixed role](ReplicaBuilder::bootstrap) keeps running when it is removed from the
+    /// cluster, so this method keeps waiting in that case.
     pub fn failed(&self) -> Joinable<impl Future<Output = Error> + Send> {
         Joinable::new(async { Error::stopped(self.data_dir.as_deref(), self.server.failed().await) })
     }
 
     /// Closes the client's session and stops the server gracefully.
     ///
-    /// If the server is the leader, it transfers its leadership first. When this method returns, the address
-    /// and the data directory can be reused.
+    /// If the cluster doesn't close the session within a second, the session is left to expire. If the server
+    /// is the leader, it tries to transfer its leadership first. When this method returns, the address and
+    /// the data directory can be reused.
     ///
     /// A voter that was [started](ReplicaBuilder::start) from seeds also tries to hand off its vote:
     ///
-    /// - If there is a standby, it becomes a voter in this server's place. The server
-    ///   [waits](ReplicaBuilder::hand_over_timeout) if the standby is still copying the state.
-    /// - If there is no standby, the stopped server remains a voter. It logs a warning if stopping leaves the
-    ///   cluster without a quorum.
+    /// - If a healthy standby or reserve member can take the vote, it becomes a voter in this server's place.
+    ///   If that member is still copying the state, the server waits for at most the
+    ///   [`hand_over_timeout`](ReplicaBuilder::hand_over_timeout).
+    /// - If no member can take the vote, the stopped server remains a voter. It logs a warning if stopping
+    ///   leaves the cluster without a quorum. A member with an ephemeral disk can't take a vote that the
+    ///   persistent disks need for their majority.
     /// - If the server has an [ephemeral disk](ReplicaBuilder::ephemeral_disk), it leaves the cluster
-    ///   instead.
+    ///   instead, unless it is the last member.
     ///
     /// # Errors
     /// If the server had already stopped on its own, returns the reason.
@@ -208,8 +215,8 @@ impl Replica {
     /// Stops the server and removes it from the cluster.
     ///
     /// Use this method instead of [`Replica::shutdown`] if the instance won't come back, for example when you
-    /// scale down. If there is no standby to take its place, the cluster is left with one voter fewer. The
-    /// last member of a cluster never leaves.
+    /// scale down. If the server is a voter and no member can take its place, the cluster is left with one
+    /// voter fewer. The last member of a cluster never leaves.
     ///
     /// If you start the server again later, it sets its old data aside and joins as a new member.
     ///
@@ -222,7 +229,8 @@ impl Replica {
         server.leave().await.map_err(|error| Error::stopped(data_dir.as_deref(), error))
     }
 
-    /// Returns how long a stopping server waits for another member to take over as a voter.
+    /// Returns the maximum time that a stopping server waits for another member to take over as a voter. The
+    /// time is zero if the replica wasn't started from seeds.
     #[doc(hidden)]
     #[must_use]
     #[doc(alias = "hand_over_timeout")]
@@ -255,8 +263,9 @@ impl Replica {
     /// Returns the server's status, which is at most a few dozen milliseconds old.
     ///
     /// Once the server has stopped, the status reports that it isn't ready and has no leader, and
-    /// [`Status::notice`] gives the reason. The role is then `failed` if the disk failed, `removed` if the
-    /// server was removed from the cluster, and `stopped` otherwise.
+    /// [`Status::notice`] gives the reason. The role is then `failed` if the disk failed, `removed` if a
+    /// server with a [fixed role](ReplicaBuilder::bootstrap) was removed from the cluster, and `stopped`
+    /// otherwise.
     ///
     /// A replica that was [started](ReplicaBuilder::start) from seeds also reports that it isn't ready while
     /// its own client is unusable. That is the case if the client has ended permanently, or if it can't
@@ -274,7 +283,10 @@ impl Replica {
         self.server.statuses()
     }
 
-    /// Returns the address that the server listens on.
+    /// Returns the address at which other servers reach this server.
+    ///
+    /// This is the [advertised](ReplicaBuilder::advertise) address if you set one, and otherwise the address
+    /// that the server listens on.
     #[must_use]
     pub fn address(&self) -> &Address {
         self.server.address()

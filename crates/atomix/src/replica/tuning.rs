@@ -46,9 +46,9 @@ impl ReplicaBuilder {
     /// Sets the maximum session timeout that clients can get from this server.
     ///
     /// This setting also matters if you reset all servers to an older copy of their data. A client might
-    /// still rely on a lock that it acquired after the copy was made, so the servers wait for this long
-    /// before they hand out any lock. Without this setting, they can only base that wait on the timeouts of
-    /// the sessions in the copy.
+    /// still rely on a lock that it acquired after the copy was made, so servers that detect the reset wait
+    /// for at least this long after they start before they hand out any lock. Without this setting, they can
+    /// only base that wait on the timeouts of the sessions in the copy.
     #[doc(alias = "max_session_timeout")]
     pub fn longest_session_timeout(mut self, longest: Duration) -> Self {
         self.server.session_timeouts.1 = longest;
@@ -144,6 +144,8 @@ impl ReplicaBuilder {
     }
 
     /// Sets the size of the log's segment files. The default is 64 MiB.
+    ///
+    /// This setting has no effect on a custom [`storage`](Self::storage).
     pub fn segment_bytes(mut self, bytes: u64) -> Self {
         self.segment_bytes = Some(bytes);
         self
