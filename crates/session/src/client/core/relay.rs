@@ -39,8 +39,11 @@ pub(super) struct SideLinks {
 }
 
 impl Core {
-    /// Returns whether a link only looks for a direct way to the servers, or was a spare. Its failure is no
-    /// reason why the client has no session.
+    /// Returns `true` if a connection was only probing for a direct route to the servers, or was a spare
+    /// connection.
+    ///
+    /// If such a connection fails, the driver shouldn't report that as the reason why the client has no
+    /// session.
     #[must_use]
     #[doc(alias = "is_side_link")]
     pub fn is_scout(&self, link: LinkId) -> bool {
