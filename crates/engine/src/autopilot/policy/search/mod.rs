@@ -1,7 +1,7 @@
 //! Runs the real policy on every small cluster, and checks each step that it proposes.
 //!
 //! `clusters` lists the clusters, `walk` follows the policy from every assignment of roles, and `properties` says what
-//! must hold. Checking every condition in every zone would take days for four members, so each test below gives up a
+//! must hold. Checking every condition in every zone would take hours for four members, so each test below gives up a
 //! different dimension. Add `--nocapture` to see how many views a test covered.
 
 mod clusters;
