@@ -19,8 +19,8 @@ const PATIENCE: Duration = Duration::from_secs(20);
 /// time driver enabled.
 ///
 /// # Panics
-/// Panics if the transport violates the contract of [`Transport`]. The message identifies the requirement
-/// that it failed.
+/// Panics if the transport fails one of the checks, or if the checks don't finish in time. The suite doesn't
+/// check that the transport rejects frames that are too large.
 pub async fn suite(transport: Arc<dyn Transport>, address: &str, nobody: &str) {
     let suite = async {
         unreachable_is_said(&*transport, nobody).await;
