@@ -12,6 +12,7 @@ use atomix_protocol::overview::ClientInfo;
 pub(crate) fn hide_gateway_process(client: &mut ClientInfo) {
     let Some(reported) = &mut client.reported else { return };
     let label = reported.label.as_str();
+    // Released gateways write these labels, so never reword them.
     let caller = label.strip_prefix("HTTP from ").and_then(|rest| rest.split(": ").next());
     let is_of_gateway = ["HTTP", "HTTP doctor", "etcd gateway"].contains(&label)
         || label.starts_with("HTTP: ")

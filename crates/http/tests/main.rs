@@ -19,3 +19,4 @@ mod rights;
 mod server;
 mod support;
 mod transactions;
+mod wire_texts;

@@ -169,6 +169,7 @@ pub enum Record {
 }
 
 impl Record {
+    // Logs store these prefixes and other versions match on them, so never reword them.
     const fn prefix(self) -> &'static str {
         match self {
             Record::Retired => "(retired) ",
@@ -205,6 +206,12 @@ pub const UPGRADE: &str = "(upgrade)";
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn records_keep_their_released_prefixes() {
+        let names = [Record::Retired, Record::Hold, Record::Removed, Record::Backup].map(|it| it.name("x"));
+        assert_eq!(names, ["(retired) x", "(hold) x", "(removed) x", "(backup) x"]);
+    }
 
     #[test]
     fn features_and_records_are_told_apart_by_their_names() {

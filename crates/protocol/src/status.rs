@@ -79,32 +79,41 @@ pub struct Status {
 
 impl Status {
     /// The prefix of the message in [`Status::notice`] that says that the server is behind the leader.
+    // Other versions match on this text, so never reword it.
     pub const CATCHING_UP: &str = "catching up";
     /// The prefix of the message in [`Status::notice`] that says that the server is waiting to become a
     /// voter.
+    // Other versions match on this text, so never reword it.
     pub const NO_VOTE_YET: &str = "no vote yet";
     /// The prefix of the message in [`Status::notice`] that says that the disk has stopped completing writes.
+    // Other versions match on this text, so never reword it.
     pub const DISK_HANGS: &str = "the disk hangs";
     /// The prefix of the message in [`Status::notice`] that says that the disk is slow.
+    // Other versions match on this text, so never reword it.
     pub const DISK_IS_SLOW: &str = "the disk is slow";
     /// The prefix of the message in [`Status::notice`] that says that the running server found corruption in
     /// its files.
     #[doc(alias = "FILES_CORRUPT")]
+    // Other versions match on this text, so never reword it.
     pub const FILES_DAMAGED: &str = "files are corrupt";
     /// The part of [`Status::notice`] that reports a server with seeds that has kept up until the current election.
     #[doc(hidden)]
+    // Other versions match on this text, so never reword it.
     pub const LEADER_CHANGES: &str = "the leader changes";
     /// The prefix of the message in [`Status::notice`] that says that a call into a resource's code hasn't
     /// returned.
+    // Other versions match on this text, so never reword it.
     pub const RESOURCE_HANGS: &str = "a resource hangs";
     /// First words of the part of [`Status::notice`] that reports a server that is not ready, because its seeds
     /// name mostly servers of another cluster.
     #[doc(hidden)]
+    // Other versions match on this text, so never reword it.
     pub const OUTNUMBERED: &str = "most seeds belong to another cluster";
     /// The prefix of the message in [`Status::notice`] that says that an embedded server's own client lost
     /// its session and can't open another.
     ///
     /// This message is only visible in the process that embeds the server.
+    // Other versions match on this text, so never reword it.
     pub const CLIENT_HAS_ENDED: &str = "the program's client has ended";
 
     /// Returns `true` if the server is ready, which means that a rolling restart can go on to stop another

@@ -28,6 +28,7 @@ impl Role {
             Role::Follower => "follower",
             Role::PreCandidate => "pre-candidate",
             Role::Candidate => "candidate",
+            // Other versions match on this text, so never reword it.
             Role::Leader => "leader",
         }
     }

@@ -8,6 +8,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 /// Maximum size of the file.
 const BYTES: usize = 256;
 /// Prefix of the line with the time at which a copy was detected.
+// Other versions match on this text, so never reword it.
 const COPIED: &str = "copied ";
 /// Largest difference between the clock of the file system and the system clock.
 const SLACK: Duration = Duration::from_millis(100);
@@ -37,6 +38,7 @@ pub fn may_be_a_copy(file: &File) -> bool {
 
 fn compare(file: &File) -> io::Result<bool> {
     let metadata = file.metadata()?;
+    // Other versions match on this text, so never reword it.
     let place = format!("inode {} born {}\n", metadata.ino(), nanoseconds(metadata.created()?)?);
     let mut before = [0; BYTES];
     let length = file.read_at(&mut before, 0)?;
@@ -84,6 +86,7 @@ fn write(file: &File, text: &str) -> io::Result<()> {
 }
 
 fn line(written: SystemTime) -> io::Result<String> {
+    // Other versions match on this text, so never reword it.
     Ok(format!("written {}\n", nanoseconds(written)?))
 }
 
@@ -110,6 +113,21 @@ mod tests {
         let mut options = OpenOptions::new();
         let file = options.read(true).write(true).create(true).truncate(false).open(path);
         may_be_a_copy(&file.expect("the file opens"))
+    }
+
+    #[test]
+    fn the_description_keeps_its_released_wording() {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let path = directory.path().join("lock");
+        std::fs::write(&path, "the description of another file").expect("writes");
+        assert!(check_file(&path));
+        let without_numbers = |text: String| text.replace(|c: char| c.is_ascii_digit(), "");
+        // Without creation times, nothing is written. Without exact times, the second line is left out.
+        if std::fs::metadata(&path).and_then(|metadata| metadata.created()).is_ok() {
+            let text = without_numbers(std::fs::read_to_string(&path).expect("reads"));
+            assert_eq!(text.replace("written \n", ""), "inode  born \ncopied \n");
+        }
+        assert_eq!(line(UNIX_EPOCH).expect("a valid time"), "written 0\n");
     }
 
     // Rule: S13

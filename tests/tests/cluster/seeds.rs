@@ -83,7 +83,9 @@ async fn an_instance_is_not_ready_while_its_client_has_ended() {
     replicas[0].atomix().close().await.expect("it was open");
     let mut statuses = replicas[0].statuses();
     let has_ended = statuses.wait_for(|status| status.notice.contains(Status::CLIENT_HAS_ENDED));
-    assert!(!timeout(LIMIT, has_ended).await.expect("in time").expect("it runs").is_ready());
+    let status = timeout(LIMIT, has_ended).await.expect("in time").expect("it runs").clone();
+    assert!(!status.is_ready());
+    assert!(status.notice.contains("the program's client has ended"), "a released text: {status:?}");
     timeout(LIMIT, replicas[0].ready()).await.expect("a new client").expect("it runs");
     assert_eq!(count(&replicas[0]).await, 1);
 }

@@ -9,5 +9,6 @@ mod servers;
 mod setups;
 mod shards;
 mod state;
+mod wire_texts;
 
 type Test<T = ()> = Result<T, Box<dyn std::error::Error>>;

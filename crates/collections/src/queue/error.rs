@@ -40,6 +40,7 @@ pub enum QueueError {
 impl fmt::Display for QueueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
+            // Released Python clients match on this text, so never reword it.
             Self::Full => write!(f, "not done: the queue is full"),
             Self::TooManyWait => write!(f, "not done: too many clients wait for items"),
             Self::Unreadable { value, reason } => {

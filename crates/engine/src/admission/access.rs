@@ -17,8 +17,10 @@ use crate::output::{Notice, Output};
 use crate::reports::audit;
 
 /// Warning of a server that other machines can reach without TLS and without rules.
+// Other versions match on "warning: " and take the remedy from after the last ": ", so keep both.
 const OPEN: &str = "warning: no TLS and no rules, so every process that reaches this server can read, change and remove everything: set up TLS, or listen on loopback";
 /// The same with rules.
+// Other versions match on "warning: " and take the remedy from after the last ": ", so keep both.
 const UNENCRYPTED: &str = "warning: no TLS, so tokens travel in the clear, and every process that reaches this server can act as a server: set up TLS";
 
 /// Returns what a request needs before the server looks at it. Commands, queries and attachments need a

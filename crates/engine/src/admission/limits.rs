@@ -15,6 +15,9 @@ use crate::node::accounts::{Amounts, Rate};
 
 /// Links kept free for servers. Many clients must not separate the servers from each other.
 const LINKS_OF_SERVERS: u64 = 64;
+/// The beginning of the refusals that an overloaded server sends before it has read a handshake.
+// Other versions match on this text, so never reword it.
+pub(crate) const OVERLOADED: &str = "too many connections";
 /// Bytes that an entry takes in the log beside the body of its command, roughly.
 const ENTRY_BYTES: usize = 64;
 /// Maximum size of a command that gives something back.
@@ -106,7 +109,7 @@ pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
     if is_client && is_near_link_limit(node) {
         node.refuse(id, RefusalReason::Busy, "too many clients");
     } else if is_accepted && count_connection(node, id, LINKS_OF_SERVERS).is_err() {
-        node.refuse(id, RefusalReason::Busy, "too many connections from this client");
+        node.refuse(id, RefusalReason::Busy, &format!("{OVERLOADED} from this client"));
     }
 }
 

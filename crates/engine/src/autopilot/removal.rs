@@ -19,9 +19,12 @@ use crate::connections::identity::WAS_REMOVED;
 use crate::node::Node;
 use crate::output::StopReason;
 
-// These texts are part of the wire format, because released servers could not read a new `RefusalReason`.
+// Released servers could not read a new `RefusalReason`, so these texts carry the cause instead.
+// Other versions match on this text, so never reword it.
 const AUTOMATIC: &str = "the leader has removed this member, because it was gone or has left";
+// Other versions match on this text, so never reword it.
 const BY_OPERATOR: &str = "an operator has removed this member";
+// Other versions match on this text, so never reword it.
 const REFERRAL: &str = "; the leader is at ";
 const REMEDY: &str = "to add it again, start it with an empty data directory";
 

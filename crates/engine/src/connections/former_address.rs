@@ -13,6 +13,7 @@ use atomix_protocol::{Address, LinkId};
 use bytes::Bytes;
 
 use super::{identity, naming};
+use crate::admission::limits::OVERLOADED;
 use crate::forming::{Forming, REPEAT};
 use crate::node::Node;
 use crate::node::links::LinkStage;
@@ -21,8 +22,6 @@ use crate::output::{Output, StopReason};
 /// The refusal of all handshakes while the question is open.
 pub(super) const ASKING: &str =
     "this server has a new address, and first checks that no twin runs at the former one";
-/// The beginning of the refusals that a server gives before it has read a handshake.
-const OVERLOADED: &str = "too many connections";
 /// An election timeout that outlasts the question.
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 

@@ -10,10 +10,13 @@ use crate::node::Node;
 use crate::node::links::LinkStage;
 
 /// The refusal with which a server answers its own handshake.
+// Other versions match on this text, so never reword it.
 pub(super) const THIS_SERVER: &str = "that is this very server";
-/// The end of the refusal that a server gives to another process with its identity. All releases have this text.
+/// The end of the refusal that a server gives to another process with its identity.
+// Other versions match on this text, so never reword it.
 pub(super) const IS_TWIN: &str = "uses this data directory's identity";
 /// A part of the refusal that any member gives to a removed one.
+// Other versions match on this text, so never reword it.
 pub(crate) const WAS_REMOVED: &str = "it was removed";
 
 /// What the other end of a link is to this server.

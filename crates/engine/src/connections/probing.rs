@@ -57,7 +57,7 @@ pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
 /// A client or another server has connected. The other end sends its handshake first.
 pub(crate) fn on_accepted(node: &mut Node, id: LinkId) {
     if limits::is_full(node) {
-        let refusal = Refusal { reason: RefusalReason::Busy, detail: "too many connections".into() };
+        let refusal = Refusal { reason: RefusalReason::Busy, detail: limits::OVERLOADED.into() };
         node.send(id, &Frame::Refusal(refusal));
         node.push(Output::Close(id));
         return;

@@ -64,6 +64,7 @@ pub(crate) fn status(node: &Node, forming: &Forming, now: LocalTime) -> Status {
     let other_cluster = node.survey.notice.as_deref().into_iter().chain(naming::notice(node));
     for warning in other_cluster.chain(disk.as_deref()).chain(access::exposure(node)) {
         if !status.notice.is_empty() {
+            // Other versions split the notice at this separator, so never change it.
             status.notice += "; ";
         }
         status.notice += warning;
@@ -130,6 +131,7 @@ fn all_counters(node: &Node) -> Counters {
     }
 }
 
+// Other versions match on these words and on "failed", so never reword them.
 fn role_in_words(node: &Node) -> &'static str {
     match (&node.raft, &node.membership) {
         (_, Membership::NonMember(non_member)) if non_member.was_removed => "removed",
@@ -153,21 +155,21 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
             "{NO_VOTE_YET}: cluster {cluster} was asked to add this server, which needs a leader, and so a majority of its voters"
         ),
         (Membership::Empty { outside_of: Some(cluster) }, _) if node.joins() => {
-            format!("no vote yet: cluster {cluster} was asked to add this server")
+            format!("{NO_VOTE_YET}: cluster {cluster} was asked to add this server")
         }
         (Membership::Empty { outside_of: None }, _) if node.options.autopilot.is_some() => {
             format!("{NO_VOTE_YET}: {}", discovery::why_waiting(node, forming))
         }
         (Membership::Empty { outside_of: None }, _) if node.joins() => {
             let asked: Vec<&str> = node.options.join.iter().map(Address::as_str).collect();
-            format!("no vote yet: no cluster to join has answered at {}", asked.join(", "))
+            format!("{NO_VOTE_YET}: no cluster to join has answered at {}", asked.join(", "))
         }
         (Membership::Empty { outside_of: Some(cluster) }, _) => format!(
             "no vote: the listed servers belong to cluster {cluster}, which does not know this data directory; to join it as a new member, start this server with --join"
         ),
         (Membership::Empty { outside_of: None }, _) => what_forming_waits_for(node),
         (Membership::Fresh, _) => "no vote: the data directory is being set up".into(),
-        (Membership::Adopting(_), _) => "no vote yet: the first configuration is being written".into(),
+        (Membership::Adopting(_), _) => format!("{NO_VOTE_YET}: the first configuration is being written"),
         (Membership::NonMember(non_member), _) => non_member.notice.clone(),
         (Membership::Failed(failed), _) => failed.status.notice.clone(),
         (Membership::Member { .. }, _) => {
@@ -181,6 +183,7 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
                     .filter(|_| !node.is_managed_reserve() && node.roster.arrival != Arrival::WithoutCopy),
                 interim::notice(node),
             ];
+            // Other versions split the notice at this separator, so never change it.
             notices.into_iter().flatten().collect::<Vec<_>>().join("; ")
         }
     }
@@ -303,9 +306,11 @@ fn what_forming_waits_for(node: &Node) -> String {
         .map(|a| a.as_str())
         .collect();
     if missing.is_empty() {
-        return "no vote yet: all listed servers have answered; the one with the lowest address forms the cluster".into();
+        return format!(
+            "{NO_VOTE_YET}: all listed servers have answered; the one with the lowest address forms the cluster"
+        );
     }
-    format!("no vote yet: a new cluster needs every listed server; missing: {}", missing.join(", "))
+    format!("{NO_VOTE_YET}: a new cluster needs every listed server; missing: {}", missing.join(", "))
 }
 
 /// Returns whether a server votes. During a change, a vote in the old or in the new configuration counts.

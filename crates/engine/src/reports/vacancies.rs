@@ -13,6 +13,7 @@ use crate::node::Node;
 
 /// Returns the name of the record. It has the cluster's id, because a restored cluster grows anew.
 fn name_of(cluster: ClusterId) -> String {
+    // Logs store this name and other versions match on it, so never reword it.
     format!("(voters) {:x}", cluster.0)
 }
 

@@ -11,6 +11,7 @@ use crate::sizes::{ask, begin_backup};
 use crate::support::disk::{DAMAGE, checksum};
 use crate::support::single_server::client;
 use crate::support::world::World;
+use crate::wire_texts::assert_reports;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -126,6 +127,7 @@ fn d11_a_damaged_entry_that_is_not_committed_waits_in_memory_and_the_server_vote
     world.run(15 * SECOND);
     let status = world.status(leader);
     assert!(status.votes && status.has_damaged_files() && status.snapshot_index < last, "{status:?}");
+    assert_reports(&status, "files are corrupt");
     assert_eq!(status.counters.snapshots_taken, 1);
     world.start(behind);
     expect_repair(&mut world, leader);

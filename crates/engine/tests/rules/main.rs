@@ -55,4 +55,5 @@ mod stale_addresses;
 mod support;
 mod transfer;
 mod upgrades;
+mod wire_texts;
 mod wrong_cluster;

@@ -7,6 +7,7 @@ use atomix_engine::{Input, Notice, Options};
 
 use crate::support::seeds::address;
 use crate::support::world::World;
+use crate::wire_texts::assert_reports;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -109,6 +110,7 @@ fn u7_only_the_cluster_with_fewer_seeds_is_not_ready_and_only_meanwhile() {
         assert!(world.servers[server].notices.contains(&Notice::OtherCluster(notice)));
         assert_eq!(world.gauge(server, "foreign_seeds"), seeds);
     }
+    assert_reports(&world.status(0), "most seeds belong to another cluster");
 
     // One server counts once, whatever addresses it has.
     world.servers[3].alias = Some(address(9));

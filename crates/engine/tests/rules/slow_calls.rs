@@ -11,6 +11,7 @@ use bytes::Bytes;
 use crate::support::client_rig::ClientRig;
 use crate::support::single_server::entry;
 use crate::support::world::{CLIENTS, World, words};
+use crate::wire_texts::assert_reports;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -107,6 +108,7 @@ fn w2_a_leader_whose_call_hangs_hands_over_and_is_not_ready_until_it_returns() {
     assert_eq!(world.write(writer, "a"), "1");
     let status = world.status(leader);
     assert!(status.resource_hangs() && !status.is_ready() && status.role != "leader", "{status:?}");
+    assert_reports(&status, "a resource hangs");
     let hung = world.servers[leader].notices.iter().filter_map(|notice| match notice {
         Notice::HungCall(call) => Some(call.session),
         _ => None,

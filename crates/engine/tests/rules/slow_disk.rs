@@ -12,6 +12,7 @@ use atomix_protocol::peer::{PeerMessage, PreVoteReply, RequestVoteReply};
 
 use crate::support::single_server::{SingleServer, address, peer};
 use crate::support::world::World;
+use crate::wire_texts::assert_reports;
 
 const SECOND: Duration = Duration::from_secs(1);
 
@@ -75,6 +76,7 @@ fn d8_a_disk_that_hangs_in_an_idle_cluster_is_reported_once_and_so_is_its_recove
     world.run(11 * SECOND);
     let status = world.status(follower);
     assert!(status.disk_hangs() && !status.is_ready(), "{status:?}");
+    assert_reports(&status, "the disk hangs");
     world.run(20 * SECOND);
     assert!(gauge(&world, follower, "disk_waiting_ms") > 25_000);
     world.servers[follower].hangs = false;

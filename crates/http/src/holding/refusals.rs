@@ -45,6 +45,7 @@ pub(super) fn too_many_grants(max: usize) -> Problem {
 pub(super) fn other_terms(path: &str) -> Problem {
     Problem::new(
         Code::Refused,
+        // Released Python clients match on "other parameters", so never reword it.
         format!("this session has asked for {path} with other parameters: release that"),
     )
 }
@@ -52,6 +53,7 @@ pub(super) fn other_terms(path: &str) -> Problem {
 pub(super) fn key_used() -> Problem {
     Problem::new(
         Code::Refused,
+        // Released Python clients match on "Idempotency-Key", so never reword it.
         "the take with this `Idempotency-Key` has ended: send a new key for the next one",
     )
 }

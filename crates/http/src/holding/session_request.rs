@@ -117,6 +117,7 @@ impl Connection {
             .builder()?
             .session_timeout(ttl.saturating_mul(TIMEOUT_FACTOR))
             .operation_timeout(NO_DEADLINE);
+        // The dashboards of other versions match on the start of this label, so never reword it.
         let builder = builder.on_behalf_of(reported).label(format!("HTTP{from}{separator}{label}"));
         let atomix = builder.connect(caller.shared.reception.servers()).await?;
         Ok(Connection { cluster: atomix.session().await?, atomix, ttl, permit })

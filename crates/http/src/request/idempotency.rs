@@ -84,6 +84,7 @@ pub(super) fn undecided(problem: Problem) -> Response {
     if problem.code.effect() != Outcome::NotDone || matches!(problem.code, Code::Malformed | Code::TooLarge) {
         return problem.into_response();
     }
+    // Released Python clients match on this text, so never reword it.
     let mut detail = format!("{}; an earlier request with this key may have taken effect", problem.detail);
     if matches!(problem.code, Code::Unauthenticated | Code::Forbidden) {
         detail += ", and a retry with another token would be a new write";

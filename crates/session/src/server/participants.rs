@@ -6,6 +6,7 @@ use atomix_protocol::{ClusterTime, Index, ResourceId, SessionId};
 
 /// Beginning of the detail of a waiter that gets little or no work, because it keeps failing. `doctor` names it.
 #[doc(hidden)]
+// Other versions match on this text, so never reword it.
 pub const FAILING: &str = "failing: ";
 
 /// The list in which a resource reports its holders, waiters and watchers.

@@ -90,6 +90,7 @@ class TaskQueue(Handle, Generic[V]):
         try:
             return write(self._link, request, lambda reply: Submitted(reply.data["id"], reply.data["is_new"]))
         except NotDone as error:
+            # Released servers write this text, so never reword it.
             if error.code == "malformed" and "unknown field `keep_outcome`" in str(error):
                 advice = "the task is not submitted: waiting for an outcome needs servers of 0.1.5"
                 raise NotDone(advice, "needs-upgrade") from error

@@ -95,6 +95,7 @@ class Transaction:
         except (NotDone, Lost) as error:
             for holding in fresh:
                 holding.is_completing = False
+            # Released servers write this text, so never reword it.
             if error.code == "malformed" and 'no operation "tasks done"' in str(error):
                 raise NotDone(
                     f"completing a task in a transaction needs servers of 0.1.4: {error}", "needs-upgrade"

@@ -49,6 +49,7 @@ pub struct Submitted {
 #[non_exhaustive]
 pub enum Rejected {
     /// Adding the tasks would exceed the queue's capacity.
+    // Released Python clients match on this text, so never reword it.
     #[error("not done: the queue is full")]
     Full,
     /// The command contains more than [`BATCH_TASKS`] tasks.

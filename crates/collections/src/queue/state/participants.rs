@@ -20,6 +20,7 @@ impl Queue {
         for (id, submitter) in &self.submitters {
             let task = self.in_hand.get(id).or_else(|| self.waiting.tasks().get(id));
             let waiter =
+                // Other versions match on "the outcome", so never reword it.
                 list.waiter(submitter.session).detail(format!("the outcome of task {id}")).item(id.0);
             match task.and_then(|task| task.details.added) {
                 Some(added) => waiter.since_time(added),
@@ -56,6 +57,7 @@ impl Queue {
             let wait = workers.find_map(|worker| Some((worker, self.awaited_by(worker, id, task)?)));
             if let Some((worker, peer)) = wait {
                 let detail =
+                    // Other versions match on "another worker", so never reword it.
                     format!("another worker, such as session {peer}, to make the last attempt of task {id}");
                 list.waiter(worker).detail(detail).item(id.0).since_time(due);
             }

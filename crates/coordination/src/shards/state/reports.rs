@@ -20,6 +20,7 @@ const MAX_UNOWNED: usize = 100;
 /// Stands for the error of a shard whose process has ended.
 const CRASH: &str = "the process or its session has ended";
 /// Why a newcomer waits.
+// Other versions match on "new members", so never reword it.
 const CRASH_LOOP: &str = "new members keep ending early, so each waits two session timeouts for its shards";
 /// Maximum number of shards that one entry for `atomix doctor` names.
 const MAX_NAMED: usize = 8;
@@ -54,6 +55,7 @@ impl Shards {
         let active = BTreeMap::from_iter(self.members.values().map(|member| (&member.name, member.process)));
         for (caller, process) in &self.processes {
             if !process.has_left && active.get(&process.name) != Some(&Some(*caller)) {
+                // Other versions match on "the name", so never reword it.
                 let detail = format!("the name {}", process.name);
                 list.waiter(caller.session).detail(detail).since_entry(process.joined);
             }
@@ -77,6 +79,7 @@ impl Shards {
             let holder = self.rightful_holder(shard).map(|(_, process)| process);
             let Some(process) = holder.or_else(|| self.processes.keys().next().copied()) else { continue };
             let error = case.error.as_deref().unwrap_or(CRASH);
+            // Other versions match on "shard ", so never reword it.
             let detail = format!("{FAILING}shard {shard} has failed at two members: {error}");
             list.waiter(process.session).detail(detail).since_time(case.since);
         }
@@ -118,6 +121,7 @@ impl Shards {
             let more = if shards.len() > MAX_NAMED { " and more" } else { "" };
             let part = format!("{} of {} shards", shards.len(), self.slots.len());
             let entry = list.waiter(process.session);
+            // Other versions match on "no owner", so never reword it.
             entry.detail(format!("{FAILING}no owner works on {part}, because {cause}: {named}{more}"));
             if let Some(last) = last {
                 entry.since_time(last);

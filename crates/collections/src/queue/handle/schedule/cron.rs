@@ -65,6 +65,7 @@ impl Cron {
         let found = TimeZone::get(zone.trim()).or_else(|_| TimeZoneDatabase::bundled().get(zone.trim()));
         let found = found.ok().filter(|zone| !zone.is_unknown());
         let found = found.ok_or_else(|| ScheduleError::TimeZone(zone.into()))?;
+        // Queues store this text and other versions parse it, so never reword it.
         let text = format!("{expression} in {}", found.iana_name().unwrap_or(zone));
         let is_hourly =
             fields.get(day - 1).map_or(expression.eq_ignore_ascii_case("@hourly"), |hour| *hour == "*");

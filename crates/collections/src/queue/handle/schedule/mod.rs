@@ -184,6 +184,7 @@ impl Schedule {
 
 /// Describes when the schedule runs, for example as `every 600s`. A schedule counts as changed when this
 /// description differs from the one that the queue has recorded.
+// Queues store this text and other versions parse it, so never reword it.
 impl fmt::Display for Schedule {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.times {
@@ -311,4 +312,25 @@ async fn sleep(session: &dyn Session, time: Duration) {
     let mut states = session.states();
     let ended = std::pin::pin!(async move { drop(states.wait_for(|state| state.is_final()).await) });
     select(session.sleep_until(session.now() + time), ended).await;
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_interval_in_seconds_keeps_its_released_text() {
+        assert_eq!(Schedule::every(Duration::from_secs(3_600)).to_string(), "every 3600s");
+    }
+
+    #[test]
+    fn an_interval_in_milliseconds_keeps_its_released_text() {
+        assert_eq!(Schedule::every(Duration::from_millis(1_500)).to_string(), "every 1500ms");
+    }
+
+    #[cfg(feature = "cron")]
+    #[test]
+    fn a_cron_expression_keeps_its_released_text() {
+        assert_eq!(Schedule::cron("30 2 * * *", "UTC").unwrap().to_string(), "30 2 * * * in UTC");
+    }
 }
