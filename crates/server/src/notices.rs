@@ -263,7 +263,7 @@ fn log_kept_vote(server: u64, term: u64, cause: KeptVote, is_needed: bool) {
         )
     } else {
         format!(
-            "If it is coming back with its data directory, don't remove it. If it isn't, run {remove} or start a replacement with a persistent disk before you stop another voter"
+            "If it is coming back with its data directory, don't remove it, even if you are stopping the whole cluster for maintenance. If it isn't coming back, run {remove} or start a replacement with a persistent disk before you stop another voter"
         )
     };
     // The other causes are part of every restart of a cluster without standbys.

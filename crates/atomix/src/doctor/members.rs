@@ -86,7 +86,7 @@ fn no_leader(evidence: &Evidence) -> Finding {
     let remedy = if answering > all / 2 || all == 0 {
         "the findings about the servers say what each one waits for"
     } else {
-        "start the missing voters, or fix the network between them; if they are lost for good, make a new cluster with `atomix restore`"
+        "start the missing voters, or fix the network between them; if they are lost for good, first copy the data directories of any servers with ephemeral disks to persistent storage, because stopping those servers may discard the only copies of the data; then make a new cluster with `atomix restore`"
     };
     Finding::new(Severity::Critical, Subject::NoLeader, &problem, remedy)
 }
@@ -200,7 +200,7 @@ fn held_vote(evidence: &Evidence, id: ServerId, silence: &str) -> Finding {
         problem += &format!(" (waiting: {})", waiting.join(", "));
     }
     let remedy = format!(
-        "don't remove it if it is coming back: start it again with its data directory; if it is gone for good, start a replacement with a persistent disk, or run `atomix member remove {id}`, which lets ephemeral disks take the majority; stop no other voter until then"
+        "don't remove it if it is coming back: start it again with its data directory; if it is gone for good, start a replacement with a persistent disk, or run `atomix member remove {id}`, which lets ephemeral disks take the majority; until then, don't stop another voter unless you are stopping the whole cluster and will start it again from its persistent disks"
     );
     Finding::new(Severity::Warning, Subject::Unreachable, &problem, &remedy)
 }
