@@ -100,6 +100,9 @@ impl<'a> Cluster<'a> {
                 ..*member
             });
         }
+        // A server only has to wait for room when the member list is full (`limits::MEMBERS`), and these
+        // clusters are far smaller. The search therefore doesn't cover a stopping voter that waits for such a
+        // server.
         View { goal: self.goal, members, has_applicant: false }
     }
 

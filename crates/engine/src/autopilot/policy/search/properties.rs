@@ -82,7 +82,11 @@ pub(super) fn fault_at_rest(view: &View) -> Option<&'static str> {
     let waits = |member: &MemberView| {
         member.intent != Intent::Stay && member.presence.is_up() && !view.may_go(member.id)
     };
-    // A surplus voter that the majority needs may wait for a silent voter to return.
+    // With too many voters, a stopping voter has to wait if the rest would have no responding majority and
+    // the policy can't demote a silent voter instead, because that voter has a fixed role or persistent disks
+    // need its vote. Recognizing exactly that case would repeat the policy's logic, so this exemption is
+    // broader: it excuses every waiting member whenever there are too many voters and one is silent. A
+    // needless wait in such a view goes unnoticed.
     let awaits_voter =
         voters(view, |_| true) > view.goal.voters && voters(view, |voter| !voter.presence.is_up()) > 0;
     if count(view, waits) > 0 && !awaits_voter {
