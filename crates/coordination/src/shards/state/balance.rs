@@ -23,7 +23,8 @@ impl Shards {
             let list = slot.member.and_then(|member| assigned.get_mut(&member));
             list.unwrap_or(&mut loose).push(shard.clone());
         }
-        let newest = self.newest_of_several_releases().filter(|_| !self.supervision.deployment.is_empty());
+        let newest =
+            self.newest_of_several_releases(cx.time()).filter(|_| !self.supervision.deployment.is_empty());
         let deployed = newest.map(|(_, process)| self.label_of(process));
         let loads = self.members.iter().zip(assigned.values()).map(|((id, member), shards)| Load {
             member: *id,
@@ -67,7 +68,7 @@ impl Shards {
     fn plan(&self, now: ClusterTime, mut loads: Vec<Load>, is_deploying: bool) -> Quotas {
         let shards = self.slots.len();
         let is_waiting = |load: &Load| self.newcomers().is_waiting(load.member);
-        if loads.iter().all(|load| load.is_absent || is_waiting(load)) {
+        if self.are_all_waiting() {
             // Nobody else can serve the shards, so the waiting members share those that aren't reserved for an
             // absent member.
             let waiting = Vec::from_iter(loads.extract_if(.., |load| is_waiting(load)));
@@ -85,12 +86,22 @@ impl Shards {
             // Like an absent member, a waiting one keeps its shards but gains none.
             load.is_absent |= is_waiting(load);
         }
+        // We can't even out the shares without the shards of a waiting member, so that waits too.
+        let has_waiting = loads.iter().any(is_waiting);
+        if !has_waiting && loads.iter().any(|load| load.is_suspect && load.shards > share) {
+            // A share shrinks as members join. The excess goes to those that have the fewest shards, because
+            // preferring a release could give one member more than an even share.
+            for load in &mut loads {
+                load.is_deployed = false;
+                if load.is_suspect {
+                    load.shards = load.shards.min(share);
+                }
+            }
+        }
         if is_deploying && loads.iter().map(|load| load.shards).sum::<usize>() == shards {
             free_one_for_canary(&mut loads);
         }
-        // We can't even out the shares without the shards of a waiting member, so that waits too.
-        let keeps_shards_in_place = is_deploying || loads.iter().any(is_waiting);
-        quotas(shards, loads, keeps_shards_in_place)
+        quotas(shards, loads, is_deploying || has_waiting)
     }
 
     /// Frees the shards of a member. The caller must rebalance.

@@ -48,7 +48,9 @@ impl Shards {
             {
                 let release = terms.as_ref().and_then(|(terms, _)| terms.release.as_deref());
                 self.end_life(cx, member, release, departure, has_lost_session);
-                let has_grace = departure == Departure::Restart && !self.newcomers().is_waiting(member);
+                let has_grace = departure == Departure::Restart
+                    && !self.newcomers().is_waiting(member)
+                    && !self.is_replaced(cx, member);
                 let grace_ms = if has_grace { left.grace_ms } else { 0 };
                 if let Some((terms, since)) = terms.filter(|_| departure == Departure::Restart) {
                     if cx.is_on(Feature::Evidence) {

@@ -241,9 +241,7 @@ impl Resource for Shards {
             self.remove_member(cx, member);
             self.follow_deployment(cx, member);
         }
-        while let Some(member) = self.supervision.health.newcomers.waits.next_due(cx, timer) {
-            self.admit(cx, member);
-        }
+        self.end_waits(cx, timer);
         let mut is_of_hand_over = false;
         while let Some(claim) = self.supervision.hand_overs.next_due(cx, timer) {
             self.enforce_hand_over(cx, claim);

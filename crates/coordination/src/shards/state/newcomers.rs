@@ -7,10 +7,11 @@
 //! During a crash loop, a new name is a *suspect*. It waits until the sessions of its possible predecessors must
 //! have expired, and if it is still there, it replaces them. `releases` decides which names are spared this.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use atomix_resource::parts::Deadlines;
-use atomix_resource::{Caller, ClusterTime, Context, Feature};
+use atomix_resource::{Caller, ClusterTime, Context, Feature, TimerId};
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
@@ -106,6 +107,15 @@ impl Newcomers {
         self.series.is_crash_loop && self.lives.get(&member).is_some_and(|life| life.is_suspect)
     }
 
+    pub(super) fn started_after_first_exit(&self, member: MemberId) -> bool {
+        self.lives.get(&member).is_some_and(|life| life.since > self.turnover.first_death)
+    }
+
+    /// Returns whether a member's process started less than one wait ago.
+    fn is_recent(&self, now: ClusterTime, member: MemberId) -> bool {
+        self.lives.get(&member).is_some_and(|life| now.since(life.since) < self.series.wait(life))
+    }
+
     pub(super) fn forget(&mut self, cx: &mut Context<'_>, member: MemberId) {
         self.lives.remove(&member);
         self.waits.clear(cx, &member);
@@ -163,15 +173,21 @@ impl Shards {
     fn review_suspect(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
         let now = cx.time();
         let is_waiting = self.newcomers().is_waiting(member);
-        let peers = self.clean_peers(member, process);
+        let peers = Vec::from_iter(self.clean_peers(member, process));
         if !peers.is_empty() {
+            if is_waiting {
+                self.replace_predecessors(cx, member);
+            }
             for id in peers.into_iter().chain([member]) {
                 self.supervision.health.newcomers.clear_suspicion(cx, id);
             }
-        } else if is_waiting && self.has_clean_release(process) && !self.has_running_suspect(now) {
-            // This could be another restart under a new label, so the member remains a suspect. But no
-            // predecessor still has a session, so there is nothing to wait for.
-            self.admit(cx, member);
+        } else if is_waiting && self.has_clean_release(process) && self.is_share_free(now) {
+            // This could be another restart under a new label, so the member remains a suspect. The members
+            // that it overtakes could be its dead predecessors, so they have to outlast their sessions again.
+            self.replace_predecessors(cx, member);
+            for id in Vec::from_iter(self.running().filter(|id| self.newcomers().is_waiting(*id))) {
+                self.supervision.health.newcomers.hold_back(cx, id, now);
+            }
             self.supervision.health.newcomers.waits.clear(cx, &member);
         } else if is_waiting {
             // The new process serves nothing yet. If it inherited its member's shards, a name that keeps
@@ -180,10 +196,39 @@ impl Shards {
         }
     }
 
-    fn has_running_suspect(&self, now: ClusterTime) -> bool {
+    fn running(&self) -> impl Iterator<Item = MemberId> {
+        self.members.iter().filter(|(_, member)| member.process.is_some()).map(|(id, _)| *id)
+    }
+
+    pub(super) fn are_all_waiting(&self) -> bool {
+        self.running().all(|id| self.newcomers().is_waiting(id))
+    }
+
+    /// Returns whether no running member has a claim to the loop's share. A waiting member has one if it holds
+    /// shards, if all members are waiting, or if its original wait is over, so that it can't be overtaken forever.
+    fn is_share_free(&self, now: ClusterTime) -> bool {
         let newcomers = self.newcomers();
-        let mut running = self.members.iter().filter(|(_, member)| member.process.is_some());
-        running.any(|(id, _)| newcomers.is_waiting(*id) || newcomers.is_suspect(now, *id))
+        let holders = BTreeSet::from_iter(self.slots.values().filter_map(|slot| slot.member));
+        let are_all_waiting = self.are_all_waiting();
+        let has_claim = |id| {
+            if newcomers.is_waiting(id) {
+                holders.contains(&id) || are_all_waiting || !newcomers.is_recent(now, id)
+            } else {
+                newcomers.is_suspect(now, id)
+            }
+        };
+        !self.running().any(has_claim)
+    }
+
+    /// Returns whether a suspect that just exited has a successor that didn't have to wait. A crash shows only when
+    /// the session expires, so the successor can arrive too early to replace it.
+    pub(super) fn is_replaced(&self, cx: &Context<'_>, member: MemberId) -> bool {
+        let (now, newcomers) = (cx.time(), self.newcomers());
+        let is_successor = |id| id > member && !newcomers.is_waiting(id) && newcomers.is_recent(now, id);
+        cx.is_on(Feature::EvenShares)
+            && newcomers.has_crash_loop(now)
+            && newcomers.is_suspect(now, member)
+            && self.running().any(|id| is_successor(id) && !newcomers.is_suspect(now, id))
     }
 
     /// Notes that the active process of a member has ended.
@@ -223,15 +268,36 @@ impl Shards {
             // the loop. Make those wait too.
             for (id, later) in lives.clone().into_iter().filter(|(_, life)| life.joined > death) {
                 let process = self.members.get(&id).and_then(|member| member.process);
-                if process.is_some_and(|process| self.clean_peers(id, process).is_empty()) {
+                if process.is_some_and(|process| self.clean_peers(id, process).next().is_none()) {
                     self.supervision.health.newcomers.hold_back(cx, id, later.since);
                 }
             }
         }
     }
 
-    /// Ends the wait of a member, and the grace periods of the suspects that may be its predecessors.
-    pub(super) fn admit(&mut self, cx: &mut Context<'_>, member: MemberId) {
+    /// Admits the members whose waits are over.
+    pub(super) fn end_waits(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+        if cx.is_on(Feature::EvenShares) && self.are_all_waiting() {
+            // Share out the predecessors' shards while everyone is still waiting. Afterward, they would all go to
+            // the first member to be admitted.
+            let now = cx.time();
+            let is_due = |id: &MemberId| self.newcomers().waits.remaining(id, now) == Some(Duration::ZERO);
+            let due = Vec::from_iter(self.running().filter(is_due));
+            for member in &due {
+                self.replace_predecessors(cx, *member);
+            }
+            if !due.is_empty() {
+                self.rebalance(cx, None);
+            }
+        }
+        while let Some(member) = self.supervision.health.newcomers.waits.next_due(cx, timer) {
+            self.replace_predecessors(cx, member);
+            self.follow_deployment(cx, member);
+        }
+    }
+
+    /// Ends the grace periods of the suspects that may be a member's predecessors.
+    fn replace_predecessors(&mut self, cx: &mut Context<'_>, member: MemberId) {
         let lives = self.newcomers().lives.clone();
         let Some(own) = lives.get(&member) else { return };
         for (id, _) in lives.iter().filter(|(_, life)| life.is_suspect && life.since <= own.since) {
@@ -239,7 +305,6 @@ impl Shards {
                 self.remove_member(cx, *id);
             }
         }
-        self.follow_deployment(cx, member);
     }
 
     /// A new leader gives each session a whole timeout, also that of a dead process. So the waits begin again.

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use atomix_resource::{Caller, Context};
+use atomix_resource::{Caller, ClusterTime, Context};
 use serde::{Deserialize, Serialize};
 
 use super::{Member, MemberId, Shards};
@@ -52,38 +52,48 @@ impl Shards {
     }
 
     /// Returns the members other than `member` that run the same release as `process`, if that release is clean.
-    pub(super) fn clean_peers(&self, member: MemberId, process: Caller) -> Vec<MemberId> {
-        if !self.has_clean_release(process) {
-            return Vec::new();
-        }
+    pub(super) fn clean_peers(&self, member: MemberId, process: Caller) -> impl Iterator<Item = MemberId> {
         let release = Some(self.label_of(process));
-        let peers =
-            self.members.iter().filter(|(id, other)| **id != member && self.release_of(other) == release);
-        peers.map(|(id, _)| *id).collect()
+        let candidates = self.has_clean_release(process).then_some(&self.members).into_iter().flatten();
+        let peers = candidates.filter(move |(id, other)| **id != member && self.release_of(other) == release);
+        peers.map(|(id, _)| *id)
     }
 
     /// Returns the member with the newest process, and that process, if some member runs a different release.
-    /// Waiting members don't count.
-    pub(super) fn newest_of_several_releases(&self) -> Option<(MemberId, Caller)> {
-        let admitted = || {
-            let members = self.members.iter().filter(|(id, _)| !self.newcomers().is_waiting(**id));
-            members.filter_map(|(id, member)| Some((*id, member.process?)))
+    /// Waiting members don't count, and a suspect doesn't take over the rollout of a clean release.
+    pub(super) fn newest_of_several_releases(&self, now: ClusterTime) -> Option<(MemberId, Caller)> {
+        let newcomers = self.newcomers();
+        let members = self.members.iter().filter(|(id, _)| !newcomers.is_waiting(**id));
+        let admitted = members.filter_map(|(id, member)| Some((*id, member.process?)));
+        let admitted = Vec::from_iter(admitted);
+        let joined = |(_, process): &(MemberId, Caller)| self.processes.get(process).map(|it| it.joined);
+        let is_clean = |(_, process): &(MemberId, Caller)| self.has_clean_release(*process);
+        let is_trusted = |(id, _): &(MemberId, Caller)| !newcomers.is_suspect(now, *id);
+        let differs = |one: Caller, other: Caller| self.label_of(one) != self.label_of(other);
+
+        // A clean release is replacing another release that is outside the loop.
+        let trusted = || admitted.iter().copied().filter(is_trusted);
+        let rollout = trusted().max_by_key(joined).filter(is_clean);
+        let rollout = rollout.filter(|(_, newest)| trusted().any(|(_, other)| differs(other, *newest)));
+        // A clean release has arrived since the loop began. It may have only one member so far.
+        let fix = || {
+            let candidates = admitted.iter().copied().filter(|it| is_trusted(it) || is_clean(it));
+            candidates
+                .max_by_key(joined)
+                .filter(|it| is_clean(it) && newcomers.started_after_first_exit(it.0))
         };
-        let (member, newest) =
-            admitted().max_by_key(|(_, process)| self.processes.get(process).map(|it| it.joined))?;
-        admitted()
-            .any(|(_, process)| self.label_of(process) != self.label_of(newest))
-            .then_some((member, newest))
+        let newest = rollout.or_else(fix).or_else(|| admitted.iter().copied().max_by_key(joined))?;
+        admitted.iter().any(|(_, other)| differs(*other, newest.1)).then_some(newest)
     }
 
     /// Starts, extends or ends a deployment after the member `changed` joined or left.
     pub(super) fn follow_deployment(&mut self, cx: &mut Context<'_>, changed: MemberId) {
-        let Some((newest, process)) = self.newest_of_several_releases() else {
+        let Some((newest, process)) = self.newest_of_several_releases(cx.time()) else {
             return self.supervision.deployment.clear_all(cx);
         };
         // A crash loop would extend the deployment forever, so during one, only the rollout of a clean release
         // does. Names that joined after the rollout's newest member belong to the loop.
-        let is_clean_rollout = || changed <= newest && !self.clean_peers(newest, process).is_empty();
+        let is_clean_rollout = || changed <= newest && self.clean_peers(newest, process).next().is_some();
         if self.supervision.deployment.is_empty()
             || !self.newcomers().keep_ending(cx.time())
             || is_clean_rollout()

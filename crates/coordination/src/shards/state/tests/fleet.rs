@@ -7,7 +7,7 @@ use std::time::Duration;
 use atomix_resource::{Bytes, Caller, ClusterTime};
 
 use super::super::{Member, MemberId, Shards};
-use super::promises::Promise;
+use super::promises::{EARLY, Promise};
 use super::server::{PATH, Rules, SESSION_TIMEOUT, Server};
 use crate::shards::layout::rank_of;
 use crate::shards::op::{Claim, Departure, Join, JoinWith, Leave, Release, Terms};
@@ -62,6 +62,12 @@ pub(super) struct Fleet {
     pub(super) exited: BTreeSet<usize>,
     /// When they last saw a process of each release exit within two minutes of its start.
     pub(super) early_exits: BTreeMap<usize, ClusterTime>,
+    /// When they last saw an early exit without a handoff.
+    pub(super) last_loss: Option<ClusterTime>,
+    /// Until when they must know that there is a crash loop.
+    pub(super) looping_until: ClusterTime,
+    /// False from an upgrade until the next early exit, because 0.1.5 didn't record which releases failed.
+    pub(super) knows_releases: bool,
     pub(super) newest_release: usize,
     /// The promises that were broken so far, each with a description.
     pub(super) broken: Vec<(Promise, String)>,
@@ -69,8 +75,20 @@ pub(super) struct Fleet {
 
 impl Fleet {
     pub(super) fn new(rules: Rules) -> Self {
-        let (processes, names, exited, early_exits, broken) = Default::default();
-        Fleet { server: Server::new(rules), processes, names, exited, early_exits, newest_release: 0, broken }
+        let (processes, names, exited, early_exits, last_loss, looping_until, broken) = Default::default();
+        let server = Server::new(rules);
+        Fleet {
+            server,
+            processes,
+            names,
+            exited,
+            early_exits,
+            last_loss,
+            looping_until,
+            knows_releases: true,
+            newest_release: 0,
+            broken,
+        }
     }
 
     pub(super) fn live(&self) -> impl Iterator<Item = &Process> {
@@ -123,7 +141,7 @@ impl Fleet {
             Step::Exit { name, departure } => {
                 let mut process = self.stop(name);
                 let leave = Leave { process: process.join.sequence, departure };
-                self.note_exit(&process);
+                self.note_exit(&process, departure);
                 self.apply(|server| server.command(&mut process.last_command, &leave));
                 self.end_session(&process);
             }
@@ -132,6 +150,7 @@ impl Fleet {
                 self.server.upgrade();
                 // The current rules don't know the releases of earlier exits, or answer for earlier faults.
                 self.early_exits.clear();
+                self.knows_releases = false;
                 self.broken.clear();
             }
             Step::NewLeader => {
@@ -157,7 +176,7 @@ impl Fleet {
                 self.apply(Server::fire_timers);
             } else {
                 let process = self.processes.iter().find(|process| process.expiry == expiry).unwrap().clone();
-                self.note_exit(&process);
+                self.note_exit(&process, Departure::Restart);
                 self.end_session(&process);
             }
         }
@@ -167,7 +186,7 @@ impl Fleet {
     fn join(&mut self, name: usize, release: usize) {
         let now = self.server.now;
         if name == self.names.len() {
-            let is_limited = self.server.shards().newcomers().has_crash_loop(now);
+            let is_limited = now < self.looping_until || self.server.shards().newcomers().has_crash_loop(now);
             self.names.push(Name { release, joined: now, died: None, is_limited });
         }
         self.names[name] = Name { release, died: None, ..self.names[name] };
@@ -190,12 +209,19 @@ impl Fleet {
         process.clone()
     }
 
-    fn note_exit(&mut self, process: &Process) {
+    fn note_exit(&mut self, process: &Process, departure: Departure) {
         let now = self.server.now;
         let is_active = self.server.shards().members.values().any(|it| it.process == Some(process.join));
         self.exited.insert(process.release);
-        if is_active && now.since(process.started) < Duration::from_secs(120) {
+        if is_active && now.since(process.started) < EARLY {
             self.early_exits.insert(process.release, now);
+            self.knows_releases = true;
+            if departure == Departure::Restart {
+                let joined = self.names[process.name].joined;
+                if self.last_loss.replace(now).is_some_and(|loss| loss < joined && now.since(loss) < EARLY) {
+                    self.looping_until = now.plus(EARLY);
+                }
+            }
         }
     }
 

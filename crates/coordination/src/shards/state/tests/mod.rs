@@ -5,6 +5,7 @@
 //! | `server` | applies log entries, and can be copied |
 //! | `fleet` | the processes, and the steps that can come next |
 //! | `promises` | what must hold |
+//! | `situations` | ordinary histories that are too long for the search |
 //!
 //! The state remembers the exact times of recent joins and exits, so different histories almost never lead to
 //! the same state. The search therefore doesn't try to recognize states that it has already seen.
@@ -12,6 +13,7 @@
 mod fleet;
 mod promises;
 mod server;
+mod situations;
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -180,8 +182,6 @@ fn l32_the_promises_hold_after_an_upgrade_from_any_state() {
         history.push(Step::Upgrade);
         wander(&mut fleet, &mut history, &dice, 8, |fleet, history| search.check(fleet, history));
     }
-    // 0.1.5 didn't record which releases failed, so until the next early exit, every new name has to wait.
-    search.faults.remove(&Promise::CleanRollout);
     search.assert_no_faults();
 }
 

@@ -11,7 +11,7 @@ use crate::shards::op::Departure;
 /// Longer than all grace periods, waits, loans and deployment pauses together.
 const REST: Duration = Duration::from_secs(15 * 60);
 /// A process that exits within this time of its start always counts as an early exit.
-const EARLY: Duration = Duration::from_secs(120);
+pub(super) const EARLY: Duration = Duration::from_secs(120);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Promise {
@@ -23,12 +23,13 @@ pub(super) enum Promise {
     /// A release without early exits rolls out as it would once the crash loop is forgotten.
     ///
     /// Its first process looks exactly like a restart under a new label. `OneShare` therefore takes precedence
-    /// until a second process joins.
+    /// until a second process joins. It also does if a name of the loop would be left with more than one share.
     CleanRollout,
-    /// The names that one instance uses after its crash loop was detected never get more than one share.
+    /// The names that one instance uses after its crash loop was detected never have more than one share.
     ///
     /// This excludes a name that got shards because all running members were waiting (`WaitingKeepsShards`), and
-    /// one that ran alongside another member of a release without early exits (`CleanRollout`).
+    /// one that ran alongside another member of a release without early exits (`CleanRollout`). While a waiting
+    /// member has shards, a name may keep a share that has become too large, because of `NoPileUp`.
     OneShare,
     /// As long as any member is running, even a waiting one, every shard is assigned.
     AllAssigned,
@@ -56,7 +57,14 @@ impl Fleet {
             let release = self.names[name_of(member)].release;
             let is_clean = !self.exited.contains(&release) && self.running(after, release).len() > 1;
             let waits = after.newcomers().is_waiting(*id);
-            self.require(Promise::CleanRollout, !(is_clean && waits), || format!("{} waits", member.name));
+            self.require(Promise::CleanRollout, !(is_clean && waits && self.knows_releases), || {
+                format!("{} waits", member.name)
+            });
+        }
+        let can_even_out =
+            after.members.keys().all(|id| !after.newcomers().is_waiting(*id) || load(after, *id) == 0);
+        for id in after.members.keys().filter(|id| can_even_out && load(after, **id) > 0) {
+            self.check_one_share(after, *id, change);
         }
         for ((shard, old), new) in before.slots.iter().zip(after.slots.values()) {
             let Some(receiver) = new.member.filter(|_| new.member != old.member) else { continue };
@@ -141,7 +149,11 @@ impl Fleet {
         self.require(Promise::ComesToRest, is_even && is_served && is_still, || format!("{:?}", *end));
 
         let is_calm = self.processes.len() == self.live().count() && shards.newcomers().waits.is_empty();
-        if shards.newcomers().keep_ending(self.server.now) && is_calm && loads(&shards) == counts {
+        if shards.newcomers().keep_ending(self.server.now)
+            && self.knows_releases
+            && is_calm
+            && loads(&shards) == counts
+        {
             self.compare_rollouts(&rested);
         }
     }
@@ -149,8 +161,12 @@ impl Fleet {
     /// Rolls out a new release now, and in a copy that has the same assignment but has forgotten the crash loop.
     fn compare_rollouts(&mut self, rested: &Fleet) {
         let shards = self.server.shards();
-        let has_suspect = shards.members.keys().any(|id| shards.newcomers().is_suspect(self.server.now, *id));
-        let may_start_alone = !has_suspect && shards.supervision.deployment.is_empty();
+        let suspects =
+            shards.members.iter().filter(|(id, _)| shards.newcomers().is_suspect(self.server.now, **id));
+        let suspects = Vec::from_iter(suspects.map(|(_, member)| name_of(member)));
+        // Next to a mix of releases, a lone new label is taken for the loop, which must not take over a rollout.
+        let is_mixed = self.live().any(|one| self.live().any(|other| one.release != other.release));
+        let may_start_alone = suspects.is_empty() && !is_mixed;
         // The number of processes that start first, and the seconds between steps.
         for (surge, seconds) in [(1, 1), (2, 1), (2, 70)].into_iter().skip(usize::from(!may_start_alone)) {
             let release = self.newest_release + 1;
@@ -169,7 +185,12 @@ impl Fleet {
                 }
                 let [actual, expected] = fleets.each_ref().map(|fleet| loads(&fleet.server.shards()));
                 let is_alone = fleets[0].names.len() == self.names.len() + 1;
-                if is_alone && expected[&self.names.len()] > SHARDS.div_ceil(expected.len()) {
+                let is_limited =
+                    |name: &usize| suspects.contains(name) || (is_alone && *name == self.names.len());
+                if expected
+                    .iter()
+                    .any(|(name, load)| is_limited(name) && *load > SHARDS.div_ceil(expected.len()))
+                {
                     break;
                 }
                 // It doesn't matter which of the new members gets the canary's shard.
