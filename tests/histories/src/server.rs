@@ -8,7 +8,7 @@ use atomix_protocol::session::{CommandHeader, Expire, Open, SessionEntry};
 use atomix_protocol::{ClientId, Entry, EntryId, EntryKind, SessionKey, Term, limits};
 use atomix_resource::{
     Bytes, Caller, ClusterTime, Index, InstanceId, Operation, Registry, Resource, Sequence, SessionId,
-    Sharing,
+    SharedState, Sharing,
 };
 use atomix_session::table::{Limits, Table};
 use atomix_session::{Levels, StateMachine};
@@ -45,6 +45,12 @@ impl Server {
     #[must_use]
     pub fn state<R: Resource>(&self) -> &R {
         self.registry.states_of().next().expect("a session has opened the resource").1
+    }
+
+    /// Returns a cheap copy of that state, which later entries don't change.
+    #[must_use]
+    pub fn shared_state<R: Resource>(&self) -> SharedState<R> {
+        SharedState::of(&self.registry, PATH).expect("a session has opened the resource")
     }
 
     /// Returns when the next timer is due.

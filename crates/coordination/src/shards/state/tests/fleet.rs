@@ -159,7 +159,7 @@ impl Fleet {
                     .iter_mut()
                     .flat_map(|process| &mut process.expiry)
                     .for_each(|it| *it = renewed);
-                self.apply(Server::change_leader);
+                self.apply(|server| server.change_leader());
             }
         }
     }
@@ -173,7 +173,7 @@ impl Fleet {
             let Some(next) = expiry.into_iter().chain(timer).min().filter(|next| *next <= end) else { break };
             self.server.now = self.server.now.max(next);
             if timer == Some(next) {
-                self.apply(Server::fire_timers);
+                self.apply(|server| server.fire_timers());
             } else {
                 let process = self.processes.iter().find(|process| process.expiry == expiry).unwrap().clone();
                 self.note_exit(&process, Departure::Restart);

@@ -2,7 +2,7 @@
 //!
 //! | file | content |
 //! |---|---|
-//! | `server` | applies log entries, and can be copied |
+//! | `server` | the shards under the current rules, or under those of 0.1.5 |
 //! | `fleet` | the processes, and the steps that can come next |
 //! | `promises` | what must hold |
 //! | `situations` | ordinary histories that are too long for the search |
