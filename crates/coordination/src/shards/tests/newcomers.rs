@@ -170,7 +170,9 @@ fn check_crash_loop(seed: u64) {
     }
 
     service.join("newcomer", dice.below(2).min(releases), newcomer_timeout);
-    failing.run_for(service, dice, wait + hold);
+    // A new label looks like a fix, so it may overtake the newcomer. That can double the wait.
+    let overtaken = if releases == u64::MAX { wait } else { 0 };
+    failing.run_for(service, dice, wait + overtaken + hold);
     let has_share = |members: &Vec<_>| assigned(members, "newcomer") >= assigned(members, "") / (sound + 2);
     assert!(service.seen.iter().any(has_share), "a sound newcomer lacks its share: {context}");
     check(service, sound);
