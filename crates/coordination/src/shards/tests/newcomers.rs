@@ -149,6 +149,8 @@ fn check_crash_loop(seed: u64) {
     // Its first two names, with their sessions and grace periods.
     (0..2 * starts_per_name.min(2)).for_each(|_| failing.run_once(service, dice));
     failing.run_for(service, dice, timeout + service.grace_ms);
+    // The names that joined before the loop was detected keep their shards until their sessions expire.
+    failing.run_for(service, dice, timeout);
     service.seen.clear();
     let check = |service: &mut Service, sound: u32| {
         for members in service.seen.drain(..) {
