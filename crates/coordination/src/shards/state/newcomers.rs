@@ -300,7 +300,10 @@ impl Shards {
     fn replace_predecessors(&mut self, cx: &mut Context<'_>, member: MemberId) {
         let lives = self.newcomers().lives.clone();
         let Some(own) = lives.get(&member) else { return };
-        for (id, _) in lives.iter().filter(|(_, life)| life.is_suspect && life.since <= own.since) {
+        // A predecessor's dead standby can become active after its successor has joined.
+        let counts_names = cx.is_on(Feature::EvenShares);
+        let is_older = |id: MemberId, life: &Life| life.since <= own.since || (counts_names && id < member);
+        for (id, _) in lives.iter().filter(|(id, life)| life.is_suspect && is_older(**id, life)) {
             if self.members.get(id).is_some_and(|member| member.process.is_none()) {
                 self.remove_member(cx, *id);
             }
