@@ -7,7 +7,7 @@ from contextlib import ExitStack, suppress
 import pytest
 
 from atomix_client import Client, NotDone, Unknown
-from atomix_client._core.wire import Endpoint
+from atomix_client._core.endpoint import Endpoint
 from tests.support.servers import WAIT, reserve_address
 
 HEAD = b'HTTP/1.1 200 OK\r\nCONTENT-TYPE: application/json\r\nETag: "1"\r\n'
@@ -69,6 +69,7 @@ def test_ipv6_and_a_prefix_work_and_no_proxy_is_asked(
         assert atomix.map("/m").get("a") == 17
     assert requests[0].startswith(b"GET /%C3%A4/a%20b/v1/maps/entry/m?")
     assert b"\r\nHost: [::1]:%d\r\n" % port in requests[0]
+    assert b"\r\nAccept-Encoding: identity\r\n" in requests[0]
 
 
 def test_a_host_is_named_in_ascii_and_without_its_usual_port() -> None:

@@ -12,15 +12,22 @@ class Relay:
         self._listener = socket.create_server(("127.0.0.1", 0))
         self._sockets: list[socket.socket] = []
         self._is_cut = False
+        self._frozen: list[socket.socket] = []
         self.url = f"http://127.0.0.1:{self._listener.getsockname()[1]}"
         self.answers_to_lose = 0
         self.delay = 0.0
+        self.own_response: bytes | None = None
+        """What the relay responds with instead of forwarding requests, like a proxy without a route."""
         self.requests: list[bytes] = []
         threading.Thread(target=self._accept, daemon=True).start()
 
     def cut(self) -> None:
         self._is_cut = True
         self._shut(*self._sockets)
+
+    def freeze_open_connections(self) -> None:
+        """Drops all traffic on the existing connections. New connections work."""
+        self._frozen = list(self._sockets)
 
     def heal(self) -> None:
         self._is_cut = False
@@ -54,6 +61,12 @@ class Relay:
     def _copy(self, source: socket.socket, target: socket.socket, is_answer: bool) -> None:
         with suppress(OSError):
             while (data := source.recv(65536)) and not self._is_cut:
+                if source in self._frozen:
+                    continue
+                if not is_answer and (response := self.own_response):
+                    self.requests.append(data)
+                    source.sendall(response)
+                    break
                 if is_answer and self.answers_to_lose:
                     self.answers_to_lose -= 1
                     break

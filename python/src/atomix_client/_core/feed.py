@@ -9,9 +9,10 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Any
 
-from .._errors import Closed, Unavailable
+from .._errors import Closed, NotDone, Unavailable
 from .._time import now
 from .loop import happens, log, post, spawn
+from .rejection import SERVER_CERTIFICATE, Rejections, check_proxy_rejection
 from .request import Reply, Request
 from .transport import ATTEMPT_TIME, Transport, backoff
 from .wire import Wire
@@ -107,18 +108,21 @@ class Feed:
         pauses = backoff()
         attempt_time = ATTEMPT_TIME
         warn_at = now() + SILENCE
+        rejections = self._transport.track_rejections(now())
         while True:
+            headers = {"Last-Event-ID": self._last_id} if self._last_id else {}
+            request = Request("GET", self._route, self._query, headers=headers)
             try:
-                await self._connect(url, attempt_time)
-            except (OSError, Unavailable) as error:
-                self._obstacle = f"{url}: {str(error) or type(error).__name__}"
+                await self._connect(url, request, attempt_time)
             except Exception as error:
-                self._error = error
-                self._end()
-                return
+                self._obstacle = f"{url}: {str(error) or type(error).__name__}"
+                self._error = self._error or self._final_error(url, request, error, rejections)
+                if self._error:
+                    self._end()
+                    return
             # Only the same server can resume without a gap, so it gets one more chance.
             if not self.is_connected or self._is_silent():
-                url = self._transport.avoid(url)
+                url = self._transport.avoid(url, request.address)
             if self.is_connected:
                 pauses = backoff()
                 attempt_time = ATTEMPT_TIME
@@ -131,9 +135,24 @@ class Feed:
             self.is_connected = False
             await asyncio.sleep(next(pauses))
 
-    async def _connect(self, url: str, attempt_time: float) -> None:
+    def _final_error(
+        self, url: str, request: Request, error: Exception, rejections: Rejections
+    ) -> Exception | None:
+        """Returns the error that ends the feed after a failed attempt, or `None` if it should reconnect."""
+        is_open = self._opened.is_set()
+        if rejected := rejections.add(url, request.address, error):
+            final = self._transport.rejection_error(request, url, rejected)
+            # If the server's certificate isn't trusted, `open` raises `Unavailable` after its timeout.
+            if not is_open and rejected.reason is not SERVER_CERTIFICATE:
+                return final
+            if final:
+                self._transport.warn_of_rejection(final)
+        is_temporary = is_open and isinstance(error, NotDone) and error._is_temporary
+        return None if is_temporary or isinstance(error, OSError | Unavailable) else error
+
+    async def _connect(self, url: str, request: Request, attempt_time: float) -> None:
         self._silent_at = now() + attempt_time
-        reading = spawn(self._read(url))
+        reading = spawn(self._read(url, request))
         try:
             while not reading.done():
                 if self._is_silent():
@@ -143,14 +162,19 @@ class Feed:
         finally:
             reading.cancel()
 
-    async def _read(self, url: str) -> None:
-        request = Request(
-            "GET", self._route, self._query, headers={"Last-Event-ID": self._last_id} if self._last_id else {}
-        )
+    async def _read(self, url: str, request: Request) -> None:
         with closing(await self._transport.begin(url, request, math.inf)) as wire:
             await wire.read_head()
             if wire.status != 200:
-                raise request.refusal(Reply(wire.status, await wire.read_body()))
+                reply = Reply(wire.status, await wire.read_body())
+                check_proxy_rejection(reply)
+                # Only the cluster can end an open feed. Any other response comes from a proxy.
+                if self._opened.is_set() and not reply.problem:
+                    raise ConnectionError(reply.detail)
+                raise request.refusal(reply)
+            if b"text/event-stream" not in wire.headers.get(b"content-type", b""):
+                raise ConnectionError("the response isn't an event stream")
+            self._transport.has_reached_cluster = True
             await self._parse(request, wire)
         raise ConnectionError("the stream has ended")
 

@@ -13,7 +13,7 @@ from collections.abc import Coroutine, Mapping
 from typing import Any
 from weakref import WeakValueDictionary
 
-from .._errors import AtomixError, Closed, Lost, Unavailable, Unknown
+from .._errors import AtomixError, Closed, Lost, NotDone, Unavailable, Unknown
 from .._time import milliseconds, now
 from .holding import Holding
 from .job import LEEWAY, STALLED, Job
@@ -28,6 +28,8 @@ SESSION_GRANTS = 512
 """Grants of one session, from which the client opens another. A server allows twice as many."""
 WITHDRAWAL_TIME = 1.0
 """Maximum seconds for which a caller without a grant waits until its request has left the queue."""
+REJECTION_PAUSE = 0.5
+"""Seconds between the requests of a waiting caller while TLS or a proxy rejects them."""
 
 
 class Grants:
@@ -90,6 +92,9 @@ class Grants:
             except AtomixError as error:
                 if isinstance(error, Unavailable) and now() < deadline:
                     log.warning("still waiting for %s: %s", holding, error)
+                elif now() < until and self._waits_out(holding, error):
+                    self._transport.warn_of_rejection(error)
+                    await asyncio.sleep(min(REJECTION_PAUSE, until - now()))
                 elif error.code != "session-ended":
                     raise
                 continue
@@ -112,6 +117,13 @@ class Grants:
                     holding.slot = Holding("task", holding.slot.path).slot
                 if now() >= until:
                     return False
+
+    def _waits_out(self, holding: Holding, error: AtomixError) -> bool:
+        """Returns whether a wait continues after TLS or a proxy rejected its request."""
+        # Workers and candidates run unattended, so they also wait if they start before their certificate
+        # is valid. For other callers, a client that has never worked is probably misconfigured.
+        is_patient = self._transport.has_reached_cluster or holding.slot.kind in ("task", "leadership")
+        return is_patient and isinstance(error, NotDone) and error._is_temporary
 
     def _session_of(self, holding: Holding) -> Session | None:
         return next(

@@ -11,6 +11,7 @@ from urllib.parse import quote, urlencode
 from .._codec import dumps
 from .._errors import AtomixError, Denied, Fenced, Lost, NotDone, ResultLost, Unavailable, Unknown
 from .._time import milliseconds, now
+from .endpoint import Address
 from .settings import Identity
 
 NO_BODY: Any = object()
@@ -106,6 +107,8 @@ class Request:
         self.created = now()
         self.is_in_doubt = False
         self.identity: Identity | None = None
+        self.address: Address | None = None
+        """The address that the latest attempt connected to, if it got that far."""
         self.parse: Callable[[Reply], Any] = lambda _: None
 
     def prepare(self) -> None:

@@ -1,18 +1,20 @@
 """Connections, retries and failover."""
 
 import asyncio
+import math
 import random
-import ssl
 from collections.abc import Iterator
 
-from .._errors import Closed, NotDone, Unavailable
+from .._errors import AtomixError, Closed, NotDone, Unavailable
 from .._time import now
+from .endpoint import Address, Endpoint
 from .job import STALLED, Job
 from .loop import log, within
 from .outage import Outage
+from .rejection import CLIENT_CERTIFICATE, NO_ROUTE, Rejected, Rejections, check_proxy_rejection
 from .request import Reply, Request
 from .settings import Identity, Settings
-from .wire import Endpoint, Wire
+from .wire import Wire
 
 ATTEMPT_TIME = 2.0
 """Seconds for the first attempt. Each timeout lengthens the next, so that a slow cluster still serves."""
@@ -24,8 +26,15 @@ IDLE_TIME = 30.0
 """Seconds after which an unused connection is closed."""
 TARGET_BYTES = 64 * 1024
 """Maximum size of a request's path and query. A server takes no more."""
+WARNING_INTERVAL = 20.0
+"""Minimum seconds between two warnings about rejected attempts."""
 
-_HEADERS = [("User-Agent", "atomix-client"), ("X-Requested-With", "atomix-client")]
+_HEADERS = [
+    ("User-Agent", "atomix-client"),
+    ("X-Requested-With", "atomix-client"),
+    # Without this header, a proxy is allowed to compress the response.
+    ("Accept-Encoding", "identity"),
+]
 
 
 def backoff() -> Iterator[float]:
@@ -40,18 +49,44 @@ class Transport:
         self.settings = settings
         self.url = random.choice(settings.urls)
         self.is_closed = False
+        self.has_reached_cluster = False
+        """Whether the cluster has ever responded, which shows that the client's settings were right."""
+        self._warned_at = -math.inf
         self._outage = Outage()
         self._calls = asyncio.Semaphore(CALLS)
         self._endpoints = {url: Endpoint(url) for url in settings.urls}
         self._idle: dict[Wire, tuple[str, Identity | None, asyncio.TimerHandle]] = {}
 
-    def avoid(self, url: str) -> str:
-        """Returns the address after one that has failed, and lets new calls begin there."""
+    def avoid(self, url: str, address: Address | None) -> str:
+        """Steers new attempts away from a server that failed. Returns the URL to try next."""
+        if address:
+            self._endpoints[url].avoid(address)
+        # The idle connections may lead to the same server, even through a load balancer.
+        for wire in [wire for wire, (its_url, _, _) in self._idle.items() if its_url == url]:
+            self._discard(wire)
         urls = self.settings.urls
         following = urls[(urls.index(url) + 1) % len(urls)]
         if self.url == url:
             self.url = following
         return following
+
+    def track_rejections(self, began: float) -> Rejections:
+        return Rejections(self._endpoints, began)
+
+    def rejection_error(self, request: Request, url: str, rejected: Rejected) -> AtomixError | None:
+        """Returns the error for a request that every server rejects, or `None` if it should be retried."""
+        if rejected.reason is NO_ROUTE and self.has_reached_cluster:
+            # The URL worked before, so this is an outage.
+            return None
+        error = request.failure(NotDone, f"{url}: {rejected}")
+        if isinstance(error, NotDone):
+            error._is_temporary = self.has_reached_cluster or rejected.reason is CLIENT_CERTIFICATE
+        return error
+
+    def warn_of_rejection(self, error: AtomixError) -> None:
+        if now() >= self._warned_at + WARNING_INTERVAL:
+            self._warned_at = now()
+            log.warning("the client keeps retrying a rejected request: %s", error)
 
     def overtime(self, wait: float) -> float:
         """Returns the time for answers after a wait: a whole attempt, and a short one at the next server."""
@@ -72,23 +107,26 @@ class Transport:
         url = self.url
         pauses = backoff()
         causes: dict[str, str] = {}
-        untrusted = set()
+        rejections = None
         code = None
         while (sent := now()) < deadline:
             if self.is_closed:
                 raise request.failure(Closed, "the client is closed")
             request.prepare()
+            was_in_doubt = request.is_in_doubt
+            failure = None
             try:
                 reply = await self._attempt(url, request, min(deadline, sent + request.wait + attempt_time))
             except OSError as error:
-                causes[url] = str(error) or type(error).__name__
+                failure = error
+                # An attempt that the deadline cut short says less than the one before it.
+                if url not in causes or now() < deadline:
+                    causes[url] = str(error) or type(error).__name__
                 self._outage.failed(sent, now(), f"{url}: {causes[url]}")
                 if isinstance(error, TimeoutError):
                     attempt_time *= 1.5
-                if isinstance(error, ssl.SSLCertVerificationError):
-                    untrusted.add(url)
-                if untrusted.issuperset(self.settings.urls):
-                    raise request.failure(NotDone, f"{url}: {error}; check `ca` and the host name") from None
+                if isinstance(error, Rejected):
+                    request.is_in_doubt = was_in_doubt
             else:
                 if reply.is_transient and reply.status >= 500:
                     self._outage.failed(sent, now(), f"{url}: {reply.detail}")
@@ -102,10 +140,21 @@ class Transport:
                 causes[url] = reply.detail
                 code = reply.code
             log.debug("%s %s has failed at %s: %s", request.method, request.route, url, causes[url])
-            url = self.avoid(url)
+            following = self.avoid(url, request.address)
+            rejections = rejections or self.track_rejections(sent)
+            if rejected := rejections.add(url, request.address, failure):
+                self._give_up(request, url, rejected)
+            url = following
             await asyncio.sleep(min(next(pauses), deadline - now()))
         tried = "; ".join(f"{url}: {cause}" for url, cause in causes.items()) or "no time was left to send it"
         raise request.failure(Unavailable, f"no server's HTTP address has served it in time ({tried})", code)
+
+    def _give_up(self, request: Request, url: str, rejected: Rejected) -> None:
+        """Raises the error for a request that every server rejects, unless the request should keep trying."""
+        if error := self.rejection_error(request, url, rejected):
+            if not (request.wait and self.has_reached_cluster):
+                raise error
+            self.warn_of_rejection(error)
 
     async def _attempt(self, url: str, request: Request, deadline: float) -> Reply:
         was_in_doubt = request.is_in_doubt
@@ -126,6 +175,10 @@ class Transport:
         reply = Reply(wire.status, content, wire.headers.get(b"etag", b"").decode("latin-1"), sent)
         if reply.is_ok and content and b"json" not in wire.headers.get(b"content-type", b""):
             raise ConnectionError("the answer is not that of Atomix's HTTP API")
+        if reply.is_ok or (reply.problem and reply.code != "no-route"):
+            self.has_reached_cluster = True
+        else:
+            check_proxy_rejection(reply)
         request.is_in_doubt = was_in_doubt or reply.is_ok or reply.leaves_doubt
         return reply
 
@@ -144,10 +197,16 @@ class Transport:
         if request.content or request.method in ("POST", "PUT", "PATCH"):
             headers.append(("Content-Length", str(len(request.content or b""))))
         wire = self._reuse(url, identity) or Wire()
+        request.address = wire.address
         was_in_doubt = request.is_in_doubt
         try:
             if not wire.is_open:
-                await within(deadline - now(), wire.connect(endpoint, identity.tls))
+                try:
+                    await within(deadline - now(), self._connect(wire, endpoint, request, identity))
+                except TimeoutError:
+                    if not endpoint.addresses:
+                        raise TimeoutError(f"the DNS lookup of {endpoint.host} hasn't finished") from None
+                    raise
             # The doubt comes before the clock. A caller that finds none after the deadline says *not done*.
             request.is_in_doubt = True
             if now() >= deadline:
@@ -158,6 +217,14 @@ class Transport:
             wire.close()
             raise
         return wire
+
+    async def _connect(self, wire: Wire, endpoint: Endpoint, request: Request, identity: Identity) -> None:
+        for other in self._endpoints.values():
+            other.prefetch()
+        end, wire.address = await endpoint.connect()
+        # A frozen server accepts the connection and stalls in the TLS handshake, so note the address first.
+        request.address = wire.address
+        await wire.connect(end, endpoint, identity.tls)
 
     def _identity(self, request: Request) -> Identity:
         # The idempotency key of a write belongs to the credentials, so all attempts need the same ones.

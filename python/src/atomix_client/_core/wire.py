@@ -6,38 +6,25 @@ import socket
 import ssl
 from contextlib import suppress
 from typing import Any, cast
-from urllib.parse import quote, urljoin, urlsplit
 
 import h11
 
+from .endpoint import Address, Endpoint
+from .rejection import classify_handshake_error
+
 HEAD_BYTES = 100 * 1024
 """Maximum size of an answer's status line and headers."""
-NEXT_ADDRESS = 0.25
-"""Seconds after which a further address of a host name is tried as well, as RFC 8305 recommends."""
 
 _END = h11.EndOfMessage()
 _BUFFER = memoryview(bytearray(256 * 1024))
 """Serves all connections, because one thread reads them, and h11 copies the bytes at once."""
 
 
-class Endpoint:
-    """The parts of a server's URL."""
-
-    def __init__(self, url: str) -> None:
-        parts = urlsplit(url)
-        self.is_secure = parts.scheme == "https"
-        usual_port = 443 if self.is_secure else 80
-        self.host = (parts.hostname or "").encode("idna").decode()
-        self.port = parts.port or usual_port
-        name = f"[{self.host}]" if ":" in self.host else self.host
-        self.authority = name if self.port == usual_port else f"{name}:{self.port}"
-        self.prefix = quote(urljoin("/", parts.path).rstrip("/"), safe="/%:@!$&'()*+,;=")
-
-
 class Wire(asyncio.BufferedProtocol):
     """Carries one exchange at a time. Each of its failures is an `OSError`."""
 
     def __init__(self) -> None:
+        self.address: Address | None = None
         self.status = 0
         self.headers: dict[bytes, bytes] = {}
         self._http = h11.Connection(h11.CLIENT, HEAD_BYTES)
@@ -52,14 +39,17 @@ class Wire(asyncio.BufferedProtocol):
     def is_open(self) -> bool:
         return self._transport is not None and self._error is None
 
-    async def connect(self, endpoint: Endpoint, tls: ssl.SSLContext | None) -> None:
-        await self._loop.create_connection(
-            lambda: self,
-            endpoint.host,
-            endpoint.port,
-            ssl=(tls or True) if endpoint.is_secure else None,
-            happy_eyeballs_delay=NEXT_ADDRESS,
-        )
+    async def connect(self, end: socket.socket, endpoint: Endpoint, tls: ssl.SSLContext | None) -> None:
+        """Takes over a connected socket, and performs the TLS handshake if the URL requires one."""
+        try:
+            await self._loop.create_connection(
+                lambda: self,
+                sock=end,
+                ssl=(tls or True) if endpoint.is_secure else None,
+                server_hostname=endpoint.host if endpoint.is_secure else None,
+            )
+        except ssl.SSLError as error:
+            raise classify_handshake_error(error) from None
 
     def send(self, method: str, target: str, headers: list[tuple[str, str]], content: bytes | None) -> None:
         if self._error:
@@ -176,5 +166,8 @@ class Wire(asyncio.BufferedProtocol):
         self._transport = None
         if exc is None:
             self.eof_received()
+        elif isinstance(exc, ssl.SSLError) and not self.status:
+            # In TLS 1.3, the client sends its first request before the server has checked its certificate.
+            self._fail(classify_handshake_error(exc))
         else:
             self._fail(exc if isinstance(exc, OSError) else ConnectionError(repr(exc)))
