@@ -8,6 +8,7 @@ from typing import Any, Generic
 from .._codec import Codec, V
 from .._core.request import NO_BODY, Reply, Request
 from .._core.transport import backoff
+from .._erased_fields import ErasedFields
 from .._errors import Conflict
 from .._records import Versioned
 from .._time import Duration, milliseconds, now
@@ -27,10 +28,10 @@ class Cell(Generic[V]):
     ttl_route: str
     query: dict[str, object]
     codec: Codec[V]
+    erased_fields: ErasedFields
 
     def get(self) -> Versioned[V] | None:
-        request = Request("GET", self.route + self.handle.path, self.query, accept=("not-found",))
-        reply = read(self.handle._link, request)
+        reply = self._read()
         return Versioned(self.codec.decode(reply.data), reply.version) if reply.is_ok else None
 
     def put(self, value: V, ttl: Duration | None) -> int:
@@ -46,10 +47,10 @@ class Cell(Generic[V]):
         deadline = now() + self.handle._link.settings.timeout
         pauses = backoff()
         while True:
-            old = self.get()
-            new = change(old.value if old else None)
+            old = self._read()
+            new = change(self.codec.decode(old.data) if old.is_ok else None)
             try:
-                return self._replace(old.version if old else None, new, ttl)
+                return self._replace(old, new, ttl)
             except Conflict:
                 if now() > deadline:
                     raise
@@ -64,13 +65,22 @@ class Cell(Generic[V]):
     def set_ttl(self, ttl: Duration | None) -> bool:
         return self._change("PUT", self.ttl_route, {}, {"ttl_ms": milliseconds(ttl)})
 
-    def _replace(self, version: int | None, value: V, ttl: Duration | None) -> V:
+    def _read(self) -> Reply:
+        request = Request("GET", self.route + self.handle.path, self.query, accept=("not-found",))
+        return read(self.handle._link, request)
+
+    def _replace(self, old: Reply, value: V, ttl: Duration | None) -> V:
+        request = self._put(value, ttl, _unchanged(old.version if old.is_ok else None))
+        stored, written = old.content if old.is_ok else None, request.content
+
         def parse(reply: Reply) -> V:
             if not reply.is_ok:
                 raise Conflict(f"other clients have changed {self.handle.path} during the update")
+            if stored and written:
+                self.erased_fields.check(self.handle.path, self.codec, stored, written)
             return value
 
-        return write(self.handle._link, self._put(value, ttl, _unchanged(version)), parse)
+        return write(self.handle._link, request, parse)
 
     def _put(self, value: V, ttl: Duration | None, condition: dict[str, str]) -> Request:
         query = {**self.query, "ttl_ms": milliseconds(ttl)}

@@ -7,6 +7,7 @@ from typing import Generic, overload
 from .._codec import Codec, V
 from .._core.link import Link
 from .._core.request import Request
+from .._erased_fields import ErasedFields
 from .._records import Deferred, Versioned
 from .._time import Duration
 from ._cell import Cell
@@ -29,6 +30,7 @@ class Value(Fenceable, Generic[V]):
     def __init__(self, link: Link, path: str, codec: Codec[V]) -> None:
         super().__init__(link, path)
         self._codec = codec
+        self._erased_fields = ErasedFields()
 
     @overload
     def get(self) -> V | None: ...
@@ -81,6 +83,9 @@ class Value(Fenceable, Generic[V]):
         value first, `change` is called again with the newer value, so it should have no side effects. As with
         `set`, `ttl` replaces the previous TTL.
 
+        If the stored value has fields that the handle's type doesn't have, the update erases them. The handle
+        logs a warning the first time this happens.
+
         Raises:
             Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
         """
@@ -131,7 +136,7 @@ class Value(Fenceable, Generic[V]):
         return ValueWithin(transaction, self)
 
     def _cell(self) -> Cell[V]:
-        return Cell(self, "values/value", "values/ttl", {}, self._codec)
+        return Cell(self, "values/value", "values/ttl", {}, self._codec, self._erased_fields)
 
 
 class ValueWithin(Within, Generic[V]):

@@ -7,6 +7,7 @@ from .._codec import Codec, K, V, dumps
 from .._core.link import Link
 from .._core.map_feed import PAGE, Entry, MapFeed
 from .._core.request import Request
+from .._erased_fields import ErasedFields
 from .._records import Change, Versioned
 from .._time import Duration
 from ._cell import Cell
@@ -30,6 +31,7 @@ class Map(Fenceable, Generic[K, V]):
         super().__init__(link, path)
         self._keys = keys
         self._values = values
+        self._erased_fields = ErasedFields()
 
     @overload
     async def get(self, key: K) -> V | None: ...
@@ -85,6 +87,9 @@ class Map(Fenceable, Generic[K, V]):
         `change` receives the current value, or `None` if the key isn't in the map. If a concurrent write
         changes the entry first, `change` is called again with the newer value, so it should have no side
         effects. As with `put`, `ttl` replaces the entry's TTL.
+
+        If the stored value has fields that the handle's type doesn't have, the update erases them. The handle
+        logs a warning the first time this happens.
 
         Raises:
             Conflict: Concurrent writes kept interfering for longer than the client's `timeout`.
@@ -213,6 +218,7 @@ class Map(Fenceable, Generic[K, V]):
             "maps/ttl",
             {"key": dumps(self._keys.encode(key)), "json_key": True},
             self._values,
+            self._erased_fields,
         )
 
     def _watch(self, query: dict[str, Any], current_first: bool) -> Watch[Change[K, V]]:
