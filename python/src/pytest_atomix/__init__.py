@@ -7,23 +7,51 @@ therefore open watches and views again in each test.
 The fixtures need the `atomix` command, either from the `atomix_server` wheel or on the `PATH`. To use a
 different binary, set the `ATOMIX` environment variable to its path.
 
-Pytest loads this plugin automatically wherever `atomix-client` is installed. To avoid affecting unrelated
-tests, the plugin defines no hooks and imports the client only when a test asks for one.
+A test with one of these fixtures fails if it uses a client that read `ATOMIX_URL` before the fixture started,
+because that client would reach a real cluster. Clients that were given an explicit URL aren't restricted.
+
+Pytest loads this plugin automatically wherever `atomix-client` is installed. The plugin doesn't affect
+unrelated tests, and imports the client only when a test asks for one of the fixtures.
 """
 
 from __future__ import annotations
 
 import os
-from collections.abc import Iterator
+from collections.abc import Generator, Iterator
 from contextlib import closing
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import pytest
+
+from ._guard import Guard
 
 if TYPE_CHECKING:
     from atomix_client import AsyncClient, Client
 
     from ._server import Server
+
+
+_shell_guard = Guard()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
+    """Guards the whole test, including other fixtures that are set up before ours or torn down after it."""
+    if "_atomix_server" in getattr(item, "fixturenames", ()):
+        _shell_guard.arm()
+    try:
+        yield
+    finally:
+        _shell_guard.disarm()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_runtest_makereport() -> Generator[None, Any, None]:
+    """Fails the test even if the guard's exception was swallowed or raised in another thread."""
+    report = (yield).get_result()
+    if (violation := _shell_guard.take_violation()) and not report.failed:
+        report.outcome = "failed"
+        report.longrepr = violation
 
 
 @pytest.fixture(scope="session")
@@ -43,9 +71,15 @@ def atomix_url(_atomix_server: Server, monkeypatch: pytest.MonkeyPatch) -> str:
     TLS.
 
     A client reads `ATOMIX_URL` when it is constructed, so the application under test should create its client
-    on first use rather than at import time.
+    on first use rather than at import time. If the test uses a client that read `ATOMIX_URL` earlier, the
+    request isn't sent and the test fails.
     """
+    from atomix_client._core.link import isolation
+
+    # The hook can't know about a test that gets this fixture from `request.getfixturevalue`.
+    _shell_guard.arm()
     _atomix_server.reset()
+    monkeypatch.setattr(isolation, "is_url_replaced", True)
     for name in list(os.environ):
         if name.startswith(("ATOMIX_TOKEN", "ATOMIX_TLS_", "ATOMIX_CLUSTER")):
             monkeypatch.delenv(name)

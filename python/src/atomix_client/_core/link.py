@@ -3,6 +3,8 @@
 import asyncio
 import atexit
 import os
+from collections.abc import Callable
+from dataclasses import dataclass
 from weakref import WeakSet, finalize
 
 from .._errors import Closed, Unavailable
@@ -49,16 +51,38 @@ class Connection:
         self.transport.close()
 
 
+@dataclass
+class Isolation:
+    """Lets the pytest plugin keep a test away from the cluster that the shell's `ATOMIX_URL` points to."""
+
+    is_url_replaced: bool = False
+    """Whether a fixture has replaced `ATOMIX_URL`, so that new clients can trust it."""
+    check: Callable[[list[str]], None] | None = None
+    """Called with the URLs of a client that read the shell's `ATOMIX_URL`, before each of its requests."""
+
+
+isolation = Isolation()
+
+
 class Link:
     """Shared by a client and its handles, in any thread."""
 
-    def __init__(self, settings: Settings) -> None:
+    def __init__(self, settings: Settings, *, is_url_implicit: bool) -> None:
         self.settings = settings
+        self._has_shell_url = is_url_implicit and not isolation.is_url_replaced
         self._by_process: dict[int, Connection] = {}
         finalize(self, _hang_up, self._by_process).atexit = False
 
     @property
     def local(self) -> Connection:
+        if self._has_shell_url and (check := isolation.check):
+            check(self.settings.urls)
+        return self._connection()
+
+    def close(self) -> Job[None]:
+        return self._connection().close()
+
+    def _connection(self) -> Connection:
         pid = os.getpid()
         return self._by_process.get(pid) or self._by_process.setdefault(pid, Connection(self.settings))
 

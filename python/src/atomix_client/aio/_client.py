@@ -90,7 +90,8 @@ class Client:
         if (ca or cert) and not all(is_secure):
             raise ValueError("`ca` and `cert` have no effect at an http:// address: write https://")
         credentials = Credentials(token, token_file, tls if any(is_secure) else None)
-        self._link = Link(Settings(addresses, credentials, seconds(timeout), seconds(session_timeout), label))
+        settings = Settings(addresses, credentials, seconds(timeout), seconds(session_timeout), label)
+        self._link = Link(settings, is_url_implicit=urls is None)
 
     def __repr__(self) -> str:
         return f"<Client {','.join(self._link.settings.urls)}>"
@@ -212,7 +213,7 @@ class Client:
         This method returns within a few seconds, even if the cluster is unreachable. Later requests raise
         `Closed`. A client is also closed automatically when the interpreter exits normally.
         """
-        await _bridge.run(self._link.local.close())
+        await _bridge.run(self._link.close())
 
     async def __aenter__(self) -> "Client":
         return self
