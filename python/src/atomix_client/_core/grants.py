@@ -222,8 +222,16 @@ class Grants:
         request = session.request(method, route + holding.slot.path, query, body, is_write=True)
         reply = await session.send(request, now() + self._transport.settings.timeout)
         if reply.data.get("member") != holding.grant.get("member"):
-            holding.lose("another client has removed the member")
+            holding.lose("another client has removed the member", "withdrawn")
         holding.confirm(reply.data, reply.sent, session.valid_until)
+
+    async def refresh(self, holding: Holding) -> None:
+        """Renews a grant's session ahead of schedule, to find out whether the grant is lost."""
+        try:
+            await self._owner(holding).renew()
+        except AtomixError:
+            if not holding.loss():
+                raise
 
     def _owner(self, holding: Holding) -> Session:
         session = None if holding.is_inherited or holding.is_ended else self._session_of(holding)

@@ -44,6 +44,10 @@ class Holding:
         self.valid_until = 0.0
         self.kept_until = 0.0
         """The moment of its loss. Only a task outlasts its validity, because a late result may count."""
+        self.can_lapse = True
+        """Whether the grant is lost when `kept_until` passes. Otherwise, only the cluster can end it."""
+        self.verdict: str | None = None
+        """The cluster's word for the loss, such as `withdrawn`, if it reported one in an open session."""
         self.is_ended = False
         self.is_completing = False
         """Whether a transaction may have completed the task."""
@@ -91,13 +95,16 @@ class Holding:
             if self.loss() is None:
                 self.valid_until = max(self.valid_until, sent + grant["valid_for_ms"] / 1000)
                 self.kept_until = max(self.valid_until, session_until if self.slot.take else 0)
+                if not self.can_lapse:
+                    self.kept_until = math.inf
                 self.obstacle = None
             self.grant = {**self.grant, **grant}
 
-    def lose(self, cause: str) -> None:
+    def lose(self, cause: str, verdict: str | None = None) -> None:
         with self._lock:
             if self._loss is None and not self.is_ended:
                 self._loss = cause
+                self.verdict = verdict
                 post(self._announce)
 
     def end(self) -> None:

@@ -129,7 +129,7 @@ class Session:
                 await self.close()
             else:
                 try:
-                    await self._renew()
+                    await self.renew()
                 except Exception as error:
                     for holding in self.holdings.values():
                         holding.obstacle = str(error)
@@ -137,7 +137,7 @@ class Session:
                         self._end(str(error))
                     await asyncio.sleep(0.2)
 
-    async def _renew(self) -> None:
+    async def renew(self) -> None:
         # The answer says nothing about a grant that arrives while the renewal is on its way.
         held = [holding for holding in self.holdings.values() if holding.grant]
         known = set(self.holdings)
@@ -156,7 +156,8 @@ class Session:
             ):
                 holding.confirm(grant, reply.sent, self.valid_until)
             elif cause or not holding.is_completing:
-                holding.lose(f"the cluster reports it as {cause or 'withdrawn'}")
+                verdict = cause or "withdrawn"
+                holding.lose(f"the cluster reports it as {verdict}", verdict)
             # Until its validity has passed, a step of the user may still rely on a lost grant.
             if holding.loss() and now() > holding.valid_until and not holding.slot.take:
                 self.give_back(holding)

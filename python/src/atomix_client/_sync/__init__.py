@@ -10,6 +10,7 @@ from ._client import Client
 from ._coordination import Election, Group, Lock, Membership, Semaphore
 from ._grant import Claim, Grant, Guard
 from ._map import Map, MapWithin
+from ._rejoining import RejoiningMembership
 from ._tasks import TaskQueue, TaskQueueWithin
 from ._topic import Topic, TopicWithin
 from ._transaction import Transaction
@@ -32,6 +33,7 @@ __all__ = [
     "Membership",
     "Number",
     "NumberWithin",
+    "RejoiningMembership",
     "Semaphore",
     "TaskQueue",
     "TaskQueueWithin",

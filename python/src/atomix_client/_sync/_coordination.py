@@ -12,6 +12,7 @@ from .._time import Duration
 from . import _bridge
 from ._grant import Claim, Grant, Guard
 from ._handle import Handle
+from ._rejoining import RejoiningMembership
 from ._watch import Watch, watch_states
 
 
@@ -192,7 +193,8 @@ class Group(_WithData[V]):
     """A handle to a group, which lists the instances of a service that joined it.
 
     Get a handle with `Client.group`. Groups are typically used for service discovery: each instance calls
-    `join` with data such as its address, and other clients find the instances with `members` or `watch`.
+    `stay_joined` with data such as its address, and other clients find the instances with `members` or
+    `watch`.
     """
 
     def join(
@@ -202,6 +204,9 @@ class Group(_WithData[V]):
 
         Calling this method doesn't join the group yet. Entering the block joins and provides a `Membership`,
         and leaving the block leaves the group.
+
+        If the session expires, the membership is lost, as described in `Grant`. A long-running service should
+        use `stay_joined` instead, which rejoins automatically.
 
         Args:
             data: What other clients see as `Member.data`, such as this instance's address.
@@ -213,6 +218,28 @@ class Group(_WithData[V]):
         body = {**self._body(data), "id": id}
         return Claim(
             lambda: Membership(self._link, Holding("membership", self.path, body=body), self._codec), timeout
+        )
+
+    def stay_joined(
+        self, data: V | None = None, *, id: str | None = None, timeout: Duration | None = None
+    ) -> RejoiningMembership[V]:
+        """Returns a context manager that joins the group, and rejoins whenever the session expires.
+
+        Use this method to keep a service listed for as long as it runs. An outage never interrupts the block.
+        When the cluster is reachable again, the member rejoins in the background with its latest data.
+
+        The member doesn't rejoin after an operator removes it, or after another client joins with the same
+        `id`. The client logs a warning instead, and `RejoiningMembership.left` returns.
+
+        Args:
+            data: What other clients see as `Member.data`, such as this instance's address.
+            id: A stable name that makes the member persistent, as with `join`. Without one, the member gets a
+                new ID each time it rejoins.
+            timeout: How long to keep trying to join when you enter the block. By default, there is no limit.
+                Rejoining has no time limit.
+        """
+        return RejoiningMembership(
+            self._link, self.path, self._codec, {**self._body(data), "id": id}, timeout
         )
 
     def members(self) -> list[Member[V]]:
