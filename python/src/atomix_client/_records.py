@@ -111,7 +111,11 @@ class Task(Generic[V]):
     headers: Mapping[str, str]
     """The metadata that was submitted with the task, such as a trace context."""
     error: str | None
-    """The error message of the most recent failed attempt, if any."""
+    """The error of the most recent failed attempt, if any.
+
+    If a Python handler raised an exception other than `Retry` or `Dead`, the exception's type and message are
+    followed by lines that say where it was raised.
+    """
 
 
 @dataclass(frozen=True)

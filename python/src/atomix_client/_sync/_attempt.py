@@ -9,6 +9,7 @@ from .._codec import Codec, V
 from .._core.holding import Holding
 from .._core.loop import log
 from .._errors import AtomixError, NotDone
+from .._failure import describe
 from .._records import Dead, Retry
 from .._time import Duration, milliseconds
 from . import _bridge
@@ -16,7 +17,6 @@ from ._grant import Guard
 from ._handle import Handle
 from ._transaction import Transaction, Within
 
-_ERROR_CHARACTERS = 4096
 _POSTPONEMENT = 5.0
 
 
@@ -135,15 +135,15 @@ class Attempt(Guard, Generic[V]):
 
         Args:
             error: The exception or message to record with the task. Pass a `Retry` to choose the delay before
-                the next attempt, or a `Dead` to fail the task permanently.
+                the next attempt, or a `Dead` to fail the task permanently. For any other exception, the
+                record also says where it was raised.
 
         Raises:
             Lost: You no longer own the task, so the queue didn't accept the result.
             Unknown: The cluster didn't confirm the result within the client's `timeout`. The client keeps
                 sending the result in the background.
         """
-        text = str(error) if isinstance(error, str | Retry | Dead) else f"{type(error).__name__}: {error}"
-        body: dict[str, Any] = {"error": text[:_ERROR_CHARACTERS].encode(errors="replace").decode()}
+        body: dict[str, Any] = {"error": describe(error)}
         if isinstance(error, Dead):
             body["retry"] = False
         elif isinstance(error, Retry):

@@ -1,0 +1,63 @@
+"""Describes a handler's exception for the record of its task."""
+
+from pathlib import PurePath
+from traceback import walk_tb
+
+from ._records import Dead, Retry
+
+_MESSAGE_CHARACTERS = 4096
+_TRACE_BYTES = 500
+"""The queue shortens a long error to about this many bytes from each end, so the trace always survives."""
+_LINE_BYTES = 160
+_MAX_CALLS = 50
+_CAUSE_DEPTH = 20
+
+
+def describe(error: Exception | str) -> str:
+    """Returns the message, followed by the calls that led to the exception, innermost first."""
+    if isinstance(error, str | Retry | Dead):
+        return _encodable(str(error)[:_MESSAGE_CHARACTERS])
+    calls = _calls(error)
+    del calls[_MAX_CALLS:-1]
+    ending = []
+    if (cause := _root_cause(error)) is not error and (origin := _calls(cause)):
+        ending = [_line(f"caused by {type(cause).__name__} {origin[0].strip()}")]
+    # The innermost call raised the exception and the outermost is the handler, so the middle matters least.
+    while len("\n".join(calls + ending).encode()) >= _TRACE_BYTES:
+        calls[max(1, len(calls) - 3) : -1] = ["  ..."]
+    message = f"{type(error).__name__}: {error}"[:_MESSAGE_CHARACTERS]
+    return "\n".join([_encodable(message), *calls, *ending])
+
+
+def _calls(error: BaseException) -> list[str]:
+    """Lists the calls in an exception's traceback, except for those inside this package."""
+    calls = [
+        _line(f"  at {frame.f_code.co_name} ({_short_path(frame.f_code.co_filename)}:{number})")
+        for frame, number in walk_tb(error.__traceback__)
+        if not str(frame.f_globals.get("__name__")).startswith(f"{__package__}.")
+    ]
+    return calls[::-1]
+
+
+def _root_cause(error: BaseException) -> BaseException:
+    # The depth is limited because causes can form a cycle.
+    for _ in range(_CAUSE_DEPTH):
+        cause = error.__cause__ or (None if error.__suppress_context__ else error.__context__)
+        if any(kind.__name__ == "BaseExceptionGroup" for kind in type(error).__mro__):
+            cause = getattr(error, "exceptions", [cause])[0]
+        if cause is None:
+            break
+        error = cause
+    return error
+
+
+def _short_path(file: str) -> str:
+    return "/".join(PurePath(file).parts[-2:]).replace("//", "/")
+
+
+def _line(text: str) -> str:
+    return text.encode(errors="replace")[:_LINE_BYTES].decode(errors="ignore")
+
+
+def _encodable(text: str) -> str:
+    return text.encode(errors="replace").decode()
