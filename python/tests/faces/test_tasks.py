@@ -1,4 +1,5 @@
 import sys
+import time
 from asyncio import CancelledError
 
 import pytest
@@ -65,6 +66,73 @@ async def test_a_worker_reports_each_result(atomix: Client, path: str) -> None:
     await atomix.number(f"{path}/n").add()
     with pytest.raises(NotDone):
         await atomix.task_queue(f"{path}/n", str).work(handle)
+
+
+async def test_a_failure_says_where_it_was_raised(atomix: Client, path: str) -> None:
+    def look_up(depth: int, message: str) -> None:
+        if depth:
+            look_up(depth - 1, message)
+        raise KeyError(message)
+
+    async def handle(attempt: Attempt[str]) -> None:
+        worker.stop()
+        try:
+            look_up(200, attempt.data)
+        except KeyError as error:
+            if attempt.data == "wrapped":
+                raise ValueError("bad order") from error
+            raise
+
+    jobs = atomix.task_queue(path, str)
+    await jobs.configure(QueueSettings(attempts=1))
+    for task in ("plain", "\u20ac" * 5000, "wrapped"):
+        await jobs.submit(task)
+        worker = jobs.worker(handle)
+        await worker.run()
+    plain, long, wrapped = [str(task.error).splitlines() async for task in jobs.list("dead")]
+    place = f"at look_up (faces/test_tasks.py:{look_up.__code__.co_firstlineno + 3})"
+    assert plain[:2] == ["KeyError: 'plain'", f"  {place}"] and plain[-1].startswith("  at handle (")
+    assert long[0].startswith("KeyError: '\u20ac") and long[-len(plain) + 1 :] == plain[1:]
+    assert wrapped[0] == "ValueError: bad order" and wrapped[2:] == [f"caused by KeyError {place}"]
+
+
+@pytest.mark.parametrize("patience", [None, 0.1])
+async def test_a_task_is_lost_at_its_time_limit_without_a_renewal(
+    relay: Relay, path: str, patience: float | None
+) -> None:
+    async def handle(attempt: Attempt[int]) -> None:
+        worker.stop()
+        began = time.monotonic()
+        try:
+            await attempt.lost(WAIT)
+            attempt.check()
+        finally:
+            durations.append(time.monotonic() - began)
+
+    durations: list[float] = []
+    async with Client(relay.url, session_timeout=3600) as atomix:
+        jobs = atomix.task_queue(path, int)
+        await jobs.configure(QueueSettings(patience=patience, time_limit=0.5, backoff=(0.01, 0.01)))
+        await jobs.submit(1)
+        worker = jobs.worker(handle)
+        await worker.run()
+        again = await jobs.take(WAIT)
+        assert again and again.number == 2 and durations[0] < WAIT
+        assert not any(request.startswith(b"PUT /v1/sessions") for request in relay.requests)
+
+
+async def test_exceeding_the_patience_costs_neither_the_task_nor_a_renewal(relay: Relay, path: str) -> None:
+    async with Client(relay.url, session_timeout=3600) as atomix:
+        jobs = atomix.task_queue(path, int)
+        await jobs.configure(QueueSettings(patience=0.1, time_limit=3600))
+        await jobs.submit(1)
+        attempt = await jobs.take(WAIT)
+        assert attempt
+        async with attempt:
+            await until(lambda: any(it.startswith(b"GET /v1/tasks/settings") for it in relay.requests))
+            assert not await attempt.lost(0.3)
+        assert await jobs.counts() == EMPTY
+        assert not any(request.startswith(b"PUT /v1/sessions") for request in relay.requests)
 
 
 async def test_a_long_task_runs_once(dev: Dev, path: str) -> None:

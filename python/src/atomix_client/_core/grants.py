@@ -20,6 +20,7 @@ from .job import LEEWAY, STALLED, Job
 from .loop import log, post, spawn
 from .request import NO_BODY, Request
 from .session import CLOSING_TIME, Session
+from .time_limit import TimeLimits
 from .transport import Transport
 
 POLL_TIME = 10.0
@@ -39,6 +40,7 @@ class Grants:
         self._opening: asyncio.Task[None] | None = None
         self._gates: WeakValueDictionary[object, asyncio.Lock] = WeakValueDictionary()
         self._waiting: set[Holding] = set()
+        self._time_limits = TimeLimits(transport)
         self._is_closed = False
 
     def acquire(self, holding: Holding, timeout: float) -> Job[bool]:
@@ -105,6 +107,8 @@ class Grants:
                 if kept - now() > session.validity / 2 and not session.is_ended:
                     holding.confirm(reply.data, reply.sent, session.valid_until)
                     holding.watch_clock(session.validity)
+                    if holding.slot.take:
+                        self._time_limits.watch(holding)
                     return True
             elif reply.code == "refused" and "other parameters" in reply.detail:
                 # A delayed request of an earlier caller has the slot.
