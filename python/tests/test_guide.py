@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from atomix_client import Client
+from atomix_client import Client, Dead
 from tests.support.servers import ROOT, WAIT, Dev, read_line, running, until
 
 FILES = ["docs/guide/python.md", "README.md", "python/README.md"]
@@ -25,6 +25,7 @@ def test_fastapi(atomix):
     from fastapi.testclient import TestClient
     with TestClient(guide_fastapi.app) as web:
         web.post("/welcome?address=ada").raise_for_status()
+        assert len(atomix.group("/services/web").members()) == 1
     assert atomix.task_queue("/mails").counts().due == 1
 
 def test_django(atomix):
@@ -51,6 +52,12 @@ def test_each_program_has_a_name_and_the_basic_ones_are_short() -> None:
     for name in ("lock", "leader", "worker", "watch"):
         assert len(PROGRAMS[name].splitlines()) <= 8
     assert len(PROGRAMS["readme"].splitlines()) == 5
+
+
+def test_the_commands_use_the_port_that_the_cluster_is_started_on() -> None:
+    page = (ROOT / FILES[0]).read_text()
+    started = re.findall(r"^atomix dev --port (\d+)", page, re.MULTILINE)
+    assert set(re.findall(r"--cluster 127.0.0.1:(\d+)", page)) == set(started)
 
 
 def install(source: str, folder: Path) -> Path:
@@ -109,6 +116,9 @@ def test_a_new_installation_runs_the_programs(
 
     for name in ("readme", "package", "lock", "data", "producer", "transfer", "asyncio"):
         assert start(name).wait(WAIT) == 0, name
+    # The new environment doesn't have pydantic.
+    code = f"import sys; sys.path.append({str(ROOT / 'python/src')!r})\n{left.pop('fields')}"
+    subprocess.run([sys.executable, "-c", code], check=True)
     assert read_line(start("leader")).startswith("leading")
     assert read_line(start("watch")) == "added tea {'cents': 310}"
     worker = start("worker")
@@ -116,6 +126,11 @@ def test_a_new_installation_runs_the_programs(
     assert read_line(start("outcome")) == "done"
     worker.terminate()
     assert worker.wait(WAIT) == 0
+    caller = start("error")
+    attempt = atomix.task_queue("/orders").take(WAIT)
+    assert attempt
+    attempt.fail(Dead("no customer"))
+    assert read_line(caller) == "no customer"
     payments = atomix.task_queue("/payments", int)
     payment = payments.submit(5)
     start("once")
