@@ -87,8 +87,15 @@ def test_good_clients(atomix):
     assert write(explicit) == write(Client()) == 1
     asyncio.run(early_async.close())
 
-def test_good_without_the_fixture():
+@pytest.fixture(scope="module")
+def shared():
+    yield
+    write(early)
+
+def test_good_without_the_fixture(shared):
     assert write(early) == 2
+
+def test_good_while_a_shared_fixture_is_torn_down(atomix): pass
 """
 
 
@@ -122,9 +129,9 @@ def test_no_test_reaches_the_cluster_of_the_shell_by_accident(
     tmp_path: Path, dev: Dev, atomix: Client, path: str
 ) -> None:
     output = run(tmp_path, "--tb=short", tests=SHELL_TESTS, ATOMIX_URL=dev.url, SHARED_PATH=path)
-    assert "4 failed, 3 passed, 2 errors in" in output and "test_good" not in output, output
+    assert "4 failed, 4 passed, 2 errors in" in output and "test_good" not in output, output
     assert output.count("Create the client on first use") >= 6, output
-    assert atomix.number(path).get() == 2
+    assert atomix.number(path).get() == 3
 
 
 def test_a_crash_leaves_no_server(tmp_path: Path) -> None:

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Generator, Iterator
-from contextlib import closing
+from contextlib import ExitStack, closing
 from typing import TYPE_CHECKING, Any
 
 import pytest
@@ -43,13 +43,34 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
         yield
     finally:
         _shell_guard.disarm()
+        # A thread can trip the guard after the last report, which must not fail the next test.
+        _shell_guard.take_violation()
+
+
+@pytest.hookimpl(hookwrapper=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> Iterator[None]:
+    """Lets a shared fixture of an unguarded test clean up, even if that happens during a guarded test."""
+    if request.scope == "function" or _shell_guard.is_armed:
+        yield
+        return
+    resume = ExitStack()
+
+    def pause() -> None:
+        if _shell_guard.is_armed:
+            _shell_guard.disarm()
+            resume.callback(_shell_guard.arm)
+
+    # Finalizers run in reverse order, so these two surround the fixture's own.
+    request.addfinalizer(resume.close)
+    yield
+    request.addfinalizer(pause)
 
 
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport() -> Generator[None, Any, None]:
     """Fails the test even if the guard's exception was swallowed or raised in another thread."""
-    report = (yield).get_result()
-    if (violation := _shell_guard.take_violation()) and not report.failed:
+    outcome = yield
+    if (violation := _shell_guard.take_violation()) and not (report := outcome.get_result()).failed:
         report.outcome = "failed"
         report.longrepr = violation
 

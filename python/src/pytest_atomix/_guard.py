@@ -5,20 +5,20 @@ import pytest
 
 class Guard:
     def __init__(self) -> None:
-        self._is_armed = False
+        self.is_armed = False
         self._violation: str | None = None
 
     def arm(self) -> None:
         from atomix_client._core.link import isolation
 
-        self._is_armed = True
+        self.is_armed = True
         isolation.check = self._reject
 
     def disarm(self) -> None:
-        if self._is_armed:
+        if self.is_armed:
             from atomix_client._core.link import isolation
 
-            self._is_armed = False
+            self.is_armed = False
             isolation.check = None
 
     def take_violation(self) -> str | None:
