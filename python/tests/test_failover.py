@@ -11,8 +11,9 @@ from typing import Any
 
 import pytest
 
-from atomix_client import Client, NotDone, Unknown
+from atomix_client import Client, NotDone, Unavailable, Unknown
 from atomix_client._core import rejection
+from atomix_client._core.transport import Transport
 from tests.support.relay import Relay
 from tests.support.servers import WAIT, Cluster, Dev, cli, reserve_address, until
 from tests.test_wire import WHOLE, serve
@@ -108,7 +109,7 @@ def idle(atomix: Client) -> list[object]:
     return list(atomix._link.local.transport._idle)
 
 
-@pytest.mark.parametrize("status", [404, 302, 403])
+@pytest.mark.parametrize("status", [404, 302])
 def test_running_work_survives_a_proxy_without_a_route(status: int, relay: Relay, path: str) -> None:
     with Client(relay.url) as atomix, atomix.map(path, int).view() as view, ThreadPoolExecutor() as pool:
         jobs = atomix.task_queue(f"{path}-jobs", int)
@@ -124,6 +125,24 @@ def test_running_work_survives_a_proxy_without_a_route(status: int, relay: Relay
         atomix.map(path, int).put("a", jobs.submit(1).id)
         until(lambda: "a" in view)
         assert taken.result(WAIT)
+
+
+@pytest.mark.parametrize("status", [401, 403, 301])
+def test_a_denial_or_permanent_redirect_ends_running_work(status: int, relay: Relay, path: str) -> None:
+    with Client(relay.url) as atomix, atomix.topic(path).subscribe() as messages:
+        jobs = atomix.task_queue(f"{path}-jobs", int)
+        relay.own_response = proxy_response(status)
+        relay.cut()
+        relay.heal()
+        calls: list[Callable[[], object]] = [
+            lambda: jobs.take(WAIT),
+            lambda: jobs.wait(1, WAIT),
+            lambda: next(iter(messages)),
+        ]
+        for call in calls:
+            with pytest.raises(NotDone, match=f"status {status}") as error:
+                call()
+            assert error.type is NotDone
 
 
 def test_a_missing_route_is_an_outage_only_if_the_url_worked_before(
@@ -154,8 +173,11 @@ def test_a_new_client_retries_a_missing_route(stack: ExitStack) -> None:
         assert atomix.map("/m").get("a") == 17
 
 
-def test_a_rejection_keeps_the_doubt_about_an_earlier_attempt(stack: ExitStack) -> None:
-    port, _ = serve(stack, [b"", proxy_response(403)])
+def test_a_rejection_keeps_the_doubt_about_an_earlier_attempt(
+    stack: ExitStack, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(rejection.Reason, "grace", 0)
+    port, _ = serve(stack, [b"", proxy_response(404)])
     with Client(f"127.0.0.1:{port}") as atomix, pytest.raises(Unknown, match="proxy"):
         atomix.number("/n").add()
 
@@ -163,6 +185,8 @@ def test_a_rejection_keeps_the_doubt_about_an_earlier_attempt(stack: ExitStack) 
 def test_a_rejected_certificate_fails_calls_but_not_workers_or_candidates(
     stack: ExitStack, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    # On a loaded machine, an attempt that timed out would make the outcome of a write unknown.
+    monkeypatch.setattr(Transport.send, "__defaults__", (WAIT,))
     cluster = Cluster(stack, tmp_path, 1)
     for line in ("init prod", f"server {cluster.members[0]} --out server", "client web"):
         cli(f"cert {line}", tmp_path)
@@ -176,7 +200,7 @@ def test_a_rejected_certificate_fails_calls_but_not_workers_or_candidates(
         files: dict[str, Any] = {"cert": folder / "web.pem", "key": folder / "web.key"}
         return stack.enter_context(Client(url, ca=tmp_path / "ca.pem", timeout=WAIT, **files))
 
-    pool = stack.enter_context(ThreadPoolExecutor(8))
+    pool = stack.enter_context(ThreadPoolExecutor(9))
     client(tmp_path).task_queue("/jobs", int).submit(1)
     late = client(tmp_path / "staging")
     handled = threading.Event()
@@ -186,13 +210,14 @@ def test_a_rejected_certificate_fails_calls_but_not_workers_or_candidates(
     elected = pool.submit(late.election("/leader").lead().acquire)
     calls: list[Callable[[], object]] = [
         late.number("/n").add,
+        late.number("/n").get,
         lambda: late.map("/m").put("a", "v" * 600_000),
         late.lock("/l").acquire,
         late.map("/m").view().open,
         client(tmp_path / "prod").number("/n").add,
     ]
     for error in [it.exception(WAIT) for it in [pool.submit(call) for call in calls]]:
-        assert type(error) is NotDone and "check `cert`" in str(error)
+        assert type(error) is Unavailable and "check `cert`" in str(error)
     until(lambda: "keeps retrying a rejected request" in caplog.text)
     for name in ("web.pem", "web.key"):
         shutil.copy(tmp_path / name, tmp_path / "staging")
@@ -202,13 +227,14 @@ def test_a_rejected_certificate_fails_calls_but_not_workers_or_candidates(
 def test_a_name_is_rejected_once_its_other_addresses_are_down(
     stack: ExitStack, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    denying, _ = serve(stack, [proxy_response(403)])
+    monkeypatch.setattr(rejection.Reason, "grace", 0)
+    unrouted, _ = serve(stack, [proxy_response(404)])
     working, _ = serve(stack, [WHOLE])
     down = port_of(reserve_address(stack))
-    resolve_with(monkeypatch, lambda: [denying, down, working])
+    resolve_with(monkeypatch, lambda: [unrouted, down, working])
     with Client("localhost") as atomix:
         assert atomix.map("/m").get("a") == 17
-    resolve_with(monkeypatch, lambda: [denying, down])
-    with Client("localhost") as atomix, pytest.raises(NotDone, match="denied") as error:
+    resolve_with(monkeypatch, lambda: [unrouted, down])
+    with Client("localhost") as atomix, pytest.raises(NotDone, match="check the URL") as error:
         atomix.map("/m").get("a")
     assert error.type is NotDone

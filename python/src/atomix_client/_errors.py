@@ -27,12 +27,14 @@ class NotDone(AtomixError):
     The failed call can't take effect later either, so you can safely repeat it.
     """
 
-    # Set if TLS or a proxy rejected the call, and workers and open watches should wait for that to be fixed.
-    _is_temporary = False
-
 
 class Unavailable(NotDone):
-    """Raised when no server was able to handle a call before its timeout. Nothing changed."""
+    """Raised when no server was able to handle a call before its timeout. Nothing changed.
+
+    If every server rejects the client's certificate, a call raises this error without waiting that long.
+    """
+
+    _is_certificate_rejected = False
 
 
 class Denied(NotDone):

@@ -121,6 +121,24 @@ async def test_a_task_is_lost_at_its_time_limit_without_a_renewal(
         assert not any(request.startswith(b"PUT /v1/sessions") for request in relay.requests)
 
 
+@pytest.mark.parametrize(("status", "code"), [(403, b"forbidden"), (404, b"no-route")])
+async def test_a_task_completes_if_the_settings_cannot_be_read(
+    relay: Relay, path: str, status: int, code: bytes
+) -> None:
+    async with Client(relay.url, session_timeout=3600) as atomix:
+        jobs = atomix.task_queue(path, int)
+        await jobs.submit(1)
+        relay.own_prefix = b"GET /v1/tasks/settings"
+        body = b'{"code": "%s", "effect": "not-done"}' % code
+        relay.own_response = b"HTTP/1.1 %d No\r\nConnection: close\r\n\r\n%s" % (status, body)
+        attempt = await jobs.take(WAIT)
+        assert attempt
+        async with attempt:
+            await until(lambda: any(it.startswith(relay.own_prefix) for it in relay.requests))
+            assert not await attempt.lost(0.1)
+        assert await jobs.counts() == EMPTY
+
+
 async def test_exceeding_the_patience_costs_neither_the_task_nor_a_renewal(relay: Relay, path: str) -> None:
     async with Client(relay.url, session_timeout=3600) as atomix:
         jobs = atomix.task_queue(path, int)

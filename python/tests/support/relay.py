@@ -18,6 +18,8 @@ class Relay:
         self.delay = 0.0
         self.own_response: bytes | None = None
         """What the relay responds with instead of forwarding requests, like a proxy without a route."""
+        self.own_prefix = b""
+        """Limits `own_response` to the requests that start with these bytes."""
         self.requests: list[bytes] = []
         threading.Thread(target=self._accept, daemon=True).start()
 
@@ -63,7 +65,7 @@ class Relay:
             while (data := source.recv(65536)) and not self._is_cut:
                 if source in self._frozen:
                     continue
-                if not is_answer and (response := self.own_response):
+                if not is_answer and (response := self.own_response) and data.startswith(self.own_prefix):
                     self.requests.append(data)
                     source.sendall(response)
                     break

@@ -9,7 +9,7 @@ from collections.abc import Mapping
 from contextlib import closing
 from typing import Any
 
-from .._errors import Closed, NotDone, Unavailable
+from .._errors import Closed, Unavailable
 from .._time import now
 from .loop import happens, log, post, spawn
 from .rejection import SERVER_CERTIFICATE, Rejections, check_proxy_rejection
@@ -139,16 +139,15 @@ class Feed:
         self, url: str, request: Request, error: Exception, rejections: Rejections
     ) -> Exception | None:
         """Returns the error that ends the feed after a failed attempt, or `None` if it should reconnect."""
-        is_open = self._opened.is_set()
-        if rejected := rejections.add(url, request.address, error):
+        rejected = rejections.add(url, request.address, error)
+        # If the server's certificate isn't trusted, `open` raises `Unavailable` after its timeout.
+        if rejected and rejected.reason is not SERVER_CERTIFICATE:
             final = self._transport.rejection_error(request, url, rejected)
-            # If the server's certificate isn't trusted, `open` raises `Unavailable` after its timeout.
-            if not is_open and rejected.reason is not SERVER_CERTIFICATE:
+            if not self._opened.is_set():
                 return final
             if final:
                 self._transport.warn_of_rejection(final)
-        is_temporary = is_open and isinstance(error, NotDone) and error._is_temporary
-        return None if is_temporary or isinstance(error, OSError | Unavailable) else error
+        return None if isinstance(error, OSError | Unavailable) else error
 
     async def _connect(self, url: str, request: Request, attempt_time: float) -> None:
         self._silent_at = now() + attempt_time
@@ -168,9 +167,6 @@ class Feed:
             if wire.status != 200:
                 reply = Reply(wire.status, await wire.read_body())
                 check_proxy_rejection(reply)
-                # Only the cluster can end an open feed. Any other response comes from a proxy.
-                if self._opened.is_set() and not reply.problem:
-                    raise ConnectionError(reply.detail)
                 raise request.refusal(reply)
             if b"text/event-stream" not in wire.headers.get(b"content-type", b""):
                 raise ConnectionError("the response isn't an event stream")

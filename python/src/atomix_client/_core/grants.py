@@ -13,7 +13,7 @@ from collections.abc import Coroutine, Mapping
 from typing import Any
 from weakref import WeakValueDictionary
 
-from .._errors import AtomixError, Closed, Lost, NotDone, Unavailable, Unknown
+from .._errors import AtomixError, Closed, Lost, Unavailable, Unknown
 from .._time import milliseconds, now
 from .holding import Holding
 from .job import LEEWAY, STALLED, Job
@@ -29,8 +29,6 @@ SESSION_GRANTS = 512
 """Grants of one session, from which the client opens another. A server allows twice as many."""
 WITHDRAWAL_TIME = 1.0
 """Maximum seconds for which a caller without a grant waits until its request has left the queue."""
-REJECTION_PAUSE = 0.5
-"""Seconds between the requests of a waiting caller while TLS or a proxy rejects them."""
 
 
 class Grants:
@@ -92,11 +90,12 @@ class Grants:
                 request = session.asking(holding, wait, until)
                 reply = await session.send(request, min(deadline, now() + wait + POLL_TIME))
             except AtomixError as error:
-                if isinstance(error, Unavailable) and now() < deadline:
-                    log.warning("still waiting for %s: %s", holding, error)
-                elif now() < until and self._waits_out(holding, error):
+                if isinstance(error, Unavailable) and error._is_certificate_rejected:
+                    if now() >= until or not self._waits_for_rotation(holding):
+                        raise
                     self._transport.warn_of_rejection(error)
-                    await asyncio.sleep(min(REJECTION_PAUSE, until - now()))
+                elif isinstance(error, Unavailable) and now() < deadline:
+                    log.warning("still waiting for %s: %s", holding, error)
                 elif error.code != "session-ended":
                     raise
                 continue
@@ -122,12 +121,11 @@ class Grants:
                 if now() >= until:
                     return False
 
-    def _waits_out(self, holding: Holding, error: AtomixError) -> bool:
-        """Returns whether a wait continues after TLS or a proxy rejected its request."""
+    def _waits_for_rotation(self, holding: Holding) -> bool:
+        """Returns whether a wait continues after the servers rejected the client's certificate."""
         # Workers and candidates run unattended, so they also wait if they start before their certificate
         # is valid. For other callers, a client that has never worked is probably misconfigured.
-        is_patient = self._transport.has_reached_cluster or holding.slot.kind in ("task", "leadership")
-        return is_patient and isinstance(error, NotDone) and error._is_temporary
+        return self._transport.has_reached_cluster or holding.slot.kind in ("task", "leadership")
 
     def _session_of(self, holding: Holding) -> Session | None:
         return next(

@@ -22,7 +22,6 @@ class Reason(NamedTuple):
 SERVER_CERTIFICATE = Reason("check `ca` and the host name", 0)
 # The retries give a load balancer the chance to pick a server that already trusts a new CA.
 CLIENT_CERTIFICATE = Reason("the server rejected the client certificate, so check `cert` and `key`", 0.5)
-PROXY_DENIAL = Reason("a proxy denied the request", 0)
 NO_ROUTE = Reason("the response isn't from Atomix, so check the URL and the proxy's routes", 3)
 
 _CERTIFICATE_ALERTS = (
@@ -36,11 +35,9 @@ _CERTIFICATE_ALERTS = (
     "ALERT_UNKNOWN_CA",
     "ALERT_UNSUPPORTED_CERTIFICATE",
 )
-_PROXY_STATUSES = {
-    **dict.fromkeys((401, 403), PROXY_DENIAL),
-    # A proxy without a route responds as its default site does, or redirects to a maintenance page.
-    **dict.fromkeys((301, 302, 303, 307, 308, 404, 405, 410, 421), NO_ROUTE),
-}
+# A proxy without a route responds as its default site does, or redirects to a maintenance page.
+# Denials and permanent redirects aren't listed, because waiting doesn't fix them.
+_NO_ROUTE_STATUSES = (302, 303, 307, 404, 405, 421)
 
 
 class Rejected(ConnectionError):
@@ -61,9 +58,9 @@ def classify_handshake_error(error: OSError) -> OSError:
 
 
 def check_proxy_rejection(reply: Reply) -> None:
-    """Raises `Rejected` if a proxy responded instead of forwarding the request."""
-    if reply.status in _PROXY_STATUSES and not reply.problem:
-        raise Rejected(reply.detail, _PROXY_STATUSES[reply.status])
+    """Raises `Rejected` if a proxy responded that it has no route to the cluster."""
+    if reply.status in _NO_ROUTE_STATUSES and not reply.problem:
+        raise Rejected(reply.detail, NO_ROUTE)
 
 
 class Rejections:

@@ -17,8 +17,10 @@ from .transport import ATTEMPT_TIME, Transport
 
 LOOKUP_DELAY = 0.5
 """Maximum seconds before the settings are read. A task that finishes sooner costs no extra request."""
-HEAD_START = 0.25
+HEAD_START = 0.1
 """Maximum seconds by which a handler is canceled early, so that it stops before the next task starts."""
+HEAD_START_SHARE = 0.02
+"""Maximum share of the limit that the head start takes, because the handler might still finish in time."""
 LATE_DELIVERY = 1.0
 """Seconds by which the cluster's clock for a task may have started before the task arrived here."""
 
@@ -55,7 +57,12 @@ class TimeLimits:
         received = now()
         # After a slow delivery, the head start isn't enough, and the next task arrives first.
         earlier = self._limits.get(_sequence(task))
-        if earlier and received > max(earlier.reached_at - LATE_DELIVERY, earlier.task.valid_until):
+        # A transaction that completes a task also lets the next one start, possibly before its own response.
+        if (
+            earlier
+            and not earlier.task.is_completing
+            and received > max(earlier.reached_at - LATE_DELIVERY, earlier.task.valid_until)
+        ):
             earlier.enforce()
 
         def enforce() -> None:
@@ -71,7 +78,7 @@ class TimeLimits:
             return
         sequence = _sequence(task)
         limit = self._limits[sequence] = _Limit(task, seconds, received + seconds)
-        due = limit.reached_at - min(HEAD_START, seconds / 10)
+        due = limit.reached_at - min(HEAD_START, seconds * HEAD_START_SHARE)
         try:
             # If the limit was lowered after the delivery, the task remains valid until its original limit.
             while (left := max(due, task.valid_until) - now()) > 0:

@@ -78,9 +78,11 @@ class Transport:
         if rejected.reason is NO_ROUTE and self.has_reached_cluster:
             # The URL worked before, so this is an outage.
             return None
-        error = request.failure(NotDone, f"{url}: {rejected}")
-        if isinstance(error, NotDone):
-            error._is_temporary = self.has_reached_cluster or rejected.reason is CLIENT_CERTIFICATE
+        # Applications rely on `except Unavailable` to get through a late certificate rotation.
+        kind = Unavailable if rejected.reason is CLIENT_CERTIFICATE else NotDone
+        error = request.failure(kind, f"{url}: {rejected}")
+        if isinstance(error, Unavailable):
+            error._is_certificate_rejected = True
         return error
 
     def warn_of_rejection(self, error: AtomixError) -> None:
@@ -152,7 +154,7 @@ class Transport:
     def _give_up(self, request: Request, url: str, rejected: Rejected) -> None:
         """Raises the error for a request that every server rejects, unless the request should keep trying."""
         if error := self.rejection_error(request, url, rejected):
-            if not (request.wait and self.has_reached_cluster):
+            if not (rejected.reason is CLIENT_CERTIFICATE and request.wait and self.has_reached_cluster):
                 raise error
             self.warn_of_rejection(error)
 
