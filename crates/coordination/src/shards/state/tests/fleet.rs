@@ -8,7 +8,7 @@ use atomix_resource::{Bytes, Caller, ClusterTime};
 
 use super::super::{Member, MemberId, Shards};
 use super::promises::{EARLY, Promise};
-use super::server::{PATH, Rules, SESSION_TIMEOUT, Server};
+use super::server::{Rules, SESSION_TIMEOUT, Server};
 use crate::shards::layout::rank_of;
 use crate::shards::op::{Claim, Departure, Join, JoinWith, Leave, Release, Terms};
 
@@ -196,7 +196,7 @@ impl Fleet {
         self.processes.push(Process { name, release, join, last_command: join, started: now, expiry: None });
         let name = name.to_string();
         let release = (release > 0).then(|| release.to_string());
-        let terms = Terms { stop_timeout_ms: None, release, rank: rank_of(PATH, &name) };
+        let terms = Terms { stop_timeout_ms: None, release, rank: rank_of("/shards", &name) };
         let join = Join { name, data: Bytes::new(), grace_ms: GRACE.as_millis() as u64 };
         self.apply(|server| server.command(&mut caller, &JoinWith { join, terms }));
     }

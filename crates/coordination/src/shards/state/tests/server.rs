@@ -4,7 +4,7 @@ use std::ops::{Deref, DerefMut};
 use std::time::Duration;
 
 use atomix_resource::{Caller, Feature, Registry, SharedState};
-pub(super) use test_histories::{PATH, encode};
+pub(super) use test_histories::encode;
 
 use crate::shards::{Layout, Shards};
 
