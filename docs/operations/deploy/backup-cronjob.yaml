@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum 4f248c59). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum c068fd7c). Edit a copy.
 ---
 # Source: atomix/templates/backup.yaml
 apiVersion: v1

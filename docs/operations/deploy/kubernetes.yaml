@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum fae76f88). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum 73656887). Edit a copy.
 ---
 # Source: atomix/templates/servers.yaml
 apiVersion: policy/v1
