@@ -30,7 +30,7 @@ const FIRST: &[(&str, &str)] = &[
     ("format", "fmt --all --check"),
     ("layers", "xtask layers"),
     ("planted", "xtask layers --plant"),
-    ("licences", "xtask licences"),
+    ("licenses", "xtask licenses"),
     ("spec", "xtask spec"),
 ];
 

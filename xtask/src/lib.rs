@@ -21,7 +21,7 @@ mod ignored;
 mod instructions;
 mod javascript;
 mod layers;
-mod licences;
+mod licenses;
 pub mod metadata;
 mod packages;
 pub mod product;
@@ -67,8 +67,9 @@ enum Task {
     Javascript,
     /// Lint the Helm chart, and generate the Kubernetes manifests from it (needs Helm)
     Chart,
-    /// Check the licences of everything that is linked
-    Licences,
+    /// Check the licenses of all dependencies against deny.toml (needs cargo-deny)
+    #[command(alias = "licences")]
+    Licenses,
     /// Package every crate, and compile clients for Windows and macOS
     Packages {
         /// Also compile each crate from its package, which takes minutes
@@ -137,7 +138,7 @@ fn run(task: Task) -> Result<End> {
         Task::Api { check } => api::run(check),
         Task::Javascript => javascript::run(),
         Task::Chart => chart::run(),
-        Task::Licences => licences::run(),
+        Task::Licenses => licenses::run(),
         Task::Packages { verify } => packages::run(verify),
         Task::Dist(arguments) => dist::run(&arguments),
         Task::Python { tests: false } => python::run(),
