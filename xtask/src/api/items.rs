@@ -1,13 +1,12 @@
 //! Lists the public items of the crates. Rustdoc describes them in JSON, which the binary `public-items` reads.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 use std::process::Command;
 
 use crate::command::{cargo, output, pass, words};
-use crate::copy::Files;
 use crate::metadata::{Metadata, Package};
 use crate::task::Result;
 
@@ -35,8 +34,8 @@ pub(super) fn can_read_rustdoc() -> Result<bool> {
     Ok(json["format_version"] == FORMAT)
 }
 
-/// Returns a file for each public crate.
-pub(super) fn list() -> Result<Files> {
+/// Returns the listing of each public crate, keyed by the name of its file.
+pub(super) fn list() -> Result<BTreeMap<String, String>> {
     let metadata = Metadata::load()?;
     let crates = metadata.workspace_root.join("crates");
     let is_public =
@@ -48,12 +47,12 @@ pub(super) fn list() -> Result<Files> {
         "build --quiet --locked --package xtask --features public-api --bin public-items",
     )))?;
     document(&packages, target)?;
-    let mut files = Files::new();
+    let mut files = BTreeMap::new();
     for package in packages {
         let name = package.name.replace('-', "_");
         let json = target.join(format!("doc/{name}.json"));
         let items = output(Command::new(target.join("debug/public-items")).arg(json))?;
-        files.insert(format!("{}.txt", package.name), compact(&name, &items).into_bytes());
+        files.insert(format!("{}.txt", package.name), compact(&name, &items));
     }
     Ok(files)
 }

@@ -1,16 +1,18 @@
 //! `cargo xtask api`: lists the public items and the sizes of the crates in `xtask/api`, so that growth shows
 //! in a diff.
 //!
-//! Each crate has a file with all its features and hidden items. An item that a crate re-exports from another
-//! crate is one line there, and has its members in the file of the other crate.
+//! Each crate has a file that lists its items with all features enabled. An item that a crate re-exports from
+//! another crate takes one line there, and its members are in the other crate's file. Hidden items are
+//! [listed separately](hidden).
 
+mod hidden;
 mod items;
 mod sizes;
 
 use std::collections::BTreeSet;
 
 use crate::copy::{self, Files};
-use crate::task::{End, Result, root};
+use crate::task::{Context as _, End, Result, root};
 
 const FOLDER: &str = "xtask/api";
 const SIZES: &str = "sizes.txt";
@@ -23,7 +25,16 @@ pub(crate) fn run(check: bool) -> Result<End> {
     }
     let folder = root().join(FOLDER);
     let recorded = if folder.exists() { copy::read(&folder)? } else { Files::new() };
-    let mut current = items::list()?;
+    let mut current = Files::new();
+    for (name, listing) in items::list()? {
+        let (documented, hidden_items) = hidden::split(&listing);
+        let path = format!("hidden/{name}");
+        let hidden_file = hidden::file(text(&recorded, &path), &documented, &hidden_items).context(&path)?;
+        if !hidden_file.is_empty() {
+            current.insert(path, hidden_file.into_bytes());
+        }
+        current.insert(name, documented.into_bytes());
+    }
     current.insert(SIZES.into(), sizes::table(text(&recorded, SIZES))?.into_bytes());
 
     print!("{}", difference(&recorded, &current));
