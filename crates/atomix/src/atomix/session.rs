@@ -1,6 +1,7 @@
 //! The client's own session: its state, and why it has ended.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use atomix_client::{Client, ClientOptions};
 use atomix_protocol::missing_right::MissingRight;
@@ -84,6 +85,14 @@ impl Atomix {
                 None => "the session has ended, and no other could be opened".into(),
             })),
         }
+    }
+
+    /// Returns the timeout that the leader granted to the current session, which can differ from the requested
+    /// one. Returns `None` until the client has connected.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn granted_session_timeout(&self) -> Option<Duration> {
+        self.inner.client.get().map(Client::granted_session_timeout)
     }
 
     /// Returns the number of commands that this client had to send more than once.

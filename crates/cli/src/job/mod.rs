@@ -24,6 +24,7 @@ mod deadline;
 #[cfg(target_os = "linux")]
 mod descendants;
 mod description;
+mod grace;
 mod grant;
 #[cfg(target_os = "linux")]
 mod killer;
@@ -41,13 +42,13 @@ mod terminal;
 mod watch;
 
 use std::io;
-use std::time::Duration;
 
 use atomix::{Atomix, Loss, SessionEnd};
 
 #[cfg(not(target_os = "linux"))]
 pub(crate) use self::absent::{supervisor, watch};
 pub(crate) use self::description::{Ending, Environment, Interrupt, Job, Status};
+pub(crate) use self::grace::{check_granted_timeout, grace, timeout_becomes_too_short};
 pub(crate) use self::grant::Grant;
 #[cfg(target_os = "linux")]
 pub(crate) use self::watch::run as watch;
@@ -56,13 +57,6 @@ use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, failure};
 use crate::output::stderr;
 use crate::signals::Signals;
-
-/// Default grace period, or this part of the session timeout if that is less.
-const GRACE: Duration = Duration::from_secs(1);
-const GRACE_PART: u32 = 5;
-/// A client contacts the cluster once in each third of the session timeout. A healthy session would run into
-/// a longer grace period.
-const MAX_GRACE_PART: u32 = 3;
 
 /// Fails on systems that can't make sure that all processes of a command end before its grant passes on.
 pub(crate) fn ensure_supported() -> Result {
@@ -95,7 +89,14 @@ pub(crate) async fn run_with<G: Grant>(
     ensure_supported()?;
     let grace = grace(args.grace, args.session_timeout)?;
     let atomix = signals.interrupt(session::connect(&at.cluster, args.session_timeout, G::RECOVERS)).await?;
-    let result = match signals.interrupt(Box::pin(request(&atomix))).await {
+    let acquire = async {
+        // A grant that survives the loss of its session doesn't depend on the session timeout.
+        if !G::RECOVERS {
+            check_granted_timeout(&atomix, grace)?;
+        }
+        request(&atomix).await
+    };
+    let result = match signals.interrupt(Box::pin(acquire)).await {
         Ok((grant, environment)) => hold(grant, &Job::new(at, args, grace, environment), signals).await,
         Err(failure) => Err(failure),
     };
@@ -155,28 +156,4 @@ fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
 pub(crate) fn unsupervised(error: &io::Error) -> Failure {
     let advice = "is a limit of processes or open files reached?";
     failure!("can't start a process to supervise the command: {error}; {advice}")
-}
-
-/// Returns the grace period. Fails if it is too long for the session timeout.
-pub(crate) fn grace(wanted: Option<Duration>, session_timeout: Duration) -> Result<Duration> {
-    let longest = session_timeout / MAX_GRACE_PART;
-    if wanted.is_some_and(|grace| grace > longest) {
-        let advice = format!("choose at most {} ms, or a longer --session-timeout", longest.as_millis());
-        bail!(Usage, "--grace is longer than a third of --session-timeout: {advice}");
-    }
-    Ok(wanted.unwrap_or(GRACE.min(session_timeout / GRACE_PART)))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_grace_period_is_far_from_what_a_session_in_good_health_has_left() {
-        let seconds = Duration::from_secs;
-        assert_eq!(grace(None, seconds(60)), Ok(seconds(1)));
-        assert_eq!(grace(None, seconds(1)), Ok(Duration::from_millis(200)));
-        assert_eq!(grace(Some(seconds(2)), seconds(6)), Ok(seconds(2)));
-        assert_eq!(grace(Some(seconds(2)), seconds(5)).map_err(|failure| failure.exit), Err(Exit::Usage));
-    }
 }

@@ -16,7 +16,7 @@ use tokio::time::{sleep, timeout};
 use super::{AnyShards, layout_of};
 use crate::args::ShardRun;
 use crate::client::session;
-use crate::exit::{Exit, Result, bail, note};
+use crate::exit::{Exit, Result, bail, failure, note};
 use crate::job::{self, Ending, Interrupt, Job};
 use crate::resources::values::typed;
 use crate::signals::Signals;
@@ -43,24 +43,25 @@ pub(super) async fn run(args: &ShardRun) -> Result {
     let atomix =
         signals.interrupt(session::connect(&args.at.cluster, args.job.session_timeout, true)).await?;
     let result = async {
+        job::check_granted_timeout(&atomix, grace)?;
         let shards = signals.interrupt(open(&atomix, args)).await?;
         let starts = StartState::default();
-        let mut can_start = true;
+        let mut obstacle = None;
         let stop = async {
             tokio::select! {
                 _ = signals.next() => {}
-                () = starts.impossible.notified() => can_start = false,
+                () = starts.impossible.notified() => {
+                    obstacle = Some(failure!(Usage, "the command can't be started; this member has left"));
+                }
+                failure = job::timeout_becomes_too_short(&atomix, grace) => obstacle = Some(failure),
             }
-            if args.hand_over || !can_start { Departure::HandOver } else { Departure::Restart }
+            if args.hand_over || obstacle.is_some() { Departure::HandOver } else { Departure::Restart }
         };
         // The command must have ended before its shard is released, also after a loss.
         let member = shards.member(&args.member, &data).grace(args.restart_grace).never_drop_handlers();
         let member = args.release.iter().fold(member, ShardMember::release);
         member.run_until(stop, async |shard| run_command(args, grace, &shard, &starts).await).await?;
-        if !can_start {
-            bail!(Usage, "the command can't be started; this member has left");
-        }
-        Ok(())
+        obstacle.map_or(Ok(()), Err)
     };
     let result = session::explained(&atomix, result.await);
     session::close(&atomix, session::CLOSE_TIMEOUT).await;

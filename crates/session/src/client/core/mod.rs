@@ -432,6 +432,13 @@ impl Core {
         self.contacts.valid_until()
     }
 
+    /// Returns the session timeout that the leader granted, or the requested one until the session is open.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn session_timeout(&self) -> Duration {
+        self.timeout
+    }
+
     /// Returns the number of commands that were sent more than once.
     #[must_use]
     pub fn retries(&self) -> u64 {

@@ -9,7 +9,7 @@ use atomix::collections::queue::{self, Attempt, TakenTask};
 use atomix::resource::encoding::Any;
 use atomix::resource::fencing::Fencing;
 use rustix::process::Signal;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use super::feedback::{Progress, Tail};
 use super::shutdown::Shutdown;
@@ -25,6 +25,9 @@ use crate::resources::tasks::forms::utc;
 const TASK_BYTES: usize = 131_000;
 /// Maximum time between the signals with which a service manager stops the command and this process.
 const SIGNAL_LAG: Duration = Duration::from_millis(250);
+/// How long a worker waits after it returned a task because its session was about to expire. Without a pause,
+/// it would take and return tasks as fast as it can until the session is renewed.
+const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 /// Probable reasons for the loss of a task.
 const LOSS: &str =
     "it took longer than the patience or the time limit, it was removed, or the cluster was out of reach";
@@ -94,6 +97,9 @@ impl<'a> Attempts<'a> {
         // The session may have expired unnoticed while this process was paused.
         if task.valid_for() <= self.grace {
             drop(task.give_back());
+            if !self.is_alone {
+                shutdown.unless_begun(sleep(RENEWAL_PAUSE)).await;
+            }
             return Ok(lost("before the command was started: retry"));
         }
         let (status, last_words) = match self.run(&task, text, &mut shutdown).await {

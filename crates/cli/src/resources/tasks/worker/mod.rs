@@ -44,6 +44,7 @@ pub(super) async fn run_one(
     let mut signals = Signals::to_pass_on(at.cluster.exit_with_stdin)?;
     let atomix = signals.interrupt(session::connect(&at.cluster, handler.job.session_timeout, false)).await?;
     let result = async {
+        job::check_granted_timeout(&atomix, attempts.grace)?;
         let tasks = signals.interrupt(settings::open(&atomix, &at.path, given)).await?;
         let taken = tokio::select! {
             biased;
@@ -125,6 +126,7 @@ impl Worker<'_> {
     /// Does tasks in one session, until the shutdown or an error. In both cases, it waits for the commands
     /// that run.
     async fn serve(&mut self, atomix: &Atomix) -> Result {
+        job::check_granted_timeout(atomix, self.attempts.grace)?;
         let path = &self.attempts.at.path;
         let open = async {
             let tasks = settings::open(atomix, path, self.given.unwrap_or(&TaskSettings::default())).await?;
