@@ -189,7 +189,10 @@ async fn execute(
         Command::Session(args) => session::run(args).await?,
         Command::Log(args) => return log::run(&args),
         Command::Backup(args) => backup::run(&args, register).await?,
-        Command::Restore { source, data_dir } => backup::restore(&source, &data_dir, register, storages)?,
+        Command::Restore { source, data_dir } => {
+            config::check_data_dir_flag(&data_dir)?;
+            backup::restore(&source, &data_dir, register, storages)?;
+        }
         Command::Status(args) => status::run(&args).await?,
         Command::Doctor(args) => return doctor::run(&args).await,
         Command::Member(args) => member::run(args).await?,

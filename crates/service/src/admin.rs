@@ -1,7 +1,7 @@
 //! The admin address. It has a thread of its own, so it neither delays consensus nor waits for callers of the API.
 
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use tokio::runtime::{Builder, Runtime};
 use crate::ServiceError;
 use crate::error::Result;
 use crate::health::{Health, PROBES};
+use crate::http::bind_flag;
 
 /// The name of this module in the log, by which operators filter.
 const LOG_TARGET: &str = "atomix_cli::admin";
@@ -35,9 +36,7 @@ pub struct Admin {
 impl Admin {
     /// Installs the metrics recorder and starts listening on `address`.
     pub fn start(address: &str, health: &Arc<Health>) -> Result<Self> {
-        let listener = TcpListener::bind(address).map_err(|error| {
-            ServiceError::System(format!("can't listen at {address}: {error}; choose another --admin"))
-        })?;
+        let listener = bind_flag("--admin", address)?;
         Health::record().map_err(|error| {
             ServiceError::System(format!(
                 "can't record metrics: {error}; a program with its own recorder can't use --admin"

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use atomix::resource::Registry;
@@ -12,6 +12,7 @@ use atomix::{Address, Replica, ReplicaBuilder, Storage, parse_addresses};
 use atomix_http::server::ConnectionLimits;
 use atomix_http::{Gateway, GatewayBuilder, Limits};
 use tokio::net::lookup_host;
+use tokio::task::spawn_blocking;
 
 use crate::admin::Admin;
 use crate::error::Result;
@@ -19,6 +20,7 @@ use crate::health::{Health, wildcard_advice};
 use crate::http::{self, Certificates, Http};
 use crate::service::LOG_TARGET;
 use crate::settings::check::ValidSettings;
+use crate::settings::data_dir::memory_warning;
 use crate::settings::flags::Flags;
 use crate::{Service, ServiceError, Settings};
 
@@ -98,6 +100,9 @@ impl ServiceBuilder {
         let admin = flags.admin.as_deref().map(|address| Admin::start(address, &health)).transpose()?;
         let (http, certificates) = start_http(&flags, tls, https, &health)?.unzip();
         warn_of_wildcard(flags.advertise.as_ref().unwrap_or(&listen));
+        if !flags.ephemeral_disk {
+            warn_of_data_in_memory(data_dir.clone()).await;
+        }
         let replica = match open(&data_dir)? {
             Some(storage) => replica.storage(storage),
             None => replica.data_dir(data_dir),
@@ -165,6 +170,13 @@ fn gateway(replica: &Replica, args: &Flags) -> Gateway {
 fn warn_of_wildcard(advertised: &str) {
     if let Some(advice) = wildcard_advice(advertised) {
         tracing::warn!(target: LOG_TARGET, "{advice}");
+    }
+}
+
+async fn warn_of_data_in_memory(data_dir: PathBuf) {
+    // A slow file system must not block the application's runtime.
+    if let Ok(Some(warning)) = spawn_blocking(move || memory_warning(&data_dir)).await {
+        tracing::warn!(target: LOG_TARGET, "{warning}");
     }
 }
 

@@ -10,6 +10,7 @@ use atomix::tls::{TlsFiles, TlsTransport};
 use atomix::{Credentials, Transport};
 use atomix_http::Gateway;
 use atomix_http::server::{ConnectionLimits, Https, Server, unavailable};
+use atomix_transport_tcp::warn_of_loopback_name;
 use axum::Router;
 use axum::extract::{Request, State};
 use axum::http::Method;
@@ -93,9 +94,16 @@ struct Site {
 
 /// Binds a listener to the `--http` address.
 pub fn bind(address: &str) -> Result<TcpListener> {
-    TcpListener::bind(address).map_err(|error| {
-        ServiceError::System(format!("can't listen at {address}: {error}; choose another --http"))
-    })
+    bind_flag("--http", address)
+}
+
+/// Binds a listener to the address that `flag` specifies, and warns if its host name resolves to loopback.
+pub fn bind_flag(flag: &str, address: &str) -> Result<TcpListener> {
+    let listener = TcpListener::bind(address).map_err(|error| {
+        ServiceError::System(format!("can't listen at {address}: {error}; choose another {flag}"))
+    })?;
+    warn_of_loopback_name(address, listener.local_addr()?);
+    Ok(listener)
 }
 
 /// Checks whether a listener would expose an API to other machines in a cluster that doesn't use TLS.

@@ -46,11 +46,11 @@ pub mod internal {
     pub use crate::admin::Admin;
     pub use crate::builder::set;
     pub use crate::health::Health;
-    pub use crate::http::{Certificates, Http, bind, check_exposure, request_threads};
+    pub use crate::http::{Certificates, Http, bind, bind_flag, check_exposure, request_threads};
     pub use crate::settings::check::{HTTPS, TLS, ValidSettings};
     pub use crate::settings::flags::Flags;
     pub use crate::settings::layers::{Layers, Origin, Setting, Values};
-    pub use crate::settings::{sources, values, variables};
+    pub use crate::settings::{data_dir, sources, values, variables};
 }
 
 #[cfg(doctest)]

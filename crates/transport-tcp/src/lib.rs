@@ -17,6 +17,7 @@
 //! | `race` | Connects to one of several addresses, some of which may be dead |
 //! | `transport` | Connects and listens: [`TcpTransport`], [`TcpOptions`] |
 //! | `listener` | Accepts connections, and continues after individual ones fail |
+//! | `loopback` | Warns when a listener's host name resolves to a loopback address |
 //! | `sender`, `receiver` | Implement the two halves of a connection |
 
 #![forbid(unsafe_code)]
@@ -24,6 +25,7 @@
 mod address;
 mod frame;
 mod listener;
+mod loopback;
 mod names;
 mod race;
 mod receiver;
@@ -31,4 +33,6 @@ mod sender;
 mod transport;
 
 pub use address::addresses;
+#[doc(hidden)]
+pub use loopback::warn_of_loopback_name;
 pub use transport::{TcpOptions, TcpTransport};

@@ -1,7 +1,6 @@
 //! Accepts connections, also after single ones have failed.
 
 use std::io;
-use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -9,6 +8,7 @@ use atomix_transport::{Connection, Listener, TransportError};
 use tokio::net::TcpListener;
 use tracing::{debug, warn};
 
+use crate::loopback::is_loopback;
 use crate::transport::{TcpOptions, connection};
 
 /// Pause after the system ran out of file descriptors or memory. Without it the listener would retry at
@@ -55,10 +55,6 @@ impl Listener for TcpFrameListener {
     fn is_exposed(&self) -> Option<bool> {
         Some(!self.socket.local_addr().is_ok_and(is_loopback))
     }
-}
-
-fn is_loopback(address: SocketAddr) -> bool {
-    address.ip().to_canonical().is_loopback()
 }
 
 fn concerns_one_connection(error: &io::Error) -> bool {

@@ -13,6 +13,7 @@ use tokio::net::{TcpListener, TcpStream, lookup_host};
 
 use crate::address::addresses;
 use crate::listener::TcpFrameListener;
+use crate::loopback::warn_of_loopback_name;
 use crate::names::Names;
 use crate::receiver::TcpReceiver;
 use crate::sender::TcpSender;
@@ -116,6 +117,7 @@ impl Transport for TcpTransport {
         // finds the queue full waits for a second.
         rustix::net::listen(&socket, BACKLOG).map_err(|error| cannot(error.into()))?;
         let bound = socket.local_addr().map_err(cannot)?;
+        warn_of_loopback_name(address, bound);
         let address = match address.rsplit_once(':') {
             Some((host, "0")) => format!("{host}:{}", bound.port()),
             _ => address.into(),

@@ -6,7 +6,7 @@ use atomix::Replica;
 use atomix::guests::Reception;
 use atomix_etcd::{Gateway, GatewayBuilder};
 use atomix_http::server::ConnectionLimits;
-use atomix_service::internal::{Flags, check_exposure, request_threads, set};
+use atomix_service::internal::{Flags, bind_flag, check_exposure, request_threads, set};
 
 use crate::exit::{Result, failure};
 
@@ -19,8 +19,7 @@ pub(crate) struct Listener(TcpListener);
 impl Listener {
     pub(crate) fn bind(args: &Flags, has_tls: bool) -> Result<Option<Self>> {
         let Some(address) = &args.etcd_listen else { return Ok(None) };
-        let listener = TcpListener::bind(address)
-            .map_err(|error| failure!("can't listen at {address}: {error}; choose another --etcd-listen"))?;
+        let listener = bind_flag("--etcd-listen", address)?;
         if !has_tls {
             check_exposure(&listener, "etcd's API", args.require_auth)?;
         }

@@ -5,6 +5,7 @@ use std::path::Path;
 
 use atomix::host::System;
 use atomix::{Host, Limit};
+use atomix_service::internal::data_dir::{self, DataDirectory};
 use atomix_service::internal::sources::variable;
 use atomix_service::internal::variables::{self, Reader};
 use atomix_service::internal::{Layers, Origin, Setting, ValidSettings};
@@ -22,6 +23,13 @@ pub(crate) fn load(args: &Serve, line: &ArgMatches) -> Result<ValidSettings> {
     let checked = read_with_warnings(args.config.as_deref(), line)?.check()?;
     tell(checked.warnings.clone());
     Ok(checked)
+}
+
+/// Checks the `--data-dir` flag of a command that doesn't read the settings of a server.
+pub(crate) fn check_data_dir_flag(path: &Path) -> Result {
+    let warning = DataDirectory::from_flag(path).check_shell_syntax()?;
+    tell(Vec::from_iter(warning));
+    Ok(())
 }
 
 /// Reads the settings, and warns of variables without effect. Such a variable may be the cause of a failure.
@@ -47,6 +55,9 @@ pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatche
         return Err(layers.refuse(&["log"], &problem).into());
     }
     tell(checked.warnings);
+    if !checked.flags.ephemeral_disk {
+        tell(Vec::from_iter(data_dir::memory_warning(&checked.data_dir)));
+    }
     if checked.is_open {
         note(
             "warning: without TLS, every process that reaches this server can read, change and remove everything",

@@ -14,6 +14,7 @@ use atomix_service::internal::{Admin, Health, Http, bind, check_exposure, set};
 use crate::args::Dev;
 use crate::exit::{Result, failure, note, say};
 use crate::output::warnings::warn_of_variables;
+use crate::server::config::check_data_dir_flag;
 use crate::server::logging::Log;
 use crate::server::reload::ReloadSignals;
 use crate::server::serve::allow_many_files;
@@ -26,6 +27,7 @@ const HTTP: &str = "127.0.0.1:8700";
 pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) -> Result {
     let mut reload_signals = ReloadSignals::listen()?;
     warn_of_variables(Reader::Dev);
+    args.data_dir.as_deref().map(check_data_dir_flag).transpose()?;
     let _log = Log::start(
         from_environment("log").map(|filter| filter.to_string_lossy().into_owned()).as_deref(),
         "warn",

@@ -1,12 +1,13 @@
-//! Finds missing and contradictory settings, without a look at the network or the data directory.
+//! Finds missing and contradictory settings, without using the network or opening the storage.
 
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use atomix::tls::{Https, TlsError, TlsFiles, TlsTransport};
 use atomix::{AccessToken, parse_addresses};
 
+use super::data_dir::DataDirectory;
 use super::flags::Flags;
 use super::layers::{Layers, Origin, Setting, Values};
 use super::sources::{self, variable};
@@ -92,6 +93,8 @@ impl Layers {
         let token = sources::token(settings.token_file.as_deref())
             .map_err(|failure| self.refuse(&["token-file"], &failure.to_string()))?;
         let values = self.given.iter().map(|(name, given)| (*name, given.texts.clone())).collect();
+        let mut warnings = Vec::from_iter(self.check_data_dir(&data_dir, &settings)?);
+        warnings.extend(Setting::all().filter_map(|setting| self.forgotten_unit(setting)));
         Ok(ValidSettings {
             is_open,
             listen,
@@ -102,8 +105,18 @@ impl Layers {
             flags: settings,
             origin: self.origin.clone(),
             values,
-            warnings: Setting::all().filter_map(|setting| self.forgotten_unit(setting)).collect(),
+            warnings,
         })
+    }
+
+    fn check_data_dir(&self, path: &Path, settings: &Flags) -> Result<Option<String>> {
+        let directory = DataDirectory {
+            path,
+            source: self.given.get("data-dir").map_or("", |given| &given.source),
+            config_file: self.origin.file.as_deref(),
+            is_ephemeral: settings.ephemeral_disk,
+        };
+        directory.check_shell_syntax()
     }
 
     /// Returns a warning for a size such as `512`. A refusal would stop a server that has run with the setting so far.

@@ -1,6 +1,7 @@
 //! The settings of a server, from a file and the environment.
 
 pub(crate) mod check;
+pub mod data_dir;
 mod file;
 pub(crate) mod flags;
 pub(crate) mod layers;
