@@ -153,6 +153,8 @@ pub use imbl::{OrdMap, OrdSet, Vector};
 pub use crate::client::call::Call;
 pub use crate::client::configuration::{open_checked, open_configured};
 #[doc(hidden)]
+pub use crate::client::erased_fields::{ErasedFields, Rewrite};
+#[doc(hidden)]
 pub use crate::client::generated;
 pub use crate::client::handle::{Handle, ResourceHandle, open};
 pub use crate::client::joinable::Joinable;
@@ -161,6 +163,8 @@ pub use crate::client::per_session::{PerSession, keep_trying};
 #[doc(hidden)]
 pub use crate::client::retry::Backoff;
 pub use crate::client::stream::{Resubscribing, StreamItem};
+#[doc(hidden)]
+pub use crate::client::transaction::rewrites::Rewrites;
 pub use crate::client::value_watch::{ValueWatch, WatchEvent};
 pub use crate::client::view::{Content, Fact, View, ViewChange, ViewChanges};
 pub use crate::client::{management, stream};

@@ -40,7 +40,7 @@ enum Outside {
 }
 
 const SESSION: &str = "async-trait bytes imbl postcard rand serde thiserror tokio";
-const RESOURCE: &str = "bytes corosensei crc32c futures-core futures-lite futures-util imbl pin-project-lite postcard rand serde sha2 thiserror tokio";
+const RESOURCE: &str = "bytes corosensei crc32c futures-core futures-lite futures-util imbl pin-project-lite postcard rand serde sha2 thiserror tokio tracing";
 const FAMILY: &str = "futures-core imbl parking_lot postcard serde thiserror tokio";
 const COLLECTIONS: &str = "bytes croner futures-core futures-util imbl jiff pin-project-lite postcard serde sha2 thiserror tokio tracing typeid";
 const DRIVER: &str =

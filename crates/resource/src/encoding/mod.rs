@@ -26,6 +26,7 @@
 //! - Fields and variants are identified by name, so you can reorder them and add new ones anywhere.
 //! - A field that is missing from older data must be an `Option` or have `#[serde(default)]`.
 //! - You can change the type of an integer.
+//! - Decoding ignores fields that the type doesn't have, so writing the value back erases them.
 //!
 //! If a stored value doesn't fit the new type, decoding fails with an error that says why. The value is never
 //! misread as something else.
@@ -63,6 +64,7 @@ pub(crate) mod stack;
 #[cfg(test)]
 mod tests;
 mod token;
+pub(crate) mod unknown_fields;
 mod value;
 
 use bytes::Bytes;

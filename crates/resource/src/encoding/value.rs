@@ -42,6 +42,13 @@ const NULL_INSIDE_SOME: u8 = 1;
 const POSITIVE: u8 = 2;
 const NEGATIVE: u8 = 3;
 
+impl Value {
+    /// Returns whether the bytes start with a list or a map.
+    pub(super) fn starts_with_group(bytes: &[u8]) -> bool {
+        matches!(bytes.first(), Some(&(code::SHORT_MAP..code::SHORT_TEXT | code::LIST..=0xdf)))
+    }
+}
+
 impl Write for Value {
     const IS_KEY: bool = false;
 

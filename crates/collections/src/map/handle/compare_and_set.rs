@@ -49,6 +49,10 @@ where
     ///
     /// Like `put`, an update replaces the entry's TTL. Use [`DistributedMap::keeping_ttl`] to preserve it.
     ///
+    /// If the stored value has fields that `V` doesn't have, for example because a newer release of your
+    /// application added them, the update erases those fields. The handle logs a warning the first time this
+    /// happens. "Changing a stored type" in the guide to maps and watches shows how to preserve such fields.
+    ///
     #[doc = example!(r#"
 let add = |count: Option<u64>| Some(count.unwrap_or(0) + 1);
 assert_eq!(map.update("visits", add).await?, Some(1));
@@ -194,10 +198,20 @@ assert_eq!(map.get("a").await?, Some(2));
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let replace = self.submit_write(key, value, When::Version(version.index()));
+        let replace = self.encode_entry(key, value).map(|(key, value)| {
+            let rewrite = self.rewrite(&value);
+            (self.submit(key, Some(value), When::Version(version.index())), rewrite)
+        });
         async move {
-            let (index, written) = replace?.reply.await?;
-            Ok(written.done.then_some(index.into()))
+            let (write, rewrite) = replace?;
+            let (index, written) = write.reply.await?;
+            if !written.done {
+                return Ok(None);
+            }
+            if let Some((rewrite, before)) = rewrite.zip(written.before) {
+                rewrite.check(&before.value);
+            }
+            Ok(Some(index.into()))
         }
     }
 
@@ -265,10 +279,14 @@ where
                 Next::Write(value, result) => (value, result),
                 Next::Keep(result) => return Ok(result),
             };
-            let when = held.map_or(When::Absent, |held| When::Version(held.version));
+            let when = held.as_ref().map_or(When::Absent, |held| When::Version(held.version));
+            let rewrite = value.as_ref().and_then(|value| self.rewrite(value));
             let write = self.submit(key.clone(), value, when);
             update.end_turn();
             if write.reply.await?.1.done {
+                if let Some((rewrite, held)) = rewrite.zip(held) {
+                    rewrite.check(&held.value);
+                }
                 return Ok(result);
             }
         }

@@ -129,7 +129,11 @@ where
         match change {
             DiffItem::Add(key, entry) | DiffItem::Update { new: (key, entry), .. } => {
                 let (key, value): (K, V) = read_pair(self.old.encoding(), key, entry)?;
-                Ok(self.new.submit_write(&key, &value, When::Always)?)
+                let (key, value) = self.new.encode_entry(&key, &value)?;
+                if let (MapBackend::Table(_), Some(rewrite)) = (&self.old, self.new.rewrite(&value)) {
+                    rewrite.check(&entry.value);
+                }
+                Ok(self.new.submit(key, Some(value), When::Always))
             }
             DiffItem::Remove(key, entry) => {
                 let key: K = read_key(self.old.encoding(), key, entry)?;

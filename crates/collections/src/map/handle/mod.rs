@@ -39,7 +39,8 @@ use atomix_resource::fencing::FencingToken;
 use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
-    Consistency, Effect, Handle, Lifetime, PerSession, ResourceError, Session, Sharing, limits, open,
+    Consistency, Effect, ErasedFields, Handle, Lifetime, PerSession, ResourceError, Rewrite, Session,
+    Sharing, limits, open,
 };
 use bytes::Bytes;
 use serde::Serialize;
@@ -47,6 +48,7 @@ use serde::de::DeserializeOwned;
 
 use self::backend::{MapBackend, PendingWrite};
 use self::dispatch::SessionWatches;
+use self::encoding::Encoding;
 use self::range::Read;
 use super::error::MapError;
 use super::table::op::{Entry, Write};
@@ -105,6 +107,7 @@ pub struct DistributedMap<K, V> {
     /// How long entries live that this handle writes.
     lifetime: Lifetime,
     updates: Arc<Updates>,
+    erased_fields: ErasedFields,
     set_support: Arc<SetSupport>,
     watching: Arc<PerSession<SessionWatches>>,
     types: PhantomData<fn() -> (K, V)>,
@@ -167,10 +170,26 @@ where
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let encoding = self.backend.encoding();
-        let key = encoding.new_key::<K, Q>(key)?;
-        let value = encoding.value::<V, W>(value)?;
+        let (key, value) = self.encode_entry(key, value)?;
         Ok(self.submit(key, Some(value), when))
+    }
+
+    /// Encodes a key and a value that will be written.
+    fn encode_entry<Q, W>(&self, key: &Q, value: &W) -> Result<(Bytes, Bytes), ResourceError>
+    where
+        Q: Serialize + ?Sized,
+        W: Serialize + ?Sized,
+    {
+        let encoding = self.backend.encoding();
+        Ok((encoding.new_key::<K, Q>(key)?, encoding.value::<V, W>(value)?))
+    }
+
+    /// Prepares to check whether writing `value` erases unknown fields. See [`ErasedFields::rewrite`].
+    fn rewrite(&self, value: &Bytes) -> Option<Rewrite> {
+        match self.backend.encoding() {
+            Encoding::SelfDescribing(_) => self.erased_fields.rewrite::<V>(value),
+            Encoding::Postcard(_) => None,
+        }
     }
 
     /// Submits the removal of a key immediately.
@@ -244,6 +263,7 @@ impl<K, V> From<MapBackend> for DistributedMap<K, V> {
         DistributedMap {
             watching: Arc::default(),
             updates: backend.updates(),
+            erased_fields: ErasedFields::new(backend.path()),
             set_support: Arc::default(),
             backend,
             consistency: Consistency::default(),
@@ -271,6 +291,7 @@ impl<K, V> Clone for DistributedMap<K, V> {
             backend: self.backend.clone(),
             watching: self.watching.clone(),
             updates: self.updates.clone(),
+            erased_fields: self.erased_fields.clone(),
             set_support: self.set_support.clone(),
             ..*self
         }

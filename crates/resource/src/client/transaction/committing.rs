@@ -107,6 +107,7 @@ impl Draft {
                 slot.get_or_init(|| reply);
             }
         }
+        std::mem::take(&mut self.read_values).check();
         if self.awaits_delivery
             && let Some(session) = self.targets.session()
         {

@@ -13,6 +13,7 @@ use super::deferred::Slot;
 use super::error::{Label, Part, TransactionError};
 use super::nesting::Nesting;
 use super::reads::Reads;
+use super::rewrites::ReadValues;
 use super::targets::{Target, Targets};
 use crate::client::own_writes::ClosureLog;
 use crate::encoding::{Encoding, EncodingError};
@@ -61,6 +62,7 @@ pub(super) struct Changes {
 pub(super) struct Draft {
     pub(super) targets: Targets,
     pub(super) reads: Reads,
+    pub(super) read_values: ReadValues,
     pub(super) conditions: Vec<DraftCondition>,
     pub(super) effects: Vec<DraftEffect>,
     /// By the path, because two handles can have one resource.

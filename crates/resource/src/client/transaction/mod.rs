@@ -9,6 +9,7 @@ pub(crate) mod guard;
 mod nesting;
 pub(crate) mod read;
 mod reads;
+pub(crate) mod rewrites;
 mod running;
 pub(crate) mod scope;
 pub(super) mod targets;

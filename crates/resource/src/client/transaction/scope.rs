@@ -15,6 +15,7 @@ use super::draft::{Draft, DraftCondition, DraftEffect, Explain, Reencode};
 use super::error::{Label, Part, TransactionError};
 use super::read::Read;
 use super::reads::Key;
+use super::rewrites::Rewrites;
 use super::targets::Target;
 use crate::client::generated::ExplainReply;
 use crate::client::handle::Handle;
@@ -123,6 +124,13 @@ impl<R: Resource> Scope<'_, R> {
             // The path has had resources of two kinds. One was deleted, so the commit fails.
             None => access(&mut L::default()),
         }
+    }
+
+    /// Returns the record of this resource's reads and writes that the commit checks for erased fields.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn rewrites(&self) -> Rewrites {
+        Rewrites { draft: self.transaction.draft.clone(), path: self.target.path.clone() }
     }
 
     /// Adds the condition that `query` returns `reply`.

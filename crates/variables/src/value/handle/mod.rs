@@ -17,8 +17,8 @@ use atomix_resource::fencing::{Fenceable, Fenced, Fencing, FencingToken};
 use atomix_resource::receipts::{Keyable, KeyedRequest};
 use atomix_resource::turns::Updates;
 use atomix_resource::{
-    Apply, Bytes, Consistency, Effect, Handle, Index, Lifetime, ResourceError, ResourceHandle, Session,
-    Sharing, Transaction, Ttl, ValueWatch, Version, Versioned, WatchEvent, open,
+    Apply, Bytes, Consistency, Effect, ErasedFields, Handle, Index, Lifetime, ResourceError, ResourceHandle,
+    Rewrite, Session, Sharing, Transaction, Ttl, ValueWatch, Version, Versioned, WatchEvent, open,
 };
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -44,6 +44,7 @@ pub struct DistributedValue<T> {
     /// How long values live that this handle writes.
     lifetime: Lifetime,
     updates: Arc<Updates>,
+    erased_fields: ErasedFields,
     types: PhantomData<fn() -> T>,
 }
 
@@ -110,6 +111,10 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
     ///
     /// Unlike `set`, this method does nothing until you await it. Like `set`, it replaces the value's TTL.
     /// Use [`DistributedValue::keeping_ttl`] to preserve the TTL.
+    ///
+    /// If the stored value has fields that `T` doesn't have, for example because a newer release of your
+    /// application added them, the update erases those fields. The handle logs a warning the first time this
+    /// happens. "Changing a stored type" in the guide to maps and watches shows how to preserve such fields.
     ///
     /// # Errors
     /// - Fails with [`ValueError::Unreadable`] if the current value can't be decoded. Nothing is written in
@@ -364,10 +369,18 @@ assert!(!owner.remove_if(seen.version).await?); // `seen.version` is now out of 
         T: Borrow<Q>,
         Q: Serialize + ?Sized,
     {
-        let replace = self.write(encoded::<T, Q>(&self.handle, value), When::Version(version.index()));
+        let value = encoded::<T, Q>(&self.handle, value);
+        let rewrite = value.as_ref().ok().and_then(|value| self.rewrite(value.as_ref()));
+        let replace = self.write(value, When::Version(version.index()));
         async move {
             let (index, written) = replace.await?;
-            Ok(written.is_done.then_some(index.into()))
+            if !written.is_done {
+                return Ok(None);
+            }
+            if let Some((rewrite, before)) = rewrite.zip(written.before) {
+                rewrite.check(&before.value);
+            }
+            Ok(Some(index.into()))
         }
     }
 
@@ -437,13 +450,22 @@ impl<T: Serialize + DeserializeOwned> DistributedValue<T> {
             let held = update.read(&self.handle, &Get {}, &GetToUpdate {}).await?;
             let (write, result) = update.decide(|| decide(held.as_ref().map(|held| &held.value)))?;
             let Some(value) = write else { return Ok(result) };
-            let when = held.map_or(When::Absent, |held| When::Version(held.version));
+            let when = held.as_ref().map_or(When::Absent, |held| When::Version(held.version));
+            let rewrite = self.rewrite(value.as_ref());
             let write = self.write(Ok(value), when);
             update.end_turn();
             if write.await?.1.is_done {
+                if let Some((rewrite, held)) = rewrite.zip(held) {
+                    rewrite.check(&held.value);
+                }
                 return Ok(result);
             }
         }
+    }
+
+    /// Prepares to check whether writing `value` erases unknown fields. See [`ErasedFields::rewrite`].
+    fn rewrite(&self, value: Option<&Bytes>) -> Option<Rewrite> {
+        self.erased_fields.rewrite::<T>(value?)
     }
 
     /// Submits a write immediately.
@@ -507,6 +529,7 @@ impl<T> ResourceHandle for DistributedValue<T> {
     fn from_handle(handle: Handle<Value>) -> Self {
         DistributedValue {
             updates: Updates::of(&handle),
+            erased_fields: ErasedFields::new(handle.path()),
             handle,
             consistency: Consistency::default(),
             fence: None,
@@ -518,7 +541,12 @@ impl<T> ResourceHandle for DistributedValue<T> {
 
 impl<T> Clone for DistributedValue<T> {
     fn clone(&self) -> Self {
-        DistributedValue { handle: self.handle.clone(), updates: self.updates.clone(), ..*self }
+        DistributedValue {
+            handle: self.handle.clone(),
+            updates: self.updates.clone(),
+            erased_fields: self.erased_fields.clone(),
+            ..*self
+        }
     }
 }
 

@@ -38,10 +38,10 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
     /// Returns the current value, or `None` if no value is set.
     pub fn get(&self) -> impl Future<Output = Result<Option<T>, TransactionError>> + Send + use<T> {
         let written = self.scope.local(|written: &mut Option<Written>| Some(written.clone()?.value));
-        let stored = written.is_none().then(|| self.scope.read_before("get", &Get {}));
+        let stored = written.is_none().then(|| self.read_stored("get"));
         async move {
             match stored {
-                Some(stored) => stored.and_then(|held| read(held.as_ref().map(|held| &held.value))).await,
+                Some(stored) => Ok(stored.await?.map(|stored| stored.value)),
                 None => Ok(read(written.flatten().as_ref())
                     .map_err(|error| ResourceError::with_effect_of(&error))?),
             }
@@ -52,8 +52,17 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
     pub fn get_versioned(
         &self,
     ) -> impl Future<Output = Result<Option<Versioned<T>>, TransactionError>> + Send + use<T> {
-        self.scope.read_before("get_versioned", &Get {}).and_then(|held| {
+        self.read_stored("get_versioned")
+    }
+
+    fn read_stored(
+        &self,
+        method: &'static str,
+    ) -> impl Future<Output = Result<Option<Versioned<T>>, TransactionError>> + Send + use<T> {
+        let rewrites = self.scope.rewrites();
+        self.scope.read_before(method, &Get {}).and_then(move |held| {
             let Some(held) = held else { return Ok(None) };
+            rewrites.note_read(&Bytes::new(), &held.value);
             read(Some(&held.value))
                 .map(|value| value.map(|value| Versioned { value, version: held.version.into() }))
         })
@@ -131,6 +140,7 @@ impl<T: Serialize + DeserializeOwned> ValueWithin<'_, T> {
                 lifetime = if first.value.is_some() { first.lifetime } else { new };
             }
         }
+        self.scope.rewrites().note_write(&Bytes::new(), self.value.rewrite(value.as_ref()));
         let Lifetime { keep_ms, keeps_deadline } = lifetime;
         let when = When::Always;
         let id = if keeps_deadline {

@@ -5,7 +5,7 @@ use std::mem::replace;
 
 use atomix_resource::fencing::FencingToken;
 use atomix_resource::transaction::{EffectId, Label, Read, Scope};
-use atomix_resource::{Index, ResourceError, Transaction, TransactionError};
+use atomix_resource::{Index, ResourceError, Rewrites, Transaction, TransactionError};
 use bytes::Bytes;
 
 use crate::legacy::map::{MapState, op};
@@ -82,6 +82,14 @@ impl<'a> Backend<'a> {
 
     pub(super) fn fail(&self, label: impl Into<Label>, error: ResourceError) -> TransactionError {
         either!(self, scope => scope.fail(label, error))
+    }
+
+    /// See [`Scope::rewrites`]. Returns `None` for a legacy map, whose values have no field names.
+    pub(super) fn rewrites(&self) -> Option<Rewrites> {
+        match self {
+            Backend::Table(scope) => Some(scope.rewrites()),
+            Backend::Legacy(..) => None,
+        }
     }
 
     pub(super) fn overlay<T>(&self, access: impl FnOnce(&Overlay) -> T) -> T {
@@ -194,6 +202,9 @@ impl<'a> Backend<'a> {
     }
 
     pub(super) fn clear(&self, fence: Option<FencingToken>) {
+        if let Some(rewrites) = self.rewrites() {
+            rewrites.note_clear();
+        }
         let overlay = Overlay { is_cleared: true, writes: BTreeMap::new() };
         let earlier = self.effects(|effects| replace(effects, Effects { overlay, writes: BTreeMap::new() }));
         for (id, ..) in earlier.writes.into_values() {

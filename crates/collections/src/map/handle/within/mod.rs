@@ -175,10 +175,15 @@ where
             };
             (key, source)
         });
+        let rewrites = self.backend.rewrites();
         async move {
             let (key, source) = source?;
+            let rewrites = rewrites.filter(|_| matches!(source, Either::Right(_)));
             let decode = move |entry: Option<Entry>| {
                 let Some(entry) = entry else { return Ok(None) };
+                if let Some(rewrites) = &rewrites {
+                    rewrites.note_read(&key, &entry.value);
+                }
                 let value = read_entry(encoding, &key, &entry);
                 value.map(|value| Some(Versioned { value, version: entry.version.into() }))
             };
@@ -230,6 +235,11 @@ where
                 entries.extend(page.entries);
                 if page.more {
                     next = Some(backend.page(method, &span, entries.keys().next_back())?);
+                }
+            }
+            if let Some(rewrites) = backend.rewrites() {
+                for (key, entry) in &entries {
+                    rewrites.note_read(key, &entry.value);
                 }
             }
             for (key, value) in writes.into_iter().filter(|(key, _)| span.contains(key)) {
@@ -351,19 +361,23 @@ where
         Q: Serialize + ?Sized,
         W: Serialize + ?Sized,
     {
-        let encoding = self.map.backend.encoding();
         let Lifetime { keep_ms, keeps_deadline } = ttl.map_or(self.map.lifetime, Lifetime::of);
-        let write = encoding
-            .new_key::<K, Q>(key)
-            .and_then(|key| Ok(Write { key, value: Some(encoding.value::<V, W>(value)?), when, keep_ms }));
-        self.add(method, write, |write| self.backend.write(method, self.map.fence, write, keeps_deadline))
+        self.add(method, self.map.encode_entry(key, value), |(key, value)| {
+            self.write(method, Write { key, value: Some(value), when, keep_ms }, keeps_deadline);
+        })
     }
 
     pub(crate) fn unset<Q: Serialize + ?Sized>(&self, key: &Q) -> &Self {
         self.add("remove", self.map.backend.encoding().key(key), |key| {
-            let write = Write { key, value: None, when: When::Always, keep_ms: None };
-            self.backend.write("remove", self.map.fence, write, false);
+            self.write("remove", Write { key, value: None, when: When::Always, keep_ms: None }, false);
         })
+    }
+
+    fn write(&self, method: &'static str, write: Write, keeps_deadline: bool) {
+        if let Some(rewrites) = self.backend.rewrites() {
+            rewrites.note_write(&write.key, write.value.as_ref().and_then(|value| self.map.rewrite(value)));
+        }
+        self.backend.write(method, self.map.fence, write, keeps_deadline);
     }
 
     /// Adds a part, or the error of its encoding.
