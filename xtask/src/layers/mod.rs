@@ -49,7 +49,7 @@ const TLS: &str = "async-trait bytes metrics parking_lot rcgen rustls thiserror 
 const HTTP: &str = "axum bytes futures-util hyper hyper-util metrics parking_lot percent-encoding rustix serde serde_json socket2 strsim thiserror tokio tokio-rustls tower-service tracing utoipa utoipa-axum";
 const ETCD: &str = "axum base64 bytes futures-util http-body http-body-util metrics parking_lot prost serde serde_json thiserror tokio tonic tonic-prost tracing";
 const SERVICE: &str =
-    "axum clap metrics-exporter-prometheus strsim thiserror tokio toml tower-service tracing";
+    "axum clap metrics-exporter-prometheus rustix strsim thiserror tokio toml tower-service tracing";
 const TASKS: &str =
     "atomix cli etcd harness protocol server shared-features storage storage-file testkit transport xtask";
 
@@ -92,7 +92,7 @@ const TABLE: &[(&str, Ours, Outside)] = &[
     ),
     ("http", Only("atomix"), Full(HTTP)),
     ("etcd", Only("atomix http"), Full(ETCD)),
-    ("service", Only("atomix http"), Full(SERVICE)),
+    ("service", Only("atomix http transport-tcp"), Full(SERVICE)),
     ("cli", Only("atomix etcd http service"), Any),
     ("testkit", AllBut("atomix cli etcd http service shared-features sim tests xtask"), Any),
     ("sim", Only("atomix storage-file transport"), Any),
