@@ -45,6 +45,16 @@ use atomix_storage::StorageError;
 /// assert_eq!(advice(&ResourceError::Undecodable.into()), "do not repeat it");
 /// ```
 ///
+/// # What the conversion keeps
+///
+/// An error that is specific to one resource type, such as `MapError::Unreadable`, `QueueError::Full` or a
+/// custom resource's [`CallError::Refused`], keeps only its message and its effect. It becomes
+/// [`Error::Refused`] if it is *not done*, and [`Error::Resource`] otherwise. You can still recognize a
+/// rejected fenced write with [`Error::is_fenced`].
+///
+/// If you need the other details, match on the original error before you convert it. Alternatively, return
+/// `anyhow::Error` or `Box<dyn Error>`, which keep the original type so that you can `downcast_ref` it.
+///
 /// # Custom error types
 ///
 /// Each handle has its own error type, such as `MapError`, and transactions return [`TransactionError`].
@@ -170,7 +180,8 @@ pub enum Error {
     Stopped(String),
     /// The client's session ended. Commands that were in progress may have taken effect.
     SessionEnded,
-    /// A resource rejected the operation, so nothing was changed.
+    /// A resource rejected the operation, so nothing was changed. The string is the message of the
+    /// resource's [original error](Error#what-the-conversion-keeps).
     Refused(String),
     /// A lock, leadership or permit was lost. The work that depended on it was canceled, and may be partly
     /// done.
@@ -266,6 +277,52 @@ impl Error {
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
+    }
+
+    /// Returns `true` if a write was rejected because its fencing token is no longer valid, usually because
+    /// the lock, leadership, shard or task has a newer holder.
+    ///
+    /// Retrying with the same guard won't help, so you should stop the work that the guard protects. Use this
+    /// method instead of matching on the variant, which differs between resources. It covers:
+    ///
+    /// - a write through the `fenced` handle of any resource, including a custom one;
+    /// - a transaction that failed because the guard of a fenced write, or a guard that you passed to
+    ///   [`require_held`](crate::Transaction::require_held), was no longer held;
+    /// - a call with several steps, such as `remove_range`, that was rejected partway through (its effect is
+    ///   *unknown*, whereas the others are *not done*);
+    /// - a stale token that a `Fence` rejected.
+    ///
+    /// A former holder can also get errors for which this method returns `false`. If its session expired, its
+    /// fenced handles fail with [`NotDone::SessionEnded`](crate::NotDone::SessionEnded), and `guard.run(..)`
+    /// fails with [`Error::Lost`].
+    ///
+    /// ```
+    /// # #[cfg(all(unix, feature = "tcp", feature = "collections", feature = "coordination"))]
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
+    /// # let cluster = atomix::Cluster::dev(1).await?;
+    /// # let atomix = cluster.client().await?;
+    /// let lock = atomix.lock("/jobs/nightly").await?;
+    /// let first = lock.lock().await?;
+    /// let reports = atomix.map::<String, u32>("/reports").await?.fenced(&first);
+    /// first.unlock().await?;
+    /// let second = lock.lock().await?;
+    ///
+    /// let error = atomix::Error::from(reports.put("nightly", &1).await.unwrap_err());
+    /// assert!(error.is_fenced());
+    /// # second.unlock().await?;
+    /// # Ok(cluster.shutdown().await?) }
+    /// # #[cfg(not(all(unix, feature = "tcp", feature = "collections", feature = "coordination")))]
+    /// # fn main() {}
+    /// ```
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        match self {
+            Error::Refused(message) => ResourceError::Declined(message.clone()).is_fenced(),
+            Error::Resource(error) => error.is_fenced(),
+            Error::Transaction(error) => error.is_fenced(),
+            _ => false,
+        }
     }
 
     /// Converts an error for which this type has no variant. Its effect decides: only *not done* becomes
@@ -476,6 +533,15 @@ mod tests {
         assert_eq!(Error::from(LockError::Deleted), Error::Refused(LockError::Deleted.to_string()));
         let unknown = Error::from(BusError::TimedOut);
         assert!(matches!(&unknown, Error::Resource(error) if error.is_unknown()), "{unknown}");
+    }
+
+    #[test]
+    fn only_a_stale_token_counts_as_fenced_at_a_fence() {
+        use atomix_coordination::FenceError;
+        let [token, greatest] = [7, 12].map(|index| atomix_resource::Index(index).into());
+        let stale = FenceError::Stale { token, greatest };
+        assert!(Error::from(stale.clone()).is_fenced());
+        assert!(!Error::from(FenceError::Damaged(stale.to_string().into())).is_fenced());
     }
 
     #[track_caller]

@@ -30,6 +30,17 @@ impl Visits {
     fn grant(&mut self, cx: &mut CommandContext<'_>) -> (u64, u64) {
         (cx.resource().0, cx.grant_token().0)
     }
+
+    #[command(3)]
+    fn reject(&mut self, reason: String) -> Result<(), String> {
+        Err(reason)
+    }
+
+    /// In a transaction, this query's condition has the same name as the one for guards.
+    #[query(4)]
+    fn held(&self) -> bool {
+        false
+    }
 }
 
 /// A resource with two permits, and with a command that has a fenced form.
@@ -115,14 +126,22 @@ fn handle<R: Resource<Configuration = ()>>(session: &Arc<dyn Session>, path: &st
 type Written = Result<(), FenceRefusal>;
 
 fn of_map<T>(call: impl Future<Output = Result<T, MapError>>) -> Written {
-    ready(call).map(drop).map_err(|error| match error {
+    ready(call).map(drop).map_err(|error| match recognized(error) {
         MapError::Fenced(refusal) => refusal,
         other => panic!("{other}"),
     })
 }
 
+/// Asserts that `error` counts as fenced after `?`, and returns it.
+#[track_caller]
+fn recognized<E: Into<Error> + Clone>(error: E) -> E {
+    let converted: Error = error.clone().into();
+    assert!(converted.is_fenced(), "{converted}");
+    error
+}
+
 fn of_any<T>(call: impl Future<Output = Result<T, impl Into<Error>>>) -> Written {
-    ready(call).map(drop).map_err(|error| match error.into() {
+    ready(call).map(drop).map_err(|error| match recognized::<Error>(error.into()) {
         Error::Resource(ResourceError::Fenced(refusal)) => refusal,
         other => panic!("{other}"),
     })
@@ -142,7 +161,7 @@ fn write_released(session: &Arc<dyn Session>, token: FencingToken) -> Vec<Writte
         of_map(legacy.remove(&1)),
         of_map(opened::<DistributedSet<u8>>(session, "/set").fenced(&token).add(&1)),
         of_map(opened::<DistributedMultiMap<u8, u8>>(session, "/multimap").fenced(&token).put(&1, &1)),
-        ready(value.set(&1)).map_err(|error| match error {
+        ready(value.set(&1)).map_err(|error| match recognized(error) {
             ValueError::Fenced(refusal) => refusal,
             other => panic!("{other}"),
         }),
@@ -352,4 +371,43 @@ fn before_all_servers_can_ask_locks_the_released_operations_decide() {
         !loopback.snapshot().windows(7).any(|name| name == b"\x06tokens"),
         "an earlier server can't read this part"
     );
+}
+
+fn failure_of(build: impl FnOnce(&Transaction)) -> Error {
+    let txn = Transaction::new();
+    build(&txn);
+    ready(txn.commit()).expect_err("it fails").into()
+}
+
+#[test]
+fn a_transaction_is_fenced_only_if_a_guard_is_not_held() {
+    let loopback = Loopback::new(registry());
+    let session = loopback.session();
+    let _kept_open = handle::<coordination::lock::Lock>(&session, "/lock");
+    let stale = lock(&session).fencing_token();
+    let current = lock(&session);
+    let map = opened::<DistributedMap<u8, u8>>(&session, "/map");
+    let visits = opened::<DistributedVisits>(&session, "/visits");
+
+    recognized(failure_of(|txn| _ = map.fenced(&stale).within(txn).put(&1, &1)));
+    recognized(failure_of(|txn| _ = visits.fenced(&stale).within(txn).add()));
+    recognized(failure_of(|txn| _ = map.within(txn.require_held(&stale)).put(&1, &1)));
+    let unmet = failure_of(|txn| _ = visits.fenced(&current).within(txn).require_held(&true));
+    assert!(!unmet.is_fenced(), "{unmet}");
+}
+
+#[test]
+fn the_words_of_a_custom_resource_are_never_taken_for_a_cause() {
+    let loopback = Loopback::new(registry());
+    let visits = opened::<DistributedVisits>(&loopback.session(), "/visits");
+    let reasons =
+        [FenceRefusal::NoSuchLock.to_string(), NotDone::OverQuota.to_string(), "the queue is full".into()];
+    for words in
+        reasons.iter().flat_map(|it| ["", "refused: ", "not done: "].map(|start| format!("{start}{it}")))
+    {
+        let direct = ready(visits.reject(words.clone())).expect_err("it is rejected").into();
+        for error in [direct, failure_of(|txn| _ = visits.within(txn).reject(words))] {
+            assert!(!error.is_fenced() && !resource::is_shortage(&error), "{error}");
+        }
+    }
 }

@@ -75,6 +75,6 @@ pub(crate) fn folder(text: &str) -> Result<String, String> {
     match text {
         "/" => Ok(text.into()),
         _ if is_valid_path(&path) => Ok(path.into()),
-        _ => Err("a path has one or more names, such as /team/prices".into()),
+        _ => Err(atomix::ResourceError::BadPath(path.into()).to_string()),
     }
 }

@@ -82,6 +82,7 @@ async fn many_lines_are_submitted_and_listed() {
     shell.write("long", format!("1\n\"{}\"\n", "x".repeat(1 << 20)));
     shell.run("tasks submit /t --lines long --json").await.check(1, &["line 2 is too long"]);
     shell.write("lines", String::from_iter((1..=1_500).map(|number| format!("task {number}\r\n"))));
+    shell.run("tasks submit /small --lines lines --capacity 20").await.check(1, &["can never fit", "is 20"]);
     let submit = "tasks submit /t --lines lines --unique";
     shell.run(&format!("{submit} --capacity 1200")).await.check(4, &["before line 1001", "full"]);
     shell.out("tasks configure /t --capacity none").await;

@@ -16,6 +16,9 @@ use super::op::{Full, Rejected};
 #[non_exhaustive]
 pub enum QueueError {
     /// The queue has reached its capacity, so nothing was added.
+    ///
+    /// [`submit_all`](crate::DistributedTaskQueue::submit_all) also returns this error for a batch that is
+    /// larger than the whole capacity.
     Full,
     /// The request for an item was rejected because too many other requests are already waiting.
     TooManyWait,

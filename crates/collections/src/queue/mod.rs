@@ -61,6 +61,7 @@
 //! | The handler is canceled during a [graceful shutdown](Worker::run_spawned_until). | No | The task returns to its position in the queue. |
 //! | The worker's future is dropped, or its client is closed. | Not the first three times for each task | The task returns to its position in the queue. From the fourth time on, it is retried after its backoff. |
 //! | The handler fails because an Atomix quota, disk or queue is full. | No | The task runs again after 1 to 30 seconds. |
+//! | The handler fails because it submitted a batch that is larger than a queue's capacity. | Yes | The task is retried after its backoff. |
 //! | The worker can't decode the task, so the handler isn't called. | No | The task waits for a worker that can decode it. |
 //!
 //! A queue that allows only [one attempt](QueueSettings::attempts) is stricter. In such a queue, every run of

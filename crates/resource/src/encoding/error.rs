@@ -14,7 +14,7 @@ use crate::wire::MAX_REASON_CHARS;
 /// The error displays as a description of the problem, such as "missing field `age`". Long descriptions are
 /// [shortened](crate::text::brief).
 #[derive(Clone, PartialEq, Eq, Error)]
-#[error("{reason}")]
+#[error("{}", crate::error::cause::quoted_if_ambiguous("", .reason.to_string()))]
 pub struct EncodingError {
     reason: Box<str>,
     cause: Cause,

@@ -1,11 +1,14 @@
 //! The error of a call that a resource can refuse.
 
+use std::any::type_name;
 use std::fmt::{self, Display};
 
 use atomix_protocol::text::brief;
 use atomix_protocol::{Effect, HasEffect};
 
-use crate::error::ResourceError;
+use super::cause::quoted_if_ambiguous;
+use super::{REFUSED, ResourceError};
+use crate::wire::fencing::FenceRefusal;
 
 /// The error returned by a call that the resource can reject with its own error type, `E`.
 ///
@@ -36,10 +39,19 @@ pub enum CallError<E> {
 }
 
 /// Formats the error, truncating the resource's message if it is long.
+///
+/// If the resource's message is identical to one that Atomix uses for a rejected fencing token, it is put in
+/// quotes. This keeps the two errors distinct after they are converted to `atomix::Error`.
 impl<E: Display> Display for CallError<E> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            CallError::Refused(refusal) => write!(f, "refused: {}", brief(refusal)),
+            // `E` may have a lifetime, so its `TypeId` isn't available.
+            CallError::Refused(refusal) if type_name::<E>() == type_name::<FenceRefusal>() => {
+                write!(f, "{REFUSED}{refusal}")
+            }
+            CallError::Refused(refusal) => {
+                write!(f, "{REFUSED}{}", quoted_if_ambiguous(REFUSED, brief(refusal)))
+            }
             CallError::Resource(error) => error.fmt(f),
         }
     }

@@ -1,14 +1,16 @@
 //! Errors that users of resources get.
 
 pub(crate) mod call;
+pub(crate) mod cause;
 #[doc(hidden)]
 pub mod shortage;
 
 use std::fmt::{self, Display};
 
-use atomix_protocol::{Effect, HasEffect, limits};
+use atomix_protocol::{Effect, HasEffect};
 use atomix_session::{NotDone, SessionError};
 
+use self::cause::Cause;
 use crate::client::grant::hold::Lost;
 use crate::client::grant::requests::Denied;
 use crate::client::stream::StreamEnd;
@@ -16,10 +18,14 @@ use crate::encoding::EncodingError;
 use crate::state::resource::{BadConfiguration, kind_name};
 use crate::wire::fencing::FenceRefusal;
 use crate::wire::grant::Refusal;
-use crate::wire::path::KEPT_PATH_BYTES;
+use crate::wire::path::why_invalid;
 use crate::wire::permissions::PermissionRefusal;
 
-/// Beginning of the text of an error whose effect is unknown.
+// The parts of messages that `cause` reads back.
+const NOT_DONE: &str = "not done: ";
+const PARTLY_DONE: &str = "partly done: ";
+const REFUSED: &str = "refused: ";
+const SENT_AGAIN: &str = "; the client sends it again";
 const UNKNOWN: &str = "unknown whether it was done: ";
 
 /// The error returned when an operation on a resource fails without a usable reply.
@@ -79,7 +85,8 @@ pub enum ResourceError {
     /// The path is invalid.
     ///
     /// A path consists of one or more nonempty names, each preceded by `/`, and is at most 512 bytes long.
-    /// The string holds the invalid path, or only its start if the path is very long.
+    /// The string holds the invalid path, or only its start if the path is very long. The error message says
+    /// which of these rules the path breaks.
     BadPath(String),
     /// The configuration for the resource is invalid. The string holds the resource's path, sometimes
     /// followed by the reason.
@@ -133,7 +140,7 @@ pub enum ResourceError {
 impl Display for ResourceError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NotDone(reason) => write!(f, "not done: {reason}"),
+            Self::NotDone(reason) => write!(f, "{NOT_DONE}{reason}"),
             Self::Unknown(reason) => write!(f, "{UNKNOWN}{reason}"),
             Self::Unconfirmed(reason) => {
                 write!(f, "done, but it is unknown whether all clients have heard of it: {reason}")
@@ -154,7 +161,7 @@ impl Display for ResourceError {
                 "not all servers of the cluster know a kind of resource named {}, or their upgrade is not finished: see `atomix upgrade status`",
                 kind_name(kind)
             ),
-            Self::BadPath(path) => write!(f, "not a path: {}", bad_path(path)),
+            Self::BadPath(path) => write!(f, "not a path: {}", why_invalid(path)),
             Self::BadConfiguration(path) => write!(f, "the configuration of {path} is invalid"),
             Self::NotConfigured(path) => {
                 write!(f, "there is nothing at {path} yet: open it with its configuration")
@@ -173,8 +180,8 @@ impl Display for ResourceError {
                      or an upgrade is held; see `atomix upgrade status`"
                 )
             }
-            Self::PartlyDone(reason) => write!(f, "partly done: {reason}"),
-            Self::Fenced(reason) => write!(f, "refused: {reason}"),
+            Self::PartlyDone(reason) => write!(f, "{PARTLY_DONE}{reason}"),
+            Self::Fenced(reason) => write!(f, "{REFUSED}{reason}"),
         }
     }
 }
@@ -185,25 +192,28 @@ impl std::error::Error for ResourceError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::NotDone(reason @ (NotDone::Full | NotDone::OverQuota)) => Some(reason),
-            Self::Declined(text) | Self::PartlyDone(text) | Self::Unknown(text) => shortage::named_in(text),
-            _ => None,
+            _ => self.cause_in_text()?.shortage(),
         }
-    }
-}
-
-fn bad_path(path: &str) -> String {
-    match path.len() {
-        length if length > KEPT_PATH_BYTES => {
-            format!("it has more than {KEPT_PATH_BYTES} bytes, and {} are allowed", limits::PATH_BYTES)
-        }
-        length if length > limits::PATH_BYTES => {
-            format!("it has {length} bytes, and {} are allowed", limits::PATH_BYTES)
-        }
-        _ => format!("{path:?}"),
     }
 }
 
 impl ResourceError {
+    /// Returns the cause of an error that kept only the message of another error.
+    fn cause_in_text(&self) -> Option<Cause> {
+        match self {
+            Self::Declined(message) => Cause::of_message(message),
+            Self::PartlyDone(reason) | Self::Unknown(reason) => Cause::of_interruption(reason),
+            _ => None,
+        }
+    }
+
+    /// Implements `atomix::Error::is_fenced`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        matches!(self, Self::Fenced(_)) || self.cause_in_text() == Some(Cause::Fenced)
+    }
+
     /// Replaces the kinds by the names that users see, unless both kinds would then have the same name.
     pub(crate) fn for_users(self) -> Self {
         match self {
@@ -220,7 +230,7 @@ impl ResourceError {
         use NotDone::{Busy, Full, OverQuota, TooFast, TooManyBytes};
         match self {
             ResourceError::NotDone(reason @ (Busy | Full | OverQuota | TooFast | TooManyBytes)) => {
-                ResourceError::Unknown(format!("{reason}; the client sends it again"))
+                ResourceError::Unknown(format!("{reason}{SENT_AGAIN}"))
             }
             error => error,
         }

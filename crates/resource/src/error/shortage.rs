@@ -5,6 +5,8 @@ use std::iter::successors;
 
 use atomix_session::NotDone;
 
+use super::cause::Cause;
+
 /// The `source` of an error that was caused by a full queue.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the queue is full")]
@@ -23,14 +25,12 @@ pub fn is_shortage(error: &(dyn Error + 'static)) -> bool {
     })
 }
 
-/// Searches `text` for the message of an error about a full quota, disk or queue, and returns that error if
-/// it is found.
+/// Returns the full quota, disk or queue that `text` reports, if any. `text` must be the complete message of
+/// an Atomix error.
 ///
 /// Some error variants store only the message of the Atomix error that caused them, and can't be changed
 /// because they are already released. They use this function to implement `source`.
 #[must_use]
 pub fn named_in(text: &str) -> Option<&'static (dyn Error + 'static)> {
-    let causes: [&'static (dyn Error + 'static); 3] = [&FullQueue, &NotDone::Full, &NotDone::OverQuota];
-    // A program's own resource has worded what follows `refused`.
-    causes.into_iter().find(|cause| !text.starts_with("refused: ") && text.contains(&cause.to_string()))
+    Cause::of_message(text)?.shortage()
 }

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use atomix_protocol::limits;
 
 /// Bytes beyond which a path is cut off. It stays too long, but no command or error holds all of it.
-pub(crate) const KEPT_PATH_BYTES: usize = 2 * limits::PATH_BYTES;
+const KEPT_PATH_BYTES: usize = 2 * limits::PATH_BYTES;
 
 /// Returns `path` with a leading slash, so that `jobs` means the same as `/jobs`.
 ///
@@ -32,6 +32,23 @@ pub fn is_valid_path(path: &str) -> bool {
     path.len() <= limits::PATH_BYTES && names.split('/').all(|name| !name.is_empty())
 }
 
+/// Describes an invalid path and the rule that it breaks. A path that is too long isn't repeated.
+pub(crate) fn why_invalid(path: &str) -> String {
+    let limit = limits::PATH_BYTES;
+    let problem = match path.len() {
+        length if length > KEPT_PATH_BYTES => {
+            return format!("it has more than {KEPT_PATH_BYTES} bytes, and {limit} are allowed");
+        }
+        length if length > limit => return format!("it has {length} bytes, and {limit} are allowed"),
+        _ if path.is_empty() || path == "/" => "has no name, but a path needs at least one, as in \"/jobs\"",
+        _ if path.contains("//") => "contains \"//\", but the name between two slashes can't be empty",
+        _ if path.ends_with('/') => "ends with \"/\", but a path must end with a name",
+        _ if !path.starts_with('/') => "doesn't start with \"/\", but every path must",
+        _ => return format!("{path:?}"),
+    };
+    format!("{path:?} {problem}")
+}
+
 /// Returns `true` if `path` equals `prefix` or is below it.
 ///
 /// For example, `/jobs/nightly` is below `/jobs`, but `/jobs2` is not.
@@ -54,22 +71,24 @@ mod tests {
     fn valid_and_invalid_paths() {
         let longest = format!("/{}", "x".repeat(limits::PATH_BYTES - 1));
         let too_long = format!("{longest}x");
-        let table = [
-            ("/a", true),
-            ("/a/b", true),
-            ("/with space/äöü", true),
-            (longest.as_str(), true),
-            (too_long.as_str(), false),
-            ("", false),
-            ("/", false),
-            ("a", false),
-            ("a/b", false),
-            ("/a/", false),
-            ("//a", false),
-            ("/a//b", false),
+        let far_too_long = too_long.repeat(3);
+        for path in ["/a", "/a/b", "/with space/äöü", &longest] {
+            assert!(is_valid_path(path), "{path:?}");
+        }
+        let invalid = [
+            (too_long.as_str(), "it has 513 bytes, and 512 are allowed"),
+            (far_too_long.as_str(), "it has more than 1024 bytes"),
+            ("", "has no name"),
+            ("/", "has no name"),
+            ("a", "doesn't start with"),
+            ("a/b", "doesn't start with"),
+            ("/a/", "must end with a name"),
+            ("//a", "between two slashes"),
+            ("/a//b", "between two slashes"),
         ];
-        for (path, valid) in table {
-            assert_eq!(is_valid_path(path), valid, "{path:?}");
+        for (path, rule) in invalid {
+            assert!(!is_valid_path(path), "{path:?}");
+            assert!(why_invalid(path).contains(rule), "{}", why_invalid(path));
         }
     }
 }

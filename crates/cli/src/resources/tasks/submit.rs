@@ -107,7 +107,7 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
             let is_first = rest.len() == lines.len();
             let (batch, later) = rest.split_at(batch_length(rest, args.options.bytes()));
             let batch = batch.iter().map(|line| task(args, *line)).collect::<Result<Vec<_>>>()?;
-            let submitted = match tasks.submit_all_with(batch).await {
+            let submitted = match tasks.submit_all_explained(&batch).await {
                 Ok(submitted) => submitted,
                 Err(error) if is_first => return Err(error.into()),
                 Err(error) if error.is_not_done() => {

@@ -1,6 +1,7 @@
 //! Runs on clients: the handle of a queue. The handle of a task queue is in `tasks`, with its `worker` and
 //! its `schedule`.
 
+mod capacity;
 pub(super) mod schedule;
 pub(super) mod taken;
 pub(super) mod tasks;
@@ -69,7 +70,7 @@ impl<T: Serialize + DeserializeOwned> DistributedQueue<T> {
     {
         let push =
             encoded::<T, Q>(self.queue.handle(), item).map(|value| self.writer.command(&Push { value }));
-        async move { push?.await?.1.map_err(|_| QueueError::Full) }
+        async move { push?.await?.1.map_err(|_| worker::rejections::noted(QueueError::Full)) }
     }
 
     /// Waits until an item is available and takes it for processing.

@@ -12,6 +12,7 @@ use atomix_resource::{Handle, Index, ResourceError, Sequence, Transaction, Trans
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::capacity::{Demand, Oversized};
 use super::tasks::TaskOptions;
 use super::{encoded, read};
 use crate::queue::op::{Add, Cancel, Done, Enqueue, Inspect, Peek, Pop, Rejected, Selector, Submitted};
@@ -62,7 +63,25 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
     where
         T: 'static,
     {
+        self.change_demand(Demand::remove_one);
         self.scope.effect("pop", &Pop {}).and_then(|item| item.map(|item| decode_value(&item)).transpose())
+    }
+
+    /// Tracks how many places the transaction needs, so that its error can tell if they will never be free.
+    fn change_demand(&self, change: impl FnOnce(&mut Demand)) {
+        let places = self.scope.local(|demand: &mut Demand| {
+            change(demand);
+            demand.places()
+        });
+        let queue = self.queue.clone();
+        self.scope.diagnose_with(move |refusal| {
+            let queue = (refusal.error() == Some(Rejected::Full)).then(|| queue.clone());
+            Box::pin(async move {
+                // A running task doesn't compete for a place, because the transaction may complete it.
+                let oversized = Oversized::check(&queue?, places, false).await?;
+                Some(oversized.to_string())
+            })
+        });
     }
 
     /// A plain `Push` would not do: the id of its item is the index, which all parts share.
@@ -75,6 +94,9 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         let task = encoded::<T, Q>(self.queue, value).and_then(|value| {
             options.for_value(value).map_err(|error| ResourceError::with_effect_of(&error))
         });
+        if let Ok((task, _)) = &task {
+            self.change_demand(|demand| demand.add(task));
+        }
         let explain = |rejected: Rejected| rejected.to_string();
         let all = match task {
             Ok((task, extras)) if extras.is_empty() => {
@@ -120,12 +142,14 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
     /// Cancels the waiting task with the given ID when the transaction commits. The result is `false` if the
     /// task is in progress, dead or no longer in the queue.
     pub fn cancel(&self, id: Index) -> Deferred<bool> {
+        self.0.change_demand(Demand::remove_one);
         self.0.scope.effect("cancel", &Cancel { task: Selector::Id(id) })
     }
 
     /// Cancels the waiting task with the given deduplication key when the transaction commits. The result is
     /// `false` if no task with that key is waiting.
     pub fn cancel_by_key(&self, key: &str) -> Deferred<bool> {
+        self.0.change_demand(Demand::remove_one);
         self.0.scope.effect("cancel_by_key", &Cancel { task: Selector::Key(key.into()) })
     }
 

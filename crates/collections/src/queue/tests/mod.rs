@@ -2,6 +2,7 @@
 
 mod expelled;
 mod extras;
+mod full_queues;
 mod import;
 mod last_attempts;
 mod outcomes;

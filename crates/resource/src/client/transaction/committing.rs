@@ -12,6 +12,7 @@ use crate::client::call::own_reply;
 use crate::client::handle::delivered;
 use crate::client::receipts::Attempt;
 use crate::error::ResourceError;
+use crate::state::resource::is_user_defined;
 use crate::wire::transaction::{
     Call, Cause, Commit, Condition, Effect, Expectation, Failure, Reading, entry_in,
 };
@@ -88,11 +89,23 @@ impl Draft {
                 Err(failure) => {
                     self.reads.index = index;
                     self.reads.is_old = true;
-                    return Err(self.error_of(failure));
+                    let error = self.error_of(failure);
+                    return Err(self.diagnosed(error).await);
                 }
             }
         }
         Ok(self.reads.index)
+    }
+
+    /// Lets the handle of the resource that rejected a write improve the error's message.
+    async fn diagnosed(&mut self, mut error: TransactionError) -> TransactionError {
+        if let TransactionError::Refused(part, refusal) = &mut error
+            && let Some(diagnose) = part.path().and_then(|path| self.changes.get_mut(path)?.diagnose.take())
+            && let Some(text) = diagnose(refusal).await
+        {
+            refusal.reword(text);
+        }
+        error
     }
 
     /// Passes the results on, and waits for other clients if an effect has asked for that.
@@ -169,10 +182,11 @@ impl Draft {
             (Err(error), _) => TransactionError::Failed(part, error),
             (Ok(_), None) if let Some(refusal) = self.nesting.refusals.get(&position) => refusal.clone(),
             (Ok(_), None) => TransactionError::Unmet(part),
-            (Ok(reply), Some(effect)) => TransactionError::Refused(
-                part,
-                Refusal::new((effect.explain)(&reply), effect.encoding, reply),
-            ),
+            (Ok(reply), Some(effect)) => {
+                let is_custom = is_user_defined(self.targets.of(&effect.call).kind);
+                let refusal = Refusal::new((effect.explain)(&reply), effect.encoding, reply, is_custom);
+                TransactionError::Refused(part, refusal)
+            }
         }
     }
 }

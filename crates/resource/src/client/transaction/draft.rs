@@ -8,9 +8,10 @@ use std::task::Waker;
 use atomix_protocol::envelope::Operation;
 use atomix_session::{Growth, NotDone};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 
 use super::deferred::Slot;
-use super::error::{Label, Part, TransactionError};
+use super::error::{Label, Part, Refusal, TransactionError};
 use super::nesting::Nesting;
 use super::reads::Reads;
 use super::rewrites::ReadValues;
@@ -29,6 +30,9 @@ pub(super) type Reencode = fn(&[u8]) -> Option<Bytes>;
 
 /// Returns the text for the reply with which a resource has refused an effect.
 pub(super) type Explain = Box<dyn Fn(&[u8]) -> String + Send + Sync>;
+
+/// Looks into a rejection, and may return a more precise message for it.
+pub(super) type Diagnose = Box<dyn Fn(&Refusal) -> BoxFuture<'static, Option<String>> + Send + Sync>;
 
 pub(super) struct DraftCondition {
     pub(super) part: Part,
@@ -55,6 +59,7 @@ pub(super) struct Changes {
     pub(super) has_single_command: bool,
     /// What the resource's handle keeps, so that reads see the effects.
     pub(super) local: Option<Box<dyn Any + Send>>,
+    pub(super) diagnose: Option<Diagnose>,
 }
 
 /// One attempt at a transaction.
@@ -158,7 +163,9 @@ impl Draft {
             return;
         }
         match self.count(&part, size_of::<FencingToken>(), usize::MAX) {
-            Ok(()) => self.conditions.push(DraftCondition { part, condition, reencode: None }),
+            Ok(()) => {
+                self.conditions.push(DraftCondition { part: part.for_guard(), condition, reencode: None })
+            }
             Err(error) => drop(self.fail(error)),
         }
     }

@@ -9,7 +9,9 @@ use bytes::Bytes;
 use serde::de::DeserializeOwned;
 
 use crate::encoding::{Any, Encoding, decode_key, decode_postcard, decode_value};
-use crate::error::{ResourceError, shortage};
+use crate::error::ResourceError;
+use crate::error::cause::Cause;
+use crate::wire::fencing::FenceRefusal;
 
 /// The error returned when a transaction or one of its reads fails.
 ///
@@ -56,7 +58,7 @@ impl fmt::Display for TransactionError {
 impl std::error::Error for TransactionError {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
-            Self::Refused(_, refusal) => shortage::named_in(&refusal.to_string()),
+            Self::Refused(_, refusal) => refusal.cause()?.shortage(),
             Self::Failed(_, error) | Self::Resource(error) => error.source(),
             _ => None,
         }
@@ -98,6 +100,18 @@ impl TransactionError {
     #[must_use]
     pub fn is_unknown(&self) -> bool {
         self.effect() == Effect::Unknown
+    }
+
+    /// Implements `atomix::Error::is_fenced`.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_fenced(&self) -> bool {
+        match self {
+            TransactionError::Unmet(part) => part.0.is_guard,
+            TransactionError::Refused(_, refusal) => refusal.cause() == Some(Cause::Fenced),
+            TransactionError::Conflict(_) => false,
+            TransactionError::Failed(_, error) | TransactionError::Resource(error) => error.is_fenced(),
+        }
     }
 
     /// Returns the error of a part that fails for a reason without a variant.
@@ -143,16 +157,25 @@ impl From<&'static str> for Label {
 #[derive(Clone, PartialEq, Eq)]
 pub struct Part(Arc<Name>);
 
-#[derive(PartialEq, Eq)]
+#[derive(Clone, PartialEq, Eq)]
 struct Name {
     number: usize,
     label: Label,
     path: Option<Arc<str>>,
+    /// Whether the part requires that a guard is held. The label can't tell, because a custom resource may
+    /// use the same method names.
+    is_guard: bool,
 }
 
 impl Part {
     pub(super) fn new(number: usize, label: Label, path: Option<Arc<str>>) -> Self {
-        Part(Arc::new(Name { number, label, path }))
+        Part(Arc::new(Name { number, label, path, is_guard: false }))
+    }
+
+    /// Marks this part as the condition that a guard is held.
+    pub(super) fn for_guard(mut self) -> Self {
+        Arc::make_mut(&mut self.0).is_guard = true;
+        self
     }
 
     /// Returns the position of this part in the transaction. Parts are numbered from 1, in the order in which
@@ -208,18 +231,41 @@ impl fmt::Debug for Part {
 
 /// The reason why a resource rejected a write in a transaction.
 #[derive(Clone, PartialEq, Eq)]
-pub struct Refusal(Box<(String, Encoding, Bytes)>);
+pub struct Refusal(Box<Rejection>);
+
+#[derive(Clone, PartialEq, Eq)]
+struct Rejection {
+    text: String,
+    encoding: Encoding,
+    reply: Bytes,
+    /// Whether a custom resource chose the text.
+    is_custom: bool,
+}
 
 impl Refusal {
     /// `reply` is what the command has replied.
-    pub(super) fn new(text: String, encoding: Encoding, reply: Bytes) -> Self {
-        Refusal(Box::new((text, encoding, reply)))
+    pub(super) fn new(text: String, encoding: Encoding, reply: Bytes, is_custom: bool) -> Self {
+        Refusal(Box::new(Rejection { text, encoding, reply, is_custom }))
+    }
+
+    /// Replaces the message with a more precise one.
+    pub(super) fn reword(&mut self, text: String) {
+        self.0.text = text;
+    }
+
+    fn cause(&self) -> Option<Cause> {
+        let Rejection { text, is_custom, .. } = &*self.0;
+        // The bytes of another error type could decode as a `FenceRefusal` by chance, so compare the text too.
+        if self.error::<FenceRefusal>().is_some_and(|refusal| refusal.to_string() == *text) {
+            return Some(Cause::Fenced);
+        }
+        if *is_custom { None } else { Cause::of_message(text) }
     }
 
     /// Returns the error that the rejected command returned, or `None` if it can't be decoded as an `E`.
     #[must_use]
     pub fn error<E: DeserializeOwned>(&self) -> Option<E> {
-        let (_, encoding, reply) = &*self.0;
+        let Rejection { encoding, reply, .. } = &*self.0;
         let reply: Result<(), E> = match encoding {
             Encoding::Postcard => decode_postcard(reply).ok()?,
             Encoding::SelfDescribing => decode_value(reply).ok()?,
@@ -230,7 +276,7 @@ impl Refusal {
 
 impl fmt::Display for Refusal {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let text = &self.0.0;
+        let text = &self.0.text;
         f.write_str(&brief(text.strip_prefix("not done: ").unwrap_or(text)))
     }
 }

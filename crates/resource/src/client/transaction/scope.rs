@@ -6,13 +6,14 @@ use std::sync::Arc;
 
 use atomix_protocol::Index;
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::Transaction;
 use super::deferred::Deferred;
 use super::draft::{Draft, DraftCondition, DraftEffect, Explain, Reencode};
-use super::error::{Label, Part, TransactionError};
+use super::error::{Label, Part, Refusal, TransactionError};
 use super::read::Read;
 use super::reads::Key;
 use super::rewrites::Rewrites;
@@ -397,6 +398,17 @@ impl<R: Resource> Scope<'_, R> {
             }),
             Err(error) => drop(draft.fail(error)),
         }
+    }
+
+    /// Sets a function that the commit calls if this resource rejects a write. The function can query the
+    /// resource, and return a message that replaces the original one.
+    #[doc(hidden)]
+    pub fn diagnose_with(
+        &self,
+        diagnose: impl Fn(&Refusal) -> BoxFuture<'static, Option<String>> + Send + Sync + 'static,
+    ) {
+        let mut draft = self.transaction.draft.lock();
+        draft.changes.entry(self.target.path.clone()).or_default().diagnose = Some(Box::new(diagnose));
     }
 
     /// Makes the commit wait until all live clients have received the transaction's events.

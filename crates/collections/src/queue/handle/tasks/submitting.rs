@@ -12,7 +12,9 @@ use serde::de::DeserializeOwned;
 
 use super::DistributedTaskQueue;
 use crate::queue::error::QueueError;
+use crate::queue::handle::capacity::{Demand, Oversized};
 use crate::queue::handle::encoded;
+use crate::queue::handle::worker::rejections::noted;
 use crate::queue::op::{
     Add, AddTracked, BATCH_TASKS, Enqueue, Extras, Given, NewTask, Outcome, Rejected, Submit, Submitted,
     Track, Tracking,
@@ -189,7 +191,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     {
         let task = self.new_task(task, options);
         let enqueuing = task.map(|task| add(self.handle(), vec![task]));
-        async move { Ok(enqueuing?.await?.1?.pop().ok_or(ResourceError::Undecodable)?) }
+        async move { Ok(enqueuing?.await?.1.map_err(noted)?.pop().ok_or(ResourceError::Undecodable)?) }
     }
 
     /// Submits a batch of tasks, and returns their IDs. The tasks are added in the order in which you pass
@@ -201,6 +203,10 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     /// # Errors
     /// This method fails in the same cases as [`DistributedTaskQueue::submit`]. It returns
     /// [`ResourceError::PartlyDone`] if the batch was split and only some of the commands failed.
+    ///
+    /// A batch that is larger than the queue's capacity also fails with [`QueueError::Full`], but retrying it
+    /// won't help. The client logs a warning that says so. If a task handler fails with this error, the
+    /// attempt counts, and the task's error includes the explanation.
     pub fn submit_all<I>(
         &self,
         tasks: I,
@@ -210,6 +216,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     {
         self.enqueue(
             tasks.into_iter().map(|task| self.new_task::<T>(task.borrow(), TaskOptions::new())).collect(),
+            reported_as_full,
         )
     }
 
@@ -231,6 +238,20 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     {
         self.enqueue(
             tasks.into_iter().map(|(task, options)| self.new_task::<T>(task.borrow(), options)).collect(),
+            reported_as_full,
+        )
+    }
+
+    /// Like [`submit_all_with`](DistributedTaskQueue::submit_all_with), but the error for a batch that can
+    /// never fit explains that, instead of being [`QueueError::Full`]. The command line uses this method.
+    #[doc(hidden)]
+    pub fn submit_all_explained(
+        &self,
+        tasks: &[(T, TaskOptions)],
+    ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T> {
+        self.enqueue(
+            tasks.iter().map(|(task, options)| self.new_task(task, options.clone())).collect(),
+            |_, oversized| ResourceError::Declined(format!("not done: {oversized}")).into(),
         )
     }
 
@@ -263,7 +284,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                     let reason = "the queue was deleted, and a worker may have had the task";
                     Err(ResourceError::Unknown(reason.into()).into())
                 }
-                Err(denied) => Err(denied.into()),
+                Err(denied) => Err(noted(denied)),
             }
         }
     }
@@ -278,7 +299,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
     ) -> impl Future<Output = Result<Submitted, QueueError>> + Send + use<T> {
         let task = self.new_task(task, options);
         let adding = task.map(|(task, extras)| self.handle().command(&AddTracked { task, extras }));
-        async move { Ok(adding?.await?.1?) }
+        async move { adding?.await?.1.map_err(noted) }
     }
 
     /// Looks up a task that was submitted with `submit_tracked`. The result says whether the task has
@@ -299,16 +320,52 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         options.for_value(encoded::<T, Q>(self.handle(), task)?)
     }
 
-    /// Immediately submits all commands that the tasks need.
+    /// Immediately submits all commands that the tasks need. `on_oversized` creates the error for a batch
+    /// that can never fit.
     fn enqueue(
         &self,
         tasks: Result<Vec<FullTask>, QueueError>,
+        on_oversized: fn(&Handle<Queue>, Oversized) -> QueueError,
     ) -> impl Future<Output = Result<Vec<Submitted>, QueueError>> + Send + use<T> {
         let max_bytes = self.handle().session().command_bytes().min(limits::COMMAND_BYTES) / 2;
         let submit = |tasks: Vec<FullTask>| (tasks.len(), add(self.handle(), tasks));
+        let mut demand = Demand::default();
+        tasks.iter().flatten().for_each(|(task, _)| demand.add(task));
+        let (places, competes) = (demand.places(), demand.competes_with_handler(self.handle()));
         let commands = tasks.map(|tasks| batches(tasks, max_bytes).into_iter().map(submit).collect());
-        async move { results(commands?).await }
+        let queue = self.handle().clone();
+        async move {
+            let Interruption { error, progress } = match results(commands?).await {
+                Ok(submitted) => return Ok(submitted),
+                Err(interruption) => interruption,
+            };
+            let oversized = match error {
+                QueueError::Full => Box::pin(Oversized::check(&queue, places, competes)).await,
+                _ => None,
+            };
+            Err(match (progress, oversized) {
+                (None, None) => error,
+                (None, Some(oversized)) => on_oversized(&queue, oversized),
+                (Some(progress), None) => ResourceError::PartlyDone(format!("{progress}: {error}")).into(),
+                (Some(progress), Some(oversized)) => {
+                    ResourceError::PartlyDone(format!("{progress}: {oversized}")).into()
+                }
+            })
+        }
     }
+}
+
+/// Applications match on [`QueueError::Full`] for an oversized batch too, so only the log can explain it.
+fn reported_as_full(queue: &Handle<Queue>, oversized: Oversized) -> QueueError {
+    tracing::warn!(queue = queue.path(), "{oversized}");
+    QueueError::Full
+}
+
+/// The first error among the commands of a batch.
+struct Interruption {
+    error: QueueError,
+    /// Describes how far the batch got, if other commands may have had a different effect.
+    progress: Option<String>,
 }
 
 /// Immediately submits one command. Without extras, it is one that servers of 0.1.2 know too.
@@ -342,7 +399,7 @@ fn batches(tasks: Vec<FullTask>, max_bytes: usize) -> Vec<Vec<FullTask>> {
 }
 
 /// Waits for commands, each with its number of tasks.
-async fn results(commands: Vec<(usize, EnqueueCall)>) -> Result<Vec<Submitted>, QueueError> {
+async fn results(commands: Vec<(usize, EnqueueCall)>) -> Result<Vec<Submitted>, Interruption> {
     let mut submitted = Vec::new();
     let mut failed = None::<(usize, QueueError)>;
     let mut position = 0;
@@ -357,14 +414,9 @@ async fn results(commands: Vec<(usize, EnqueueCall)>) -> Result<Vec<Submitted>, 
         }
         position += tasks;
     }
-    match failed {
-        None => Ok(submitted),
-        Some((_, error)) if submitted.is_empty() && error.is_not_done() != is_any_unknown => Err(error),
-        Some((first, error)) => {
-            let text = format!(
-                "the first {first} of {position} tasks were submitted, and later ones may be: {error}"
-            );
-            Err(ResourceError::PartlyDone(text).into())
-        }
-    }
+    let Some((first, error)) = failed else { return Ok(submitted) };
+    let is_whole_story = submitted.is_empty() && error.is_not_done() != is_any_unknown;
+    let progress = (!is_whole_story)
+        .then(|| format!("the first {first} of {position} tasks were submitted, and later ones may be"));
+    Err(Interruption { error, progress })
 }

@@ -10,6 +10,7 @@ use atomix_resource::grant::WeakHold;
 use atomix_resource::{Handle, Index, Joinable, Sequence, Transaction};
 use tokio::sync::watch;
 
+use super::rejections::Rejections;
 use crate::queue::error::QueueError;
 use crate::queue::handle::schedule::wall_clock::{WallTime, from_millis};
 use crate::queue::handle::within::{Completion, TakenWithin};
@@ -53,6 +54,7 @@ pub(super) struct Inner {
     /// `None` if no [`Worker`](super::Worker) runs the attempt.
     pub(super) phase: Option<watch::Receiver<Phase>>,
     pub(super) completion: Completion,
+    pub(super) rejections: Arc<Rejections>,
 }
 
 /// How far a worker is on its way to a stop.

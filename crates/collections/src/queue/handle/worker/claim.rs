@@ -16,8 +16,9 @@ use tokio::sync::watch;
 
 use super::attempt::{Attempt, Inner, Phase};
 use super::calling::unless_panic;
-use super::failure::Failure;
+use super::failure::{Exhausted, Failure};
 use super::lost::LostAttempts;
+use super::rejections::Rejections;
 use super::shortage::Shortage;
 use crate::queue::error::QueueError;
 use crate::queue::handle::tasks::DistributedTaskQueue;
@@ -83,6 +84,7 @@ impl<T: DeserializeOwned> DistributedTaskQueue<T> {
                 extras: postcard::from_bytes(tail).unwrap_or_default(),
                 phase,
                 completion: Completion::default(),
+                rejections: Rejections::new(queue.handle().path()),
             };
             Ok(TaskClaim { hold, attempt: Attempt(Arc::new(inner)), lost, shortage })
         }
@@ -145,7 +147,11 @@ pub(super) async fn run_handler<F: Future>(hold: &Hold, handler: F) -> Option<F:
 impl TaskClaim {
     /// Runs a handler while this client owns the task, and immediately reports its result.
     /// `None` if the task was lost, which has dropped the handler.
-    pub(super) async fn run(self, handler: impl Future<Output = Result<(), Failure>>) -> Option<Report> {
+    pub(super) async fn run(
+        self,
+        handler: impl Future<Output = Result<(), Failure>> + Unpin,
+    ) -> Option<Report> {
+        let handler = self.attempt.0.rejections.clone().watch(handler);
         let handling = async {
             match select(pin!(unless_panic(handler)), pin!(self.attempt.reaches(Phase::Cancelling))).await {
                 Either::Left((result, _)) => Some(result.flatten()),
@@ -205,7 +211,13 @@ impl TaskClaim {
     }
 
     /// Logs a failure, and returns the command that reports it.
-    pub(super) fn failing(&self, Failure { text, mut retry, is_shortage }: Failure) -> Fail {
+    pub(super) fn failing(&self, mut failure: Failure) -> Fail {
+        if failure.exhausted == Some(Exhausted::Queue)
+            && let Some(oversized) = self.attempt.0.rejections.oversized()
+        {
+            failure = Failure::new(format_args!("{failure}: {oversized}"));
+        }
+        let Failure { text, mut retry, exhausted } = failure;
         let queue = self.attempt.0.queue.path();
         let task = self.attempt.id().0;
         let attempt = self.attempt.number();
@@ -213,9 +225,21 @@ impl TaskClaim {
             // A reader of a JSON log may round the number.
             tracing::warn!(queue, task, attempt, error = text, task_text = %task, "a worker has not done its task");
         }
-        if is_shortage && !self.is_single_attempt() {
+        if exhausted.is_some() && !self.is_single_attempt() {
             let delay = self.shortage.note_failure(self.attempt.id(), self.hold.session().now());
             retry = Retry::Postponed(milliseconds(delay));
+            if let Some(times) = self.shortage.count_postponement(self.attempt.id()) {
+                tracing::warn!(
+                    queue,
+                    task,
+                    times,
+                    error = text,
+                    task_text = %task,
+                    "a task keeps being postponed because a queue, quota or disk is full, and every run repeats \
+                     its handler's earlier writes; free some space, or have the handler save its progress in \
+                     the same transaction as each batch of writes"
+                );
+            }
         }
         Fail { request: self.attempt.0.request, error: text, retry }
     }

@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 use std::error::Error;
 use std::fmt::{self, Display, Write};
 use std::iter::successors;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use std::{io, ptr};
 
-use atomix_resource::{ResourceError, TransactionError, is_shortage};
+use atomix_resource::shortage::{FullQueue, named_in};
+use atomix_resource::{CallError, ResourceError, TransactionError, is_shortage};
 
 use crate::map::MapError;
 use crate::queue::error::QueueError;
@@ -52,12 +53,40 @@ static FURTHER_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new()
 /// error that has it as a source, the task is [postponed](Failure::postpone) without using up an attempt. The
 /// delay grows from 1 second to 30 seconds while the shortage lasts, and other tasks keep running. In a queue
 /// that allows only one attempt, the task becomes dead instead.
+///
+/// A batch that is larger than its queue's capacity can never fit, so that error uses up an attempt like any
+/// other. So does a custom resource's own rejection, whatever its message says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub(super) text: String,
     pub(super) retry: Retry,
-    /// Whether the worker chooses the retry, because Atomix was too full for a write.
-    pub(super) is_shortage: bool,
+    /// What was too full for a write, in which case the worker chooses the retry.
+    pub(super) exhausted: Option<Exhausted>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Exhausted {
+    Queue,
+    QuotaOrDisk,
+}
+
+impl Exhausted {
+    fn of(error: &(dyn Error + 'static)) -> Option<Self> {
+        let mut chain = successors(Some(error), |error| (*error).source()).take(16);
+        let is_queue = chain.any(|error| error.is::<FullQueue>());
+        is_shortage(error).then_some(if is_queue { Exhausted::Queue } else { Exhausted::QuotaOrDisk })
+    }
+}
+
+/// Returns whether `E` is a [`CallError`], possibly behind references, a `Box` or an `Arc`. Only the name can
+/// tell, because its type parameter could be anything.
+fn is_call_error<E>() -> bool {
+    fn outer_name<T>() -> Option<&'static str> {
+        type_name::<T>().split('<').next()
+    }
+    let pointers = [outer_name::<Box<()>>(), outer_name::<Arc<()>>()];
+    let mut names = type_name::<E>().split('<').map(|name| name.trim_start_matches('&'));
+    names.find(|name| !pointers.contains(&Some(name))) == outer_name::<CallError<()>>()
 }
 
 impl Failure {
@@ -67,13 +96,21 @@ impl Failure {
     /// A message longer than 1,024 bytes is shortened by removing its middle. The end is kept because a
     /// traceback has its cause on the last line.
     ///
-    /// This function recognizes a full quota, disk or queue in Atomix's own errors, even if they are boxed.
+    /// This function recognizes a full quota, disk or queue in Atomix's own errors, including a custom
+    /// resource's [`CallError`], and in a `Box<dyn Error>`.
     /// For an `anyhow::Error` or a custom error type, you should use `?` or `Failure::from` instead, because
     /// they also examine the error's sources.
     #[must_use]
     pub fn new(error: impl Display) -> Self {
-        let is_shortage = Failure::of_known(&error).is_some_and(|known| known.is_shortage);
-        Failure { is_shortage, ..Failure::of_text(error.to_string()) }
+        fn exhausted<E>(error: &E, text: &str) -> Option<Exhausted> {
+            if is_call_error::<E>() {
+                Exhausted::of(named_in(text)?)
+            } else {
+                Failure::of_known(error)?.exhausted
+            }
+        }
+        let text = error.to_string();
+        Failure { exhausted: exhausted(&error, &text), ..Failure::of_text(text) }
     }
 
     /// Registers the error type `E`, so that [`Failure::new`] and `work` can examine errors of that type and
@@ -99,11 +136,11 @@ impl Failure {
                 GAP,
             );
         }
-        Failure { text, retry: Retry::AfterBackoff, is_shortage: false }
+        Failure { text, retry: Retry::AfterBackoff, exhausted: None }
     }
 
     fn with_retry(self, retry: Retry) -> Self {
-        Failure { retry, is_shortage: false, ..self }
+        Failure { retry, exhausted: None, ..self }
     }
 
     /// Creates a failure that makes the task dead immediately, even if it has attempts left. The task doesn't
@@ -138,7 +175,7 @@ impl Failure {
                 let _ = write!(text, ": {source}");
             }
         }
-        Failure { is_shortage: is_shortage(error), ..Failure::of_text(text) }
+        Failure { exhausted: Exhausted::of(error), ..Failure::of_text(text) }
     }
 
     /// Converts the error of [`work`](crate::DistributedTaskQueue::work). That method was released without a
@@ -171,6 +208,7 @@ impl Failure {
                 .or_else(|| if_is(error, |text: &&str| Failure::of_text((*text).to_owned())))
                 .or_else(|| if_is(error, |text: &String| Failure::of_text(text.clone())))
                 .or_else(|| if_is(error, |error: &io::Error| Failure::with_sources(error)))
+                .or_else(|| if_is(error, |error: &CallError<String>| Failure::with_sources(error)))
                 .or_else(|| if_is(error, |error: &MapError| Failure::with_sources(error)))
                 .or_else(|| if_is(error, |error: &QueueError| Failure::with_sources(error)))
                 .or_else(|| if_is(error, |error: &ResourceError| Failure::with_sources(error)))
@@ -203,7 +241,7 @@ impl Display for Failure {
 
 #[cfg(test)]
 mod tests {
-    use atomix_resource::{CallError, NotDone};
+    use atomix_resource::NotDone;
 
     use super::*;
 
@@ -255,10 +293,18 @@ mod tests {
             Failure::from(MapError::from(ResourceError::NotDone(NotDone::Full))),
             Failure::of_any(&TransactionError::from(over_quota())),
             Failure::from(CallError::<String>::Resource(over_quota())),
+            Failure::new(CallError::<u8>::Resource(over_quota())),
+            Failure::new(Box::new(&CallError::<&str>::Resource(over_quota()))),
         ];
-        assert!(shortages.iter().all(|failure| failure.is_shortage));
-        assert!(!Failure::from(ResourceError::NotDone(NotDone::TooLarge)).is_shortage);
-        assert!(!Failure::from("the printer says: not done: the queue is full").is_shortage);
-        assert!(!Failure::permanent(over_quota()).is_shortage);
+        assert!(shortages.iter().all(|failure| failure.exhausted.is_some()), "{shortages:?}");
+        let others = [
+            Failure::from(ResourceError::NotDone(NotDone::TooLarge)),
+            Failure::from("the printer says: not done: the queue is full"),
+            Failure::new(QueueError::Full.to_string()),
+            Failure::new(CallError::Refused(over_quota().to_string())),
+            Failure::from(ResourceError::with_effect_of(&MapError::EarlierMap("/the queue is full".into()))),
+            Failure::permanent(over_quota()),
+        ];
+        assert!(others.iter().all(|failure| failure.exhausted.is_none()), "{others:?}");
     }
 }

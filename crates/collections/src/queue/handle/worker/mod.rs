@@ -6,6 +6,7 @@ mod claim;
 mod failure;
 mod legacy;
 mod lost;
+pub(super) mod rejections;
 mod shortage;
 mod spawned;
 mod taken;

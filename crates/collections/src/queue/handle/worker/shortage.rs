@@ -3,7 +3,7 @@
 //! Such attempts do not count, so the queue's backoff would not grow. The worker itself never pauses, because its
 //! next task may not need what is full.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -12,10 +12,20 @@ use atomix_resource::{Index, LocalTime};
 const MIN_DELAY: Duration = Duration::from_secs(1);
 const MAX_DELAY: Duration = Duration::from_secs(30);
 const MAX_REMEMBERED_TASKS: usize = 1024;
+/// The worker warns when it has postponed a task this many times, and again whenever the count doubles.
+const FIRST_WARNING: u32 = 3;
 
 /// The shortage that a worker has met, if any. Clones share it.
 #[derive(Clone, Default)]
-pub(in crate::queue::handle) struct Shortage(Arc<Mutex<Option<Failures>>>);
+pub(in crate::queue::handle) struct Shortage(Arc<Mutex<State>>);
+
+#[derive(Default)]
+struct State {
+    current: Option<Failures>,
+    /// How often each task was postponed. A count outlives the shortage, because a task that fills a queue by
+    /// itself can keep failing while other tasks succeed.
+    postponements: BTreeMap<Index, u32>,
+}
 
 struct Failures {
     first: LocalTime,
@@ -24,13 +34,13 @@ struct Failures {
 }
 
 impl Shortage {
-    fn lock(&self) -> MutexGuard<'_, Option<Failures>> {
+    fn lock(&self) -> MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the delay of the task, which is as long as the shortage has lasted.
     pub(super) fn note_failure(&self, task: Index, now: LocalTime) -> Duration {
-        let mut shortage = self.lock();
+        let shortage = &mut self.lock().current;
         // Other workers may have done all tasks of an earlier shortage.
         shortage.take_if(|failures| now.since(failures.last) > 2 * MAX_DELAY);
         let failures = shortage.get_or_insert(Failures { first: now, last: now, tasks: BTreeSet::new() });
@@ -41,8 +51,38 @@ impl Shortage {
         now.since(failures.first).clamp(MIN_DELAY, MAX_DELAY)
     }
 
+    /// Counts a postponement of `task`. Returns the task's total if the worker should warn about it now.
+    pub(super) fn count_postponement(&self, task: Index) -> Option<u32> {
+        let counts = &mut self.lock().postponements;
+        if counts.len() >= MAX_REMEMBERED_TASKS && !counts.contains_key(&task) {
+            // Evicting the newest task lets the others reach a warning, however many tasks are waiting.
+            counts.pop_last();
+        }
+        let count = counts.entry(task).or_default();
+        *count = count.saturating_add(1);
+        (count.is_multiple_of(FIRST_WARNING) && (*count / FIRST_WARNING).is_power_of_two()).then_some(*count)
+    }
+
     /// Only a task that has met the shortage shows that it is over.
     pub(super) fn note_success(&self, task: Index) {
-        self.lock().take_if(|failures| failures.tasks.contains(&task));
+        let mut state = self.lock();
+        state.postponements.remove(&task);
+        state.current.take_if(|failures| failures.tasks.contains(&task));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn warnings_about_one_task_become_rarer_and_ignore_other_tasks() {
+        let shortage = Shortage::default();
+        let warnings = (2..30).filter_map(|other| {
+            assert_eq!(shortage.count_postponement(Index(other)), None);
+            shortage.note_success(Index(other));
+            shortage.count_postponement(Index(1))
+        });
+        assert_eq!(Vec::from_iter(warnings), [3, 6, 12, 24]);
     }
 }

@@ -12,6 +12,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 use tracing::Instrument;
 
+use super::rejections::Rejections;
 use super::{Attempt, Failure, Worker};
 use crate::queue::error::QueueError;
 
@@ -75,8 +76,8 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
         let places = Arc::new(Semaphore::new(self.concurrency.min(Semaphore::MAX_PERMITS)));
         let spawning = move |task, attempt: Attempt| {
             let (handler, places) = (handler.clone(), places.clone());
-            let hold = attempt.0.hold.clone();
-            spawned(hold, async move {
+            let (hold, rejections) = (attempt.0.hold.clone(), attempt.0.rejections.clone());
+            spawned(hold, rejections, async move {
                 let _place = places.acquire().await;
                 handler(task, attempt).await
             })
@@ -108,10 +109,11 @@ impl<T: Serialize + DeserializeOwned + Send + 'static> Worker<T> {
 /// The worker keeps the hold, so that a handler which blocks for ever delays neither a stop nor a recovery.
 async fn spawned(
     hold: WeakHold,
+    rejections: Arc<Rejections>,
     handler: impl Future<Output = Result<(), Failure>> + Send + 'static,
 ) -> Result<(), Failure> {
     // Each level below would keep room for another copy of an unboxed handler.
-    let handler = Box::pin(handler);
+    let handler = rejections.watch(Box::pin(handler));
     let guarded = async move { hold.run(handler).await };
     let mut task = JoinSet::new();
     task.spawn(guarded.in_current_span());

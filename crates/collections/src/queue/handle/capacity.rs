@@ -1,0 +1,80 @@
+//! Tells a queue that is full for now from a batch that could never fit into it.
+//!
+//! The servers reject both in the same way. The client therefore looks up the capacity after a rejection.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use atomix_resource::Handle;
+
+use super::tasks::status;
+use super::worker::rejections;
+use crate::queue::op::NewTask;
+use crate::queue::settings::QueueSettings;
+use crate::queue::state::Queue;
+
+/// Counts the tasks that a batch or a transaction needs the queue to hold at the same time.
+#[derive(Default)]
+pub(super) struct Demand {
+    without_key: u64,
+    /// Tasks with the same key take only one place.
+    keys: BTreeSet<String>,
+    removals: u64,
+}
+
+impl Demand {
+    pub(super) fn add(&mut self, task: &NewTask) {
+        match &task.key {
+            Some(key) => drop(self.keys.insert(key.clone())),
+            None => self.without_key += 1,
+        }
+    }
+
+    /// Counts a write of the same transaction that may free a place.
+    pub(super) fn remove_one(&mut self) {
+        self.removals += 1;
+    }
+
+    pub(super) fn places(&self) -> u64 {
+        (self.without_key + self.keys.len() as u64).saturating_sub(self.removals)
+    }
+
+    /// Returns whether the task of the running handler needs a place in `queue` in addition to the batch. A
+    /// batch with keys may include that task.
+    pub(super) fn competes_with_handler(&self, queue: &Handle<Queue>) -> bool {
+        self.keys.is_empty() && rejections::is_handler_of(queue.path())
+    }
+}
+
+/// A batch that the queue would reject even if workers had finished all other tasks.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Oversized {
+    places: u64,
+    capacity: u64,
+}
+
+impl Oversized {
+    /// Finds out why `queue` rejected a batch as full, and notes the result for workers. Returns `None` if the
+    /// batch may fit later, or if the capacity can't be read.
+    pub(super) async fn check(queue: &Handle<Queue>, places: u64, competes: bool) -> Option<Oversized> {
+        // A single task is never too many. A queue with a capacity of zero simply counts as full.
+        let found = if places > 1 { status(queue).await.ok() } else { None };
+        let capacity = found.and_then(|found| QueueSettings::from(found.settings).get_capacity());
+        let oversized = capacity
+            .filter(|capacity| places + u64::from(competes) > *capacity)
+            .map(|capacity| Oversized { places, capacity });
+        rejections::note(oversized);
+        oversized
+    }
+}
+
+impl fmt::Display for Oversized {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Oversized { places, capacity } = self;
+        write!(f, "a batch of {places} can never fit, because the queue's capacity is {capacity}")?;
+        if places <= capacity {
+            f.write_str(" and the running task counts toward it")?;
+        }
+        f.write_str("; submit fewer at a time, or raise the capacity")
+    }
+}

@@ -1,0 +1,130 @@
+//! Which rejections by a full queue postpone a task, and which use up an attempt.
+
+use std::pin::pin;
+
+use atomix_resource::{Transaction, is_shortage};
+use atomix_testkit::loopback::{Loopback, ready};
+use tokio::sync::Notify;
+
+use super::tasks::{defaults, numbers, only, take};
+use super::{Numbers, loopback, poll};
+use crate::queue::*;
+
+const NEVER_FITS: &str = "can never fit, because the queue's capacity is";
+
+/// Opens a queue for a handler to submit to. It has one task already.
+fn parts(loopback: &Loopback, path: &str, capacity: u64) -> Numbers {
+    let parts = ready(Numbers::open(&loopback.session(), path, defaults().capacity(capacity))).unwrap();
+    ready(parts.submit(&0)).unwrap();
+    parts
+}
+
+/// Runs one attempt of a task. Returns its error if the attempt counted, or `None` if the task was postponed.
+fn counted_error(
+    capacity: u64,
+    handler: impl AsyncFn(&Numbers, &Numbers) -> Result<(), Failure>,
+) -> Option<String> {
+    let loopback = loopback();
+    let (jobs, parts) = (numbers(&loopback, defaults().capacity(5)), parts(&loopback, "/parts", capacity));
+    ready(jobs.submit(&1)).unwrap();
+    let mut worker = pin!(jobs.worker().run(async |_, _| handler(&jobs, &parts).await));
+    (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+    let task = only(&jobs, TaskState::Waiting);
+    assert!(!task.delay.is_zero(), "the handler failed: {task:?}");
+    (task.attempts > 0).then(|| task.errors[0].text.clone())
+}
+
+#[track_caller]
+fn check(error: Option<String>, never_fits: bool) {
+    assert_eq!(
+        error.as_ref().map(|error| error.contains(NEVER_FITS)),
+        never_fits.then_some(true),
+        "{error:?}"
+    );
+}
+
+#[test]
+fn only_a_batch_above_the_capacity_uses_an_attempt() {
+    for (capacity, size) in [(4, 4), (4, 5), (1_500, 1_500), (1_500, 1_501)] {
+        let batch =
+            async |_: &Numbers, parts: &Numbers| Ok(parts.submit_all(vec![7; size]).await.map(drop)?);
+        check(counted_error(capacity, batch), size as u64 > capacity);
+    }
+}
+
+#[test]
+fn tasks_with_the_same_key_need_one_place() {
+    for keys in [4, 5] {
+        let batch = async |_: &Numbers, parts: &Numbers| {
+            let tasks = (0..20u8).map(|task| (task, TaskOptions::new().key((task % keys).to_string())));
+            parts.submit_all_with(tasks).await.map(drop).map_err(Failure::new)
+        };
+        check(counted_error(4, batch), keys > 4);
+    }
+}
+
+#[test]
+fn a_running_task_needs_a_place_in_its_own_queue() {
+    let batch = async |jobs: &Numbers, _: &Numbers| Ok(jobs.submit_all([7; 5]).await.map(drop)?);
+    check(counted_error(4, batch), true);
+}
+
+#[test]
+fn a_transaction_is_a_batch_too() {
+    for size in [4, 5] {
+        let batch = async |_: &Numbers, parts: &Numbers| {
+            let txn = Transaction::new();
+            (0..size).for_each(|task| _ = parts.within(&txn).submit(&task));
+            let error = txn.commit().await.unwrap_err();
+            assert_eq!(is_shortage(&error), !error.to_string().contains(NEVER_FITS));
+            Err(error.into())
+        };
+        check(counted_error(4, batch), size > 4);
+    }
+}
+
+#[test]
+fn a_handler_that_splits_its_batch_is_postponed_when_the_queue_fills_up() {
+    let splitting = async |_: &Numbers, parts: &Numbers| {
+        assert_eq!(parts.submit_all(0..5).await, Err(QueueError::Full));
+        for task in 0..5 {
+            parts.submit(&task).await?;
+        }
+        Ok(())
+    };
+    check(counted_error(4, splitting), false);
+}
+
+#[test]
+fn concurrent_handlers_are_judged_separately() {
+    let loopback = loopback();
+    let (jobs, parts) = (numbers(&loopback, defaults()), parts(&loopback, "/parts", 4));
+    ready(jobs.submit_all([4, 5])).unwrap();
+    let both_rejected = Notify::new();
+    let handler = async |size, _| {
+        let result = parts.submit_all(0..size).await;
+        both_rejected.notified().await;
+        Ok(result.map(drop)?)
+    };
+    let mut worker = pin!(jobs.worker().concurrency(2).run(handler));
+    for _ in 0..2 {
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        both_rejected.notify_waiters();
+    }
+    let tasks = ready(jobs.list(TaskState::Waiting, None)).unwrap();
+    assert_eq!(Vec::from_iter(tasks.iter().map(|task| task.attempts)), [0, 1]);
+}
+
+#[test]
+fn a_custom_loop_uses_an_attempt_for_an_oversized_batch() {
+    let loopback = loopback();
+    let (jobs, parts) = (numbers(&loopback, defaults()), parts(&loopback, "/parts", 4));
+    // If another test in this process meets a full queue during the attempt, the task is postponed instead.
+    let counts = |_| {
+        let id = ready(jobs.submit_with(&1, TaskOptions::new())).unwrap().id;
+        let task = take(&jobs).unwrap();
+        ready(task.fail(ready(parts.submit_all(0..5)).unwrap_err())).unwrap();
+        ready(jobs.get(id)).unwrap().unwrap().attempts == 1
+    };
+    assert!((0..1_000).any(counts));
+}
