@@ -33,6 +33,8 @@ pub use crate::relays::{newcomer_status_through, with_relays};
 #[cfg(feature = "tcp")]
 pub use crate::status::cluster_status;
 pub use crate::status::{cluster_counters_over, cluster_status_over};
+#[doc(hidden)]
+pub use atomix_client::reported_cluster_name;
 
 /// Maximum wait for the resolver.
 const RESOLVING: Duration = Duration::from_secs(2);

@@ -20,21 +20,21 @@ pub fn repeated_key(value: &Any) -> Option<&str> {
     }
 }
 
-/// Returns `true` if an application could no longer read `value` after a round trip through JSON.
+/// Returns `true` if a round trip through JSON would change `value`, so that an application may no longer be
+/// able to read it.
 ///
-/// For example, JSON can't represent NaN, infinity, or map keys that are tuples or structs.
+/// For example, JSON can't represent bytes, 32-bit floats, NaN, infinity, or map keys that aren't strings.
 #[must_use]
 pub fn is_lossy(value: &Any) -> bool {
     match value {
-        Any::F32(number) => !number.is_finite(),
+        Any::Bytes(_) | Any::F32(_) => true,
         Any::F64(number) => !number.is_finite(),
         // A nested `None` would become the outer one.
         Any::Some(inner) => **inner == Any::Null || is_lossy(inner),
         Any::List(elements) => elements.iter().any(is_lossy),
-        Any::Map(entries) => entries.iter().any(|(key, value)| {
-            !matches!(key, Any::Text(_) | Any::Unsigned(_) | Any::Negative(_) | Any::Bool(_))
-                || is_lossy(value)
-        }),
+        Any::Map(entries) => {
+            entries.iter().any(|(key, value)| !matches!(key, Any::Text(_)) || is_lossy(value))
+        }
         _ => false,
     }
 }

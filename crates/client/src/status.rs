@@ -5,14 +5,16 @@ use std::time::Duration;
 
 use atomix_protocol::client::{ClientRequest, ClientResponse};
 use atomix_protocol::handshake::{ACCESS, Hello, OPERATORS};
+use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::setup::Setup;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, limits};
 use atomix_transport::Transport;
+use tokio::sync::oneshot;
 use tokio::time::{self, Instant, timeout_at};
 
-use crate::ClientError;
 use crate::rpc::{Failure, RpcConnection, is_name};
+use crate::{ClientError, name_request};
 
 /// Maximum wait for a better answer from another server of a name.
 const FURTHER_SERVER: Duration = Duration::from_secs(1);
@@ -101,6 +103,32 @@ pub async fn setup(
     timeout: Duration,
 ) -> Result<Option<Setup>, ClientError> {
     within(address, timeout, async { StatusLink::dial(&*transport, address).await?.ask_setup().await }).await
+}
+
+/// Returns the cluster name that a server is configured with.
+///
+/// Returns `None` if the server has no name or is too old to report it. A server reports its name only once
+/// per connection, so the result is also `None` if `transport` checks the name itself.
+///
+/// # Errors
+/// Fails for the same reasons as [`status`].
+#[doc(hidden)]
+pub async fn reported_cluster_name(
+    transport: Arc<dyn Transport>,
+    address: &Address,
+    timeout: Duration,
+) -> Result<Option<String>, ClientError> {
+    let (report, mut reported) = oneshot::channel();
+    let record = move |plate: Nameplate, _| {
+        _ = report.send(plate.name);
+        Ok(())
+    };
+    let handshake = async {
+        let connection = name_request::connect(transport, address.as_str(), record).await;
+        RpcConnection::open_on(connection.map_err(|error| error.to_string())?).await
+    };
+    within(address, timeout, handshake).await?;
+    Ok(reported.try_recv().ok().flatten())
 }
 
 /// A reusable connection for polling the status of one server.

@@ -19,4 +19,5 @@ mod rights;
 mod server;
 mod support;
 mod transactions;
+mod viewing;
 mod wire_texts;

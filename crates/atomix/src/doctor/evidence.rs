@@ -14,7 +14,7 @@ use super::{Doctor, ServerReport, servers};
 use crate::atomix::FirstConnection;
 use crate::guests::GuestRoutes;
 use crate::overview::{Participant, SessionSummary};
-use crate::{Address, Atomix, Error, MemberKind, ResourceSize, Status};
+use crate::{Address, Atomix, Error, MemberKind, ResourceSize, SessionId, Status};
 
 /// Minimum time between two readings of a server's counters. Their difference shows present refusals.
 const SAMPLE: Duration = Duration::from_millis(300);
@@ -45,27 +45,41 @@ impl Evidence {
         let mut evidence = Self::after_election(doctor).await?;
         evidence.ask_for_details(doctor).await;
         let sampled = Instant::now();
-        let Some(leader) = evidence.leader() else { return Ok(evidence) };
+        if evidence.leader().is_none() {
+            return Ok(evidence);
+        }
+        if !evidence.ask_shared_client(doctor).await {
+            evidence.ask_own_client(doctor).await;
+        }
+        sleep_until(sampled + SAMPLE).await;
+        evidence.ask_for_later_gauges(doctor).await;
+        Ok(evidence)
+    }
 
+    /// Returns `false` if the doctor has no shared client, or if that client doesn't reach the leader in time.
+    async fn ask_shared_client(&mut self, doctor: &Doctor) -> bool {
+        let Some(client) = &doctor.shared_client else { return false };
+        matches!(tokio::time::timeout(doctor.timeout, self.ask_session(client)).await, Ok(Ok(_)))
+    }
+
+    async fn ask_own_client(&mut self, doctor: &Doctor) {
+        let Some(leader) = self.leader() else { return };
         // Servers that hang, or that belong to another cluster, must not cost the session time.
-        let followers = evidence.members().filter(|(server, _)| server.address != leader.address);
+        let followers = self.members().filter(|(server, _)| server.address != leader.address);
         let answering = [leader].into_iter().chain(followers.map(|(server, _)| server));
         let mut options = doctor.options.clone();
         options.servers = answering.map(|server| server.address.clone()).collect();
-        options.cluster = evidence.newest().and_then(|status| status.cluster);
+        options.cluster = self.newest().and_then(|status| status.cluster);
         options.connect_timeout = doctor.timeout;
         options.operation_timeout = Some(doctor.timeout);
         let atomix =
             Atomix::lazy(options, doctor.transport.clone(), GuestRoutes::default(), FirstConnection::Timed);
-        if let Err(error) = evidence.ask_session(&atomix).await {
-            evidence.gaps.note("resources, clients", error.into());
+        match self.ask_session(&atomix).await {
+            Ok(own) => self.sessions.retain(|other| other.client.session != own),
+            Err(error) => self.gaps.note("resources, clients", error.into()),
         }
         // If this fails, the session ends by its timeout.
         let _ = tokio::time::timeout(doctor.timeout, atomix.close()).await;
-
-        sleep_until(sampled + SAMPLE).await;
-        evidence.ask_for_later_gauges(doctor).await;
-        Ok(evidence)
     }
 
     /// Returns the members that have answered, with their statuses.
@@ -163,18 +177,17 @@ impl Evidence {
         self.later_gauges = requests.join_all().await.into_iter().collect();
     }
 
-    /// Asks the leader about resources and clients.
-    async fn ask_session(&mut self, atomix: &Atomix) -> Result<(), Error> {
+    /// Asks the leader about resources and clients. Returns the ID of the session that asked.
+    async fn ask_session(&mut self, atomix: &Atomix) -> Result<SessionId, Error> {
         let session = atomix.session().await?;
         let (sizes, sessions, participants, troubles) =
             tokio::join!(atomix.sizes("/"), atomix.sessions(), atomix.participants("/"), troubles(&session));
         self.sizes = self.gaps.or_note("sizes", sizes);
         self.sizes.sort_by_key(|size| Reverse(size.bytes));
         self.sessions = self.gaps.or_note("sessions", sessions);
-        self.sessions.retain(|other| other.client.session != session.id());
         self.sessions.sort_by(|one, other| other.requests_per_second.total_cmp(&one.requests_per_second));
         self.participants = self.gaps.or_note("waits", participants);
         self.troubles = self.gaps.or_note("stopped resources, dead tasks", troubles.map_err(Error::from));
-        Ok(())
+        Ok(session.id())
     }
 }

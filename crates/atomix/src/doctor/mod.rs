@@ -64,6 +64,7 @@ pub struct Doctor {
     transport: Arc<dyn Transport>,
     timeout: Duration,
     thresholds: Thresholds,
+    shared_client: Option<Atomix>,
 }
 
 impl std::fmt::Debug for Doctor {
@@ -116,6 +117,7 @@ impl Doctor {
             options,
             transport: with_relays(transport, servers),
             timeout: Duration::from_secs(3),
+            shared_client: None,
             thresholds: Thresholds {
                 resource_bytes: 256 << 20,
                 wait: Duration::from_secs(5 * 60),
@@ -135,6 +137,14 @@ impl Doctor {
     /// Sets how long the doctor waits for each response. The default is 3 seconds.
     pub fn timeout(mut self, timeout: Duration) -> Self {
         self.timeout = timeout;
+        self
+    }
+
+    /// Makes the doctor send its queries through `client` instead of opening a session, so that an examination
+    /// doesn't write to the log. The client must have the same permissions as the doctor.
+    #[doc(hidden)]
+    pub fn sharing(mut self, client: Atomix) -> Self {
+        self.shared_client = Some(client);
         self
     }
 

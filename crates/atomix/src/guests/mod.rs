@@ -147,6 +147,13 @@ impl Reception {
         self.options.servers.clone()
     }
 
+    /// Returns the cluster name that the gateway's own client requires of the servers, if any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn cluster_name(&self) -> Option<&str> {
+        self.routes.name.as_ref().map(|expected| expected.name.as_str())
+    }
+
     /// Returns the maximum size of a guest's command, which is the same as for the gateway's own client.
     #[doc(hidden)]
     #[must_use]

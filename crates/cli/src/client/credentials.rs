@@ -24,12 +24,17 @@ impl Identity {
 
     /// As [`Identity::transport`], with another token or none.
     pub(crate) fn transport_with(&self, token: Option<AccessToken>) -> Result<Arc<dyn Transport>> {
-        let variable = from_environment("cluster-name").filter(|_| self.reads_environment);
-        let name = self.cluster_name.clone().or_else(|| Some(variable?.to_string_lossy().into_owned()));
-        let credentials = name.into_iter().fold(Credentials::new(), Credentials::cluster_name);
+        let credentials =
+            self.expected_name().into_iter().fold(Credentials::new(), Credentials::cluster_name);
         let credentials = self.tls()?.into_iter().fold(credentials, Credentials::tls);
         let credentials = token.into_iter().fold(credentials, Credentials::token);
         credentials.transport().map_err(|error| failure!(Usage, "{error}"))
+    }
+
+    /// Returns the cluster name that this client requires of the servers, as the user wrote it.
+    pub(crate) fn expected_name(&self) -> Option<String> {
+        let variable = from_environment("cluster-name").filter(|_| self.reads_environment);
+        self.cluster_name.clone().or_else(|| Some(variable?.to_string_lossy().into_owned()))
     }
 
     pub(crate) fn tls(&self) -> Result<Option<TlsFiles>> {

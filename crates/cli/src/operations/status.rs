@@ -5,6 +5,7 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
+use atomix::admin::reported_cluster_name;
 use atomix::inspect::REACH_UNKNOWN;
 use atomix::{
     Counters, DifferentClusters, Error, Index, Member, MemberKind, Status, Transport, cluster_counters_over,
@@ -34,8 +35,14 @@ pub(crate) fn answered(answers: &[Answer]) -> impl Iterator<Item = &Status> {
 
 /// Runs the command.
 pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result {
-    let transport = atomix::with_relays(cluster.identity.transport()?, &cluster.cluster);
+    let direct = cluster.identity.transport()?;
+    let transport = atomix::with_relays(direct.clone(), &cluster.cluster);
     let answers = query_all(&transport, &cluster.cluster, cluster.timeout).await?;
+    let name = match cluster.identity.expected_name() {
+        // The transport rejects servers with any other name.
+        Some(expected) => atomix::parse_cluster_name(&expected).ok(),
+        None => cluster_name(direct, &answers, cluster.timeout).await,
+    };
     let notice = different_clusters(&cluster.cluster, &answers).map(|different| different.to_string());
     let merged = once_each(answers).await;
     let answers = Vec::from_iter(merged.iter().map(|server| server.answer.clone()));
@@ -48,7 +55,7 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
             counters.insert(address.as_str(), named);
         }
     }
-    let mut text = as_text(&answers, &counters);
+    let mut text = as_text(&answers, name.as_deref(), &counters);
     if let Some(notice) = &notice {
         text = format!("{notice}\n\n{text}");
     }
@@ -75,8 +82,18 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
         server["version"] = json!(named.and_then(|named| version(named)));
         server["named_counters"] = json!(named.cloned().map(BTreeMap::from_iter));
     }
-    print_report(*json, json!({ "servers": servers, "notice": notice.unwrap_or_default() }), text);
+    let report = json!({ "servers": servers, "notice": notice.unwrap_or_default(), "cluster_name": name });
+    print_report(*json, report, text);
     Ok(())
+}
+
+/// Asks for the name of the cluster whose ID the report starts with, or of the first server if no cluster has
+/// formed yet.
+async fn cluster_name(transport: Arc<dyn Transport>, answers: &[Answer], within: Duration) -> Option<String> {
+    let cluster = answered(answers).find_map(|status| status.cluster);
+    let server =
+        answers.iter().find(|answer| answer.status.as_ref().is_ok_and(|it| it.cluster == cluster))?;
+    reported_cluster_name(transport, &server.address.as_str().into(), within).await.ok().flatten()
 }
 
 /// Returns the version among a server's named counters. Servers before 0.1.3 tell none.
@@ -232,7 +249,7 @@ fn counters_as_json(counters: &Counters) -> Value {
     value
 }
 
-fn as_text(answers: &[Answer], named: &BTreeMap<&str, Vec<(String, u64)>>) -> String {
+fn as_text(answers: &[Answer], name: Option<&str>, named: &BTreeMap<&str, Vec<(String, u64)>>) -> String {
     let mut servers = Table::new([
         "server", "address", "role", "vote", "leader", "term", "last", "durable", "commit", "applied",
         "snapshot", "sessions", "version",
@@ -283,7 +300,8 @@ fn as_text(answers: &[Answer], named: &BTreeMap<&str, Vec<(String, u64)>>) -> St
     }
     let cluster = answered(answers).find_map(|status| status.cluster);
     let cluster = cluster.map_or_else(|| "not formed yet".to_owned(), |cluster| cluster.to_string());
-    format!("cluster {cluster}\n\n{servers}\n{counters}\n{notes}")
+    let name = name.map(|name| format!("name {name}\n")).unwrap_or_default();
+    format!("cluster {cluster}\n{name}\n{servers}\n{counters}\n{notes}")
 }
 
 /// Returns whether all that a server has found corrupt is repaired. Only an active member can be repaired.
@@ -325,7 +343,7 @@ mod tests {
     use super::*;
 
     fn as_text(answers: &[Answer]) -> String {
-        super::as_text(answers, &BTreeMap::new())
+        super::as_text(answers, None, &BTreeMap::new())
     }
 
     #[test]
@@ -333,7 +351,7 @@ mod tests {
         for (counters, version) in
             [(vec![("version_number".into(), 1_002_003)], " 1.2.3\n"), (vec![], " <0.1.3\n")]
         {
-            let text = super::as_text(&answers(), &[("127.0.0.1:1", counters)].into());
+            let text = super::as_text(&answers(), None, &[("127.0.0.1:1", counters)].into());
             assert!(text.contains(version), "{text}");
         }
     }

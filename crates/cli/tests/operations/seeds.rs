@@ -76,3 +76,17 @@ async fn the_stock_binary_names_the_kinds_of_a_backup_that_it_lacks() {
     std::fs::write(&file, bytes).expect("written");
     run(&["backup", "verify", "--allow-unknown-kinds", name]).await.check(6, &["use another backup"]);
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_status_shows_the_name_of_the_cluster() {
+    let (folder, seeds) = (tempfile::tempdir().expect("a folder"), free_addresses(1).expect("a port"));
+    let builder = Replica::builder(&seeds[0]).data_dir(folder.path()).cluster_name("shop");
+    let replica = builder.start(&seeds).await.expect("it starts");
+    replica.ready().await.expect("it runs");
+    for expected in [&[][..], &["--cluster-name", "Shop"]] {
+        let status = [&["status", "--cluster", seeds[0].as_str()], expected].concat();
+        assert_eq!(run(&status).await.out.lines().nth(1), Some("name shop"));
+        let json = run(&[&status[..], &["--json"]].concat()).await.out;
+        assert_eq!(serde_json::from_str::<serde_json::Value>(&json).expect("JSON")["cluster_name"], "shop");
+    }
+}

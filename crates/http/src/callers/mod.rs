@@ -122,9 +122,15 @@ impl Caller {
         Ok(self.shared.reception.builder(&self.known.guest)?.connect_timeout(time).operation_timeout(time))
     }
 
-    /// Returns a doctor with the caller's rights.
+    /// Returns a doctor with the caller's permissions. It uses the caller's session if one is connected, because
+    /// opening another would write to the log.
     pub(crate) fn doctor(&self) -> Result<Doctor> {
-        Ok(self.shared.reception.doctor(&self.known.guest)?)
+        let doctor = self.shared.reception.doctor(&self.known.guest)?;
+        let own = self.source.and_then(|source| self.known.sources.present(source));
+        Ok(match own.or_else(|| self.known.client.present()).filter(|client| client.is_connected()) {
+            Some(client) => doctor.sharing(client.atomix.clone()),
+            None => doctor,
+        })
     }
 
     /// Returns the client that the caller's requests share. Opens a session if the last one has ended.

@@ -1,5 +1,6 @@
 //! Resources whose calls need no session of the caller.
 
+mod keep_types;
 mod maps;
 mod numbers;
 mod topics;

@@ -11,7 +11,7 @@ use serde::Deserialize;
 use utoipa::IntoParams;
 use utoipa_axum::routes;
 
-use super::{Lifetime, Read, Written, consistency, time_to_live, written};
+use super::{Lifetime, Read, Written, consistency, keep_types, time_to_live, written};
 use crate::callers::Caller;
 use crate::events::{self, Content, Event, Resume};
 use crate::gateway::Routes;
@@ -33,6 +33,9 @@ struct Set {
     /// Milliseconds until the cluster removes the value. Without it, the value stays.
     #[param(minimum = 1)]
     ttl_ms: Option<u64>,
+    /// Converts the new value to the types of the current one, such as bytes or 32-bit floats, and rejects it
+    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes. Requires 0.1.6.
+    keep_types: Option<bool>,
 }
 
 fn absent(path: &str) -> Problem {
@@ -87,6 +90,7 @@ async fn get_value(
     params(At, Set, ConditionHeaders, FenceHeader), responses(
     (status = 200, description = "The value is replaced", body = Written, headers(("ETag" = String))),
     (status = 201, description = "There was no value", body = Written, headers(("ETag" = String))),
+    (status = 409, description = "`keep_types` is set, and the new value has a different type"),
     (status = 412, description = "The condition does not hold"),
 ))]
 async fn set_value(
@@ -98,9 +102,14 @@ async fn set_value(
     Json(Data(value)): Json<Data>,
 ) -> Result<Response> {
     let ttl = time_to_live(params.ttl_ms)?;
-    let set = |variable: Variable| {
+    let value = &value;
+    let set = |variable: Variable| async move {
+        let converted = match params.keep_types {
+            Some(true) => Some(keep_types::replacing(variable.get_versioned().await?, value, condition)?),
+            _ => None,
+        };
         let variable = ttl.map(|ttl| variable.with_ttl(ttl)).unwrap_or(variable);
-        write(fenced(variable, fence), Some(&value), condition)
+        write(fenced(variable, fence), Some(converted.as_ref().unwrap_or(value)), condition).await
     };
     caller.create(&path, set).await.map(written)
 }

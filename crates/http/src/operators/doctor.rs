@@ -1,5 +1,6 @@
-//! The findings of `atomix doctor`.
+//! The findings of `atomix doctor`, and the queues that have dead tasks.
 
+use atomix::resource::management::troubles;
 use serde::Serialize;
 use tokio::time::timeout;
 use utoipa::ToSchema;
@@ -13,7 +14,7 @@ use crate::request::NoParams;
 use crate::request::json::Json;
 
 pub(super) fn routes() -> Routes {
-    Routes::new().routes(routes!(examine_cluster))
+    Routes::new().routes(routes!(examine_cluster)).routes(routes!(count_dead_tasks))
 }
 
 /// The result of an examination.
@@ -40,4 +41,31 @@ async fn examine_cluster(caller: Caller, _: NoParams) -> Result<Json<DoctorRepor
         findings: report.findings.iter().map(Into::into).collect(),
         survives: report.survives,
     }))
+}
+
+/// The queues that have dead tasks, sorted by path.
+#[derive(Serialize, ToSchema)]
+struct ClusterDeadTasks {
+    queues: Vec<ClusterDeadTaskCount>,
+}
+
+/// The number of dead tasks in one queue.
+#[derive(Serialize, ToSchema)]
+struct ClusterDeadTaskCount {
+    path: String,
+    dead: u64,
+}
+
+/// Lists the queues that have dead tasks. Requires the `read` permission at `/`.
+///
+/// Unlike `/v1/tasks/counts`, this route doesn't open the queues, so it never writes to the log.
+#[utoipa::path(get, path = "/v1/cluster/dead-tasks", tag = "cluster", responses(
+    (status = 200, description = "The queues with at least one dead task", body = ClusterDeadTasks),
+))]
+async fn count_dead_tasks(caller: Caller, _: NoParams) -> Result<Json<ClusterDeadTasks>> {
+    let session = caller.client().await?.atomix.session().await?;
+    let troubles = troubles(&session).await.map_err(atomix::Error::from)?;
+    let queues = troubles.into_iter().filter(|trouble| trouble.dead_tasks > 0);
+    let queues = queues.map(|trouble| ClusterDeadTaskCount { path: trouble.path, dead: trouble.dead_tasks });
+    Ok(Json(ClusterDeadTasks { queues: queues.collect() }))
 }

@@ -26,6 +26,8 @@ struct ClusterStatus {
     /// The cluster's id. `null` until it has formed.
     #[schema(required)]
     cluster: Option<String>,
+    /// The cluster's name, or `null` if it has none. Servers before 0.1.6 omit this field.
+    name: Option<String>,
     /// The leader of the latest term that has one. `null` if no server that answers knows a leader.
     #[schema(required)]
     leader: Option<u64>,
@@ -103,12 +105,17 @@ async fn get_cluster_status(caller: Caller, _: NoParams) -> Result<Json<ClusterS
     let readings = caller.survey().read().await;
     let answer = caller.survey().newest(&readings).ok_or_else(|| unanswered(&readings))?;
     let newest = &answer.status;
+    let name = match caller.shared.reception.cluster_name() {
+        Some(name) => Some(name.to_owned()),
+        None => caller.survey().cluster_name(&readings).await,
+    };
     #[cfg(unix)]
     let controls = caller.shared.controls.is_some();
     #[cfg(not(unix))]
     let controls = false;
     Ok(Json(ClusterStatus {
         cluster: newest.cluster.map(|cluster| cluster.to_string()),
+        name,
         leader: newest.leader.map(|leader| leader.0),
         term: newest.term.0,
         joint: newest.joint,

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use atomix::admin::reported_cluster_name;
 use atomix::doctor::Outlook;
 use atomix::{Address, Error, Status, StatusLink, Transport, with_relays};
 use futures_util::future::join_all;
@@ -28,6 +29,8 @@ const SHORT_WAIT: Duration = Duration::from_millis(100);
 const SILENCE: Duration = Duration::from_secs(1);
 /// Time without an answer after which the connection is given up.
 const GIVE_UP: Duration = Duration::from_secs(5);
+/// How long the cluster's name is cached. A rolling restart can change the name.
+const NAME_LIFETIME: Duration = Duration::from_secs(30);
 
 /// What a server has answered.
 pub(super) struct Answer {
@@ -47,6 +50,15 @@ pub(crate) struct Survey {
     listed: Vec<Address>,
     client: Arc<StatusClient>,
     pollers: Mutex<BTreeMap<Address, Arc<Poller>>>,
+    /// A transport without relays, which would keep the servers' cluster name to themselves.
+    direct: Arc<dyn Transport>,
+    name: Mutex<CachedName>,
+}
+
+#[derive(Default)]
+struct CachedName {
+    name: Option<String>,
+    expires: Option<Instant>,
 }
 
 struct StatusClient {
@@ -79,10 +91,25 @@ struct Link {
 
 impl Survey {
     pub(crate) fn new(transport: Arc<dyn Transport>, listed: Vec<Address>) -> Self {
+        let direct = transport.clone();
         let transport = with_relays(transport, listed.clone());
         let client = Arc::new(StatusClient { transport, may_manage: AtomicBool::new(true) });
         let pollers = listed.iter().map(|address| (address.clone(), Arc::default())).collect();
-        Survey { listed, client, pollers: Mutex::new(pollers) }
+        Survey { listed, client, pollers: Mutex::new(pollers), direct, name: Mutex::default() }
+    }
+
+    /// Returns the cluster name that the first responding listed server reports.
+    pub(super) async fn cluster_name(&self, readings: &BTreeMap<Address, Reading>) -> Option<String> {
+        let is_due = self.name.lock().expires.is_none_or(|expires| expires <= Instant::now());
+        let responds = |address: &&Address| readings.get(*address).is_some_and(Result::is_ok);
+        if is_due && let Some(address) = self.listed.iter().find(responds) {
+            // Concurrent requests use the cached name. If this attempt fails, a later request retries.
+            self.name.lock().expires = Some(Instant::now() + GIVE_UP);
+            if let Ok(name) = reported_cluster_name(self.direct.clone(), address, SILENCE).await {
+                *self.name.lock() = CachedName { name, expires: Some(Instant::now() + NAME_LIFETIME) };
+            }
+        }
+        self.name.lock().name.clone()
     }
 
     /// Notes whether the caller has the right `manage` at `/`.

@@ -1,10 +1,10 @@
 //! Looking at tasks.
 
-use std::time::UNIX_EPOCH;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use atomix::Index;
 use atomix::queue::op::Selector;
-use atomix::queue::{TaskCounts, TaskInfo, TaskState};
+use atomix::queue::{Schedule, TaskCounts, TaskInfo, TaskState};
 use atomix::resource::encoding::Any;
 use serde::{Deserialize, Serialize};
 use utoipa::{IntoParams, ToSchema};
@@ -104,6 +104,9 @@ struct TaskSchedule {
     /// The last time for which it has added a task, in milliseconds since 1970.
     #[schema(required)]
     last_tick_ms: Option<u64>,
+    /// The next scheduled time in Unix milliseconds, or `null` if it is unknown. A task is only submitted at that
+    /// time if a client is running the schedule. Servers before 0.1.6 omit this field.
+    next_tick_ms: Option<u64>,
 }
 
 /// The schedules of a queue, in the order of their names.
@@ -198,12 +201,29 @@ async fn count_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Json<C
 async fn list_schedules(caller: Caller, At(path): At, _: NoParams) -> Result<Json<TaskSchedules>> {
     let list = |tasks: TaskQueue| async move { Ok(tasks.schedules().await?) };
     let schedules = caller.find(&path, list).await?.into_iter().flatten().map(|schedule| TaskSchedule {
+        last_tick_ms: schedule.last_tick.and_then(unix_ms),
+        next_tick_ms: parse_schedule(&schedule.times)
+            .and_then(|parsed| parsed.next_after(SystemTime::now()))
+            .and_then(unix_ms),
         name: schedule.name,
         times: schedule.times,
-        last_tick_ms: schedule
-            .last_tick
-            .and_then(|tick| tick.duration_since(UNIX_EPOCH).ok())
-            .map(milliseconds),
     });
     Ok(Json(TaskSchedules { schedules: schedules.collect() }))
+}
+
+fn unix_ms(time: SystemTime) -> Option<u64> {
+    time.duration_since(UNIX_EPOCH).ok().map(milliseconds)
+}
+
+/// Parses the description that a queue stores for a schedule, which is the `Display` format of [`Schedule`].
+fn parse_schedule(times: &str) -> Option<Schedule> {
+    #[cfg(feature = "cron")]
+    if let Some((expression, zone)) = times.rsplit_once(" in ") {
+        return Schedule::cron(expression, zone).ok();
+    }
+    let interval = times.strip_prefix("every ")?.strip_suffix('s')?;
+    Some(Schedule::every(match interval.strip_suffix('m') {
+        Some(milliseconds) => Duration::from_millis(milliseconds.parse().ok()?),
+        None => Duration::from_secs(interval.parse().ok()?),
+    }))
 }

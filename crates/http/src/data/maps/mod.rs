@@ -13,7 +13,7 @@ use utoipa::IntoParams;
 use utoipa_axum::routes;
 
 use self::spelling::{absent, refuse_twin, with_hint};
-use super::{Freshness, Lifetime, Written, consistency, time_to_live, written};
+use super::{Freshness, Lifetime, Written, consistency, keep_types, time_to_live, written};
 use crate::callers::Caller;
 use crate::gateway::Routes;
 use crate::problem::{Problem, Result};
@@ -60,6 +60,9 @@ struct Put {
     /// Milliseconds until the cluster removes the entry. Without it, the entry stays.
     #[param(minimum = 1)]
     ttl_ms: Option<u64>,
+    /// Converts the new value to the types of the current one, such as bytes or 32-bit floats, and rejects it
+    /// if that is impossible. Combine this with `If-Match` to guard against concurrent writes. Requires 0.1.6.
+    keep_types: Option<bool>,
 }
 
 fn key_of(text: &str, is_json: Option<bool>) -> Result<Any> {
@@ -117,7 +120,7 @@ async fn get_entry(
     params(At, Put, ConditionHeaders, FenceHeader), responses(
     (status = 200, description = "The value is replaced", body = Written, headers(("ETag" = String))),
     (status = 201, description = "The key is new", body = Written, headers(("ETag" = String))),
-    (status = 409, description = "The key is new, `json_key` is missing, and the map has the same key as JSON"),
+    (status = 409, description = "The map has this key only as JSON and `json_key` is missing, or `keep_types` found a different type"),
     (status = 412, description = "The condition does not hold"),
 ))]
 async fn put_entry(
@@ -135,8 +138,12 @@ async fn put_entry(
         if params.json_key.is_none() {
             refuse_twin(&map, path, key).await?;
         }
+        let converted = match params.keep_types {
+            Some(true) => Some(keep_types::replacing(map.get_versioned(key).await?, value, condition)?),
+            _ => None,
+        };
         let map = ttl.map(|ttl| map.with_ttl(ttl)).unwrap_or(map);
-        write(fenced(map, fence), key, Some(value), condition).await
+        write(fenced(map, fence), key, Some(converted.as_ref().unwrap_or(value)), condition).await
     };
     match caller.create(path, put).await {
         Ok(outcome) => Ok(written(outcome)),

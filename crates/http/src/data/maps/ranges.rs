@@ -71,7 +71,8 @@ struct Entry {
     key: Data,
     value: Data,
     version: u64,
-    /// Present if the value has something that JSON lacks, such as NaN. Writing it back would change it.
+    /// Present if the value contains something that JSON can't represent, such as bytes or NaN. Writing such a
+    /// value back changes it unless you set `keep_types`.
     #[serde(skip_serializing_if = "Option::is_none")]
     is_lossy: Option<bool>,
 }

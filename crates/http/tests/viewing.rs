@@ -1,0 +1,99 @@
+//! The parts of the API that the dashboard needs to show a cluster and to edit its data safely.
+
+use std::collections::BTreeMap;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
+
+use atomix::queue::{Failure, Schedule};
+use atomix::resource::encoding::Any;
+use atomix::{Cluster, DistributedTaskQueue};
+use atomix_http::Gateway;
+use serde_json::json;
+
+use crate::operators::add_rules;
+use crate::support::{World, serve};
+
+pub(crate) async fn named(name: &'static str) -> World {
+    let builder = Cluster::dev(1).configure(move |_, server| server.cluster_name(name));
+    World::of(builder.await.unwrap(), |gateway| gateway).await
+}
+
+#[tokio::test]
+async fn the_status_tells_every_caller_the_name_of_the_cluster() {
+    let World { atomix, http, cluster, .. } = named("shop-production").await;
+    let expecting = cluster.client_builder().cluster_name("shop-production");
+    let expecting = expecting.connect(cluster.addresses()).await.unwrap();
+    let expecting = serve(Gateway::builder(&expecting).build().router()).await;
+    let [_, reader] = add_rules(&atomix).await;
+    for gateway in [http, expecting] {
+        assert_eq!(
+            gateway.with_token(&reader).get("/v1/cluster/status").await.ok()["name"],
+            "shop-production"
+        );
+    }
+    let unnamed = World::new(1).await;
+    assert_eq!(unnamed.http.get("/v1/cluster/status").await.ok().get("name"), Some(&json!(null)));
+}
+
+#[tokio::test]
+async fn the_doctor_and_the_list_of_dead_tasks_write_nothing() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: DistributedTaskQueue<u8> = atomix.get("/mail").await.unwrap();
+    tasks.submit(&1).await.unwrap();
+    tasks.take().await.unwrap().fail(Failure::permanent(Failure::new("no address"))).await.unwrap();
+    http.get("/v1/cluster/probe").await.ok();
+    // A fencing token is a log index.
+    let log_index = async || atomix.lock("/marker").await.unwrap().lock().await.unwrap().token();
+    let before = log_index().await;
+    for _ in 0..10 {
+        let findings = http.get("/v1/cluster/doctor").await.ok()["findings"].to_string();
+        assert!(findings.contains("dead-tasks"), "{findings}");
+        let dead = http.get("/v1/cluster/dead-tasks").await.ok();
+        assert_eq!(dead, json!({"queues": [{"path": "/mail", "dead": 1}]}));
+    }
+    let entries = u64::from(log_index().await) - u64::from(before);
+    assert!(entries < 15, "{entries} log entries");
+}
+
+#[tokio::test]
+async fn keep_types_preserves_what_json_cannot_express() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let map = atomix.map::<String, Any>("/m").await.unwrap();
+    let value = atomix.value::<Any>("/v").await.unwrap();
+    let stored = |number| Any::Map(vec![(Any::Unsigned(7), Any::F32(number))]);
+    map.put("bytes", &Any::Bytes(vec![0xfc].into())).await.unwrap();
+    map.put("k", &stored(0.5)).await.unwrap();
+    value.set(&stored(0.5)).await.unwrap();
+    let page = http.get("/v1/maps/entries/m").await.ok();
+    assert!(page["entries"].as_array().unwrap().iter().all(|entry| entry["is_lossy"] == true), "{page}");
+
+    for uri in ["/v1/maps/entry/m?key=k&keep_types=true", "/v1/values/value/v?keep_types=true"] {
+        http.put(uri, json!(BTreeMap::from([("7", 2)]))).await.ok();
+        assert_eq!(http.put(uri, "\"text\"").await.problem(), (409, "refused"));
+        assert_eq!(http.with("if-match", "\"1\"").put(uri, "\"text\"").await.status, 412);
+    }
+    assert_eq!(
+        (map.get("k").await.unwrap(), value.get().await.unwrap()),
+        (Some(stored(2.0)), Some(stored(2.0)))
+    );
+}
+
+#[cfg(feature = "cron")]
+#[tokio::test]
+async fn a_schedule_has_its_next_run() {
+    let World { atomix, http, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: DistributedTaskQueue<u8> = atomix.get("/jobs").await.unwrap();
+    let schedules = [
+        Schedule::cron("30 2 29 2 *", "Europe/Berlin").unwrap(),
+        Schedule::every(Duration::from_hours(24_000)),
+        Schedule::every(Duration::from_millis(86_400_000_001)),
+    ];
+    for (name, schedule) in schedules.iter().enumerate() {
+        tokio::spawn(tasks.schedule(&name.to_string(), schedule.clone(), &1));
+    }
+    while tasks.schedules().await.unwrap().len() < schedules.len() {}
+    let listed = http.get("/v1/tasks/schedules/jobs").await.ok();
+    for (place, schedule) in schedules.iter().enumerate() {
+        let next = schedule.next_after(SystemTime::now()).unwrap().duration_since(UNIX_EPOCH).unwrap();
+        assert_eq!(listed["schedules"][place]["next_tick_ms"], json!(next.as_millis()), "{listed}");
+    }
+}
