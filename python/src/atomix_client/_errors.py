@@ -19,6 +19,7 @@ class AtomixError(Exception):
         super().__init__(message)
         self.code = code
         """The HTTP API's error code, such as `"forbidden"`, or `None` if the error has no code."""
+        self._is_shortage = code == "full"
 
 
 class NotDone(AtomixError):

@@ -300,3 +300,33 @@ async def test_no_task_dies_of_a_shortage_or_of_its_type(
     worker = atomix.task_queue(path, str).worker(lambda _: jobs.submit("more"))
     await together(worker.run, finish)
     assert await jobs.take(WAIT)
+
+
+@pytest.mark.parametrize("parts", [2, 3])
+async def test_a_transaction_is_postponed_only_if_it_can_ever_fit(
+    atomix: Client, path: str, parts: int, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    monkeypatch.setattr(sys.modules[Attempt.__module__], "_POSTPONEMENT", 0.05)
+    jobs, bounded = atomix.task_queue(path), atomix.task_queue(f"{path}/not done: the queue is full")
+    await jobs.configure(QueueSettings(attempts=2, backoff=(0.01, 0.01)))
+    await bounded.configure(QueueSettings(capacity=2))
+    await bounded.submit("takes a place")
+
+    async def handle(_: Attempt[object]) -> None:
+        async with atomix.transaction() as txn:
+            for part in range(parts):
+                bounded.within(txn).submit(part)
+
+    async def finish() -> None:
+        try:
+            if parts == 2:
+                await jobs.submit("fits later")
+                await until(lambda: "was postponed 3 times" in caplog.text)
+            else:
+                assert await jobs.submit_and_wait("never fits", timeout=WAIT) == "dead"
+                await until(lambda: "can never fit" in caplog.text)
+        finally:
+            worker.stop()
+
+    worker = jobs.worker(handle)
+    await together(worker.run, finish)

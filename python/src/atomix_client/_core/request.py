@@ -1,6 +1,7 @@
 """A call of the HTTP API with all its attempts, and the meaning of its answers."""
 
 import json
+import re
 import uuid
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
@@ -21,6 +22,11 @@ _VERDICTS = {"not-found", "condition-failed", "refused", "fenced", "wrong-kind",
 _TURNED_AWAY = {401, 403, 429, 501, 507}
 """Statuses whose effect is `unknown` only because the server can't rule out an earlier attempt."""
 _ERRORS = {"unauthenticated": Denied, "forbidden": Denied, "fenced": Fenced, "lost": Lost}
+_FULL_QUEUE = re.compile(
+    r"not done: the queue is full|then\[\d+] \(.*\): not done: the queue is full; nothing was changed"
+)
+"""The whole detail of a write or transaction that a full queue rejected. No error code identifies that case,
+and a partial match could be a key, path or stored value."""
 
 
 @dataclass
@@ -135,7 +141,10 @@ class Request:
         if reply.code in _VERDICTS and not reply.leaves_doubt:
             self.is_in_doubt = False
         kind = Unavailable if reply.is_transient else _ERRORS.get(reply.code or "", NotDone)
-        return self.failure(kind, reply.detail, reply.code)
+        error = self.failure(kind, reply.detail, reply.code)
+        if reply.code == "refused" and _FULL_QUEUE.fullmatch(reply.detail):
+            error._is_shortage = True
+        return error
 
 
 class Poll(Request):

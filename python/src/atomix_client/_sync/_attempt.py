@@ -22,10 +22,9 @@ _POSTPONEMENT = 5.0
 
 def _is_shortage(error: BaseException) -> bool:
     """Returns whether a quota, a disk or a queue of the cluster is full."""
-    return any(
-        isinstance(it, NotDone) and (it.code == "full" or "not done: the queue is full" in str(it))
-        for it in (error, error.__cause__)
-    ) and not isinstance(error, Retry | Dead)
+    if isinstance(error, Retry | Dead):
+        return False
+    return any(isinstance(it, NotDone) and it._is_shortage for it in (error, error.__cause__))
 
 
 class Attempt(Guard, Generic[V]):
@@ -51,6 +50,7 @@ class Attempt(Guard, Generic[V]):
         self._queue = queue
         self._codec = codec
         self._has_begun = False
+        self._is_postponed_for_space = False
         self.is_stopping = False
         """Whether the worker is shutting down and waiting for this handler to finish.
 
@@ -171,6 +171,7 @@ class Attempt(Guard, Generic[V]):
         elif self._holding.loss() or not isinstance(error, Exception):
             super().release()
         elif self._is_spared(error):
+            self._is_postponed_for_space = self._has_begun
             # The HTTP API can't postpone a task, and a released one is due at once.
             self._holding.return_delay = min(_POSTPONEMENT, self.valid_for / 2)
             super().release()

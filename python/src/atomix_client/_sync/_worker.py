@@ -10,6 +10,7 @@ from typing import Generic
 from .._codec import V
 from .._core.hanging import HangDetector
 from .._core.loop import log, post
+from .._core.postponements import Postponements
 from .._errors import Lost, NotDone
 from .._records import Dead, Retry
 from .._time import Duration, now, seconds
@@ -48,6 +49,7 @@ class Worker(Generic[V]):
         self._grace = seconds(grace)
         self._attempts: set[Attempt[V]] = set()
         self._hangs = HangDetector()
+        self._postponements = Postponements()
         self._is_stopping = False
         self._deadline = math.inf
         self._error: BaseException | None = None
@@ -150,6 +152,7 @@ class Worker(Generic[V]):
                 error,
                 exc_info=is_unexpected,
             )
+        self._postponements.note(attempt.path, attempt.id, attempt._is_postponed_for_space)
 
     def _call(self, attempt: Attempt[V]) -> None:
         attempt._begin()
