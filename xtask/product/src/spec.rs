@@ -11,7 +11,8 @@ use crate::copy;
 use crate::mutants::Mutant;
 use crate::task::{End, Result, root, usage};
 
-const RULES: &str = "docs/internals/protocol.md";
+/// The folder whose pages define the rules, each under a heading such as `## R2: Only durable copies count`.
+const RULES: &str = "docs/internals/protocol/";
 const THREATS: &str = "docs/operations/security.md";
 const KNOWN_BUGS: &str = "docs/internals/known-bugs.md";
 const RAFT_RULES: &str = "docs/internals/raft-rules.md";
@@ -33,7 +34,7 @@ pub(crate) fn run(rules: &[String]) -> Result<End> {
     for problem in &problems {
         println!("spec: {problem}");
     }
-    println!("spec: {} rules, {} problems", spec.rules().count(), problems.len());
+    println!("spec: {} rules, {} problems", spec.rules().len(), problems.len());
     Ok(problems.is_empty().into())
 }
 
@@ -65,8 +66,15 @@ impl Spec {
         self.files.get(path).map_or("", String::as_str)
     }
 
-    fn rules(&self) -> impl Iterator<Item = &str> {
-        self.page(RULES).lines().filter_map(|line| Some(line.strip_prefix("- **")?.split_once("**")?.0))
+    /// Returns the code of each rule, and the path of the page that defines it.
+    fn rules(&self) -> Vec<(&str, &str)> {
+        let mut rules = Vec::new();
+        for (path, text) in &self.files {
+            if path.starts_with(RULES) {
+                rules.extend(text.lines().filter_map(rule_of_heading).map(|rule| (rule, path.as_str())));
+            }
+        }
+        rules
     }
 
     fn tests(&self) -> Vec<Test<'_>> {
@@ -77,8 +85,13 @@ impl Spec {
         let tests = self.tests();
         let section = self.page(THREATS).split("\n## ").find(|section| section.starts_with("Threats\n"));
         let threats = rows(section.unwrap_or_default()).map(|(threat, _)| threat);
-        let subjects = BTreeSet::from_iter(self.rules().chain(threats));
+        let mut subjects = BTreeSet::from_iter(threats);
         let mut problems = Vec::new();
+        for (rule, page) in self.rules() {
+            if !subjects.insert(rule) {
+                problems.push(format!("{page}: there is already a rule {rule}"));
+            }
+        }
         for &subject in &subjects {
             if subject != LINTED && !tests.iter().any(|test| test.covers(subject)) {
                 problems.push(format!("\"{subject}\" has no test"));
@@ -119,10 +132,11 @@ impl Spec {
     }
 
     fn print(&self, rule: &str) -> Result<()> {
-        if !self.rules().any(|known| known == rule) {
-            return Err(usage(format!("there is no rule `{rule}`; {RULES} has their names, such as R2")));
-        }
+        let Some((_, page)) = self.rules().into_iter().find(|(known, _)| *known == rule) else {
+            return Err(usage(format!("there is no rule `{rule}`; use a code from {RULES}, such as R2")));
+        };
         println!("{rule}");
+        println!("  page    {page}");
         let is_source =
             |path: &str| path.starts_with("crates/") && path.ends_with(".rs") && !path.contains("/test");
         for (path, text) in self.files.iter().filter(|(path, _)| is_source(path)) {
@@ -141,6 +155,13 @@ impl Spec {
         }
         Ok(())
     }
+}
+
+/// Returns the rule's code if `line` is a heading such as `## R2: Only durable copies count`.
+fn rule_of_heading(line: &str) -> Option<&str> {
+    let (code, _) = line.strip_prefix("## ")?.split_once(": ")?;
+    let number = code.strip_prefix(|c: char| c.is_ascii_uppercase())?;
+    number.parse::<u8>().is_ok().then_some(code)
 }
 
 /// Returns the first and the last cell of each row in the tables of a text.
@@ -190,8 +211,9 @@ fn tests_of<'a>(path: &'a str, text: &'a str) -> Vec<Test<'a>> {
 mod tests {
     use super::*;
 
-    const FILES: [(&str, &str); 5] = [
-        (RULES, "- **R1** It commits.\n- **R2** It syncs.\n"),
+    const FILES: [(&str, &str); 6] = [
+        ("docs/internals/protocol/a.md", "## Example: a write\n## R1: It commits\n"),
+        ("docs/internals/protocol/b.md", "## R2: It syncs\n"),
         (THREATS, "\n## Threats\n|---|---|\n| A lie. | None. |\n"),
         (KNOWN_BUGS, "|---|---|\n| x#1 | `raft::r1_a` |\n"),
         (RAFT_RULES, "|---|---|\n| §3 | `lost_write` |\n"),
@@ -212,7 +234,8 @@ mod tests {
             ("#[test]", "#[test]\n#[ignore]", "\"R2\" has no test"),
             ("#[test]", "", "\"A lie.\" has no test"),
             ("## Threats", "## Risks", "\"A lie.\" is neither"),
-            ("**R1**", "**R3**", "lost_write.patch needs"),
+            ("## R1:", "## R3:", "lost_write.patch needs"),
+            ("## R2:", "## R1:", "b.md: there is already a rule R1"),
             ("::r1_a", "::b", "there is no raft::b"),
             ("::r1_a", "::b", "raft::r1_a is missing"),
             ("`lost_write`", "luck", "§3 has no check"),
