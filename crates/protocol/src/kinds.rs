@@ -73,3 +73,4 @@ pub(crate) const BACKUP_REPORT: u8 = 79;
 pub(crate) const SPARE_INVITATION: u8 = 80;
 pub(crate) const SPARE: u8 = 81;
 pub(crate) const LEADER_ANNOUNCEMENT: u8 = 82;
+pub(crate) const ADDRESS_REPORT: u8 = 83;

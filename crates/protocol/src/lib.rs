@@ -50,6 +50,10 @@ extern crate alloc;
 
 pub mod access;
 #[doc(hidden)]
+pub mod address_report;
+#[doc(hidden)]
+pub mod advice;
+#[doc(hidden)]
 pub mod autopilot;
 #[doc(hidden)]
 pub mod backup_report;

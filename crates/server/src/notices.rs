@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use atomix_engine::{DiskChange, Engine, KeptVote, Notice, Role, Split, Step};
 use atomix_protocol::access::Denial;
+use atomix_protocol::advice::REJOIN;
 use atomix_protocol::durable::REACH_UNKNOWN;
 use atomix_protocol::slow_call::SlowCall;
 use atomix_protocol::status::Status;
@@ -174,6 +175,7 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
         Notice::Moved { server: member, address } => {
             info!(server, term, member = member.0, address = %brief(address), "a member has a new address; the leader adds it to the configuration")
         }
+        Notice::AddressKept(reason) => warn!(server, term, "{reason}"),
         Notice::Joining { address, index } => {
             info!(server, term, address = %brief(address), index = index.0, "a server is joining the cluster")
         }
@@ -182,7 +184,7 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
                 server,
                 term,
                 index = configuration.0,
-                "this server was removed from the cluster and has no vote; to return, it must join with an empty data directory"
+                "this server was removed from the cluster and has no vote. If you want it back, {REJOIN}"
             );
         }
         Notice::BootstrapDiffers => {
@@ -379,7 +381,7 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
             term,
             damage,
             repeats,
-            "stored data is corrupt again soon after a repair; this server repairs it at growing intervals: replace the disk"
+            "stored data is corrupt again soon after a repair; this server repairs it at growing intervals. Keep it running while another voter is down or the cluster has no leader, and otherwise replace the disk"
         ),
         Notice::FilesReplaced => info!(server, term, "the corrupt files are replaced"),
         Notice::Forgetful { server: follower, address } => {
@@ -388,14 +390,14 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 term,
                 follower = follower.0,
                 address = %brief(address),
-                "a member lacks entries that it had acknowledged, although no file is corrupt there; if its data directory was replaced by an older copy, start it with an empty directory and its seeds, or `--join` for fixed roles"
+                "a member lacks entries that it had acknowledged, although no file is corrupt there; don't empty it while another voter is down or the cluster has no leader. Otherwise, if its data directory was replaced by an older copy, move that aside and start it with an empty directory and its seeds, or `--join` for fixed roles"
             );
         }
         Notice::Full(true) => {
             warn!(
                 server,
                 term,
-                "the disk is full except for the reserve, so this server accepts only deletions and releases: delete data, or free some space"
+                "the disk is full except for the reserve, so this server accepts only deletions and releases. Never delete files in the data directory: enlarge the volume, or delete data that you no longer need through a client"
             );
         }
         Notice::Full(false) => info!(server, term, "the disk has free space again"),

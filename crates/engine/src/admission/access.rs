@@ -204,21 +204,15 @@ pub(crate) fn refuse_certificate(node: &mut Node, id: LinkId, detail: &str) {
     node.refuse(id, RefusalReason::NotAMember, detail);
 }
 
-/// Returns whether a server may join, or report a new address. Otherwise its link is closed. `server` is its
-/// id, if it has one.
-pub(crate) fn admits_joiner(
-    node: &mut Node,
-    id: LinkId,
-    server: Option<ServerId>,
-    joining: &NewMember,
-) -> bool {
+/// Returns whether a server that has no ID yet may join. If it may not, its link is closed.
+pub(crate) fn admits_joiner(node: &mut Node, id: LinkId, joining: &NewMember) -> bool {
     // Only the leader changes the configuration. Other servers may have old rules and ids.
     if !node.is_established() {
         return true;
     }
     let Some(configuration) = node.configuration() else { return true };
     let added = configuration.member_by_incarnation(joining.incarnation).map(|member| member.id);
-    let next = server.or(added).unwrap_or(ServerId(configuration.next_server_id));
+    let next = added.unwrap_or(ServerId(configuration.next_server_id));
     let address = &joining.peer_address;
     let certificate_fits =
         node.links.link(id).is_some_and(|link| link.origin.fits(Some(next), Some(address)));
@@ -226,10 +220,6 @@ pub(crate) fn admits_joiner(
         let detail = format!("the certificate names neither {address} nor the server id {next}");
         refuse_certificate(node, id, &detail);
         return false;
-    }
-    if server.is_some() {
-        // A server with an id was admitted when it got that id.
-        return true;
     }
     let Some(origin) = node.links.link(id).map(|link| &link.origin) else { return true };
     if let Some(detail) = retirement(node, origin) {

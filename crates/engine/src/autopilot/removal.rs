@@ -16,6 +16,7 @@ use atomix_protocol::{Address, Configuration, Incarnation, LocalTime};
 
 use super::standing;
 use crate::connections::identity::WAS_REMOVED;
+use crate::connections::refusal_texts::{self, ADD_AGAIN};
 use crate::node::Node;
 use crate::output::StopReason;
 
@@ -26,7 +27,6 @@ const AUTOMATIC: &str = "the leader has removed this member, because it was gone
 const BY_OPERATOR: &str = "an operator has removed this member";
 // Other versions match on this text, so never reword it.
 const REFERRAL: &str = "; the leader is at ";
-const REMEDY: &str = "to add it again, start it with an empty data directory";
 
 /// Time for which a refusal counts. A refused server dials again much sooner.
 const REFUSAL_TIME: Duration = Duration::from_secs(3);
@@ -73,7 +73,7 @@ pub(crate) fn verdict(node: &Node, hello: &Hello) -> Option<String> {
         return None;
     }
     let cause = if node.levels.agreed(&name_of(hello.incarnation)) > 0 { BY_OPERATOR } else { AUTOMATIC };
-    Some(format!("{cause}; {REMEDY}"))
+    Some(format!("{cause}{ADD_AGAIN}"))
 }
 
 /// Returns whether a handshake is that of a former member.
@@ -122,7 +122,7 @@ pub(crate) fn reason_to_stop(node: &Node, refusal: &Refusal) -> Option<StopReaso
     if node.options.autopilot.is_none() || refusal.reason != RefusalReason::NotAMember {
         None
     } else if refusal.detail.starts_with(BY_OPERATOR) {
-        Some(StopReason::Removed(format!("{BY_OPERATOR}; {REMEDY}")))
+        Some(StopReason::Removed(refusal_texts::for_operator(&format!("{BY_OPERATOR}{ADD_AGAIN}"))))
     } else {
         refusal.detail.starts_with(AUTOMATIC).then_some(StopReason::MustJoinAgain)
     }

@@ -11,7 +11,7 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::identity::{self, Remote};
-use super::{Connections, former_address, naming, probing, relayed, token_check};
+use super::{Connections, former_address, naming, probing, refusal_texts, relayed, token_check};
 use crate::admission::{access, limits};
 use crate::autopilot::{removal, standing};
 use crate::forming::{Forming, bootstrap, twins};
@@ -19,8 +19,6 @@ use crate::node::Node;
 use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
 use crate::output::{Notice, StopReason};
 
-/// Maximum length of a text taken over from another process.
-const DETAIL_CHARS: usize = 256;
 /// Follows a refusal that would stop this server if there were more evidence.
 const UNCONFIRMED: &str = "this server goes on until its own members confirm that, because the address may lead to a copy of its cluster";
 
@@ -325,7 +323,7 @@ pub(crate) fn on_refusal(node: &mut Node, forming: &mut Forming, id: LinkId, ref
     if refusal.reason == RefusalReason::DuplicateIdentity && forming.renew_identity(node) {
         return;
     }
-    let detail: String = refusal.detail.chars().take(DETAIL_CHARS).collect();
+    let detail = refusal_texts::for_operator(&refusal.detail);
     node.notice(Notice::Refused { link: id, detail: format!("by the other end: {detail}") });
     let dialed = node.links.link(id).and_then(|link| link.dialed.clone());
     let (verdict, is_confirmed) = match (refusal.reason, &dialed) {

@@ -3,6 +3,7 @@
 use atomix_protocol::handshake::{Hello, MAGIC, RefusalReason, Role, VERSIONS};
 use atomix_protocol::{Address, GroupId, Incarnation, LinkId, Member, MemberKind, ServerId};
 
+use super::refusal_texts::COME_BACK;
 use super::{relay, relayed};
 use crate::admission::access;
 use crate::members::fitness;
@@ -118,7 +119,7 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
             Some(member) => refused(format!("the data directory {directory} is server {}", member.id)),
             // Ids are never reused, so this one belonged to a member that was removed.
             None if server.0 < next => refused(format!(
-                "server {server} is no member of configuration {index}: {WAS_REMOVED}, and must join with an empty directory to come back; with TLS, also add it with `atomix member add`"
+                "server {server} is no member of configuration {index}: {WAS_REMOVED}{COME_BACK}; with TLS, also add it with `atomix member add`"
             )),
             None => Ok(Remote::Member(server)),
         };

@@ -1,11 +1,13 @@
 //! Keeping connections: opening links, their handshakes, and closing those that are dead or no longer
 //! allowed.
 
+pub(crate) mod address_checks;
 pub(crate) mod former_address;
 pub(crate) mod handshake;
 pub(crate) mod identity;
 pub(crate) mod naming;
 pub(crate) mod probing;
+pub(crate) mod refusal_texts;
 pub(crate) mod relay;
 mod relayed;
 pub(crate) mod spares;

@@ -6,7 +6,7 @@ use atomix_protocol::LinkId;
 use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::{Refusal, RefusalReason, Role};
 
-use super::{former_address, identity, relay, survey};
+use super::{address_checks, former_address, identity, relay, survey};
 use crate::admission::limits;
 use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage};
@@ -44,6 +44,7 @@ pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
     match link.stage {
         LinkStage::Dialing => {}
         LinkStage::Surveying => return survey::on_dialed(node, id),
+        LinkStage::CheckingAddress => return address_checks::on_dialed(node, id),
         LinkStage::SeekingTwin => return former_address::on_dialed(node, id),
         LinkStage::Relay(RelayStage::Calling { .. }) => return relay::on_dialed(node, id),
         _ => return,

@@ -199,7 +199,7 @@ impl Repair {
         let progress = match self.stage {
             Stage::Idle => return None,
             _ if self.lacks_snapshot => {
-                "the snapshot that replaces them can't be written: free some space".into()
+                "the snapshot that replaces them can't be written: free some space, but never by deleting files in the data directory".into()
             }
             _ if self.in_a_row >= UNRELIABLE => {
                 format!(

@@ -1,5 +1,6 @@
 //! Frames, deadlines and ends of links: each goes to the part that it concerns.
 
+use atomix_protocol::address_report::AddressReport;
 use atomix_protocol::autopilot::{Disks, Message};
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::client::{Attach, ClientRequest, ClientResponse};
@@ -22,7 +23,9 @@ use super::postponing::waits_for_state;
 use super::runs::NO_SESSION;
 use crate::admission::{access, sessions};
 use crate::autopilot;
-use crate::connections::{former_address, handshake, identity, probing, relay, spares, survey};
+use crate::connections::{
+    address_checks, former_address, handshake, identity, probing, relay, spares, survey,
+};
 use crate::copies::digests::DIGEST_INTERVAL;
 use crate::forming::{bootstrap, joining};
 use crate::input::Input;
@@ -43,6 +46,7 @@ impl Engine {
         let (is_greeting, relay) = match link.stage {
             LinkStage::Surveying => return survey::on_answer(node, id, bytes),
             LinkStage::SeekingTwin => return former_address::on_answer(node, &mut self.forming, id, bytes),
+            LinkStage::CheckingAddress => return address_checks::on_answer(node, id, bytes),
             LinkStage::Greeting => (true, None),
             LinkStage::Relay(stage) => (false, Some(stage)),
             _ => (false, None),
@@ -173,6 +177,10 @@ impl Engine {
             if let Some(leader) = &mut self.leader {
                 leader.on_checksums(from, report);
             }
+        } else if let Some(from) = peer
+            && let Some(report) = AddressReport::decode(bytes)
+        {
+            address_checks::on_report(node, from, report);
         } else if let Some(message) = Message::decode(bytes) {
             return self.on_autopilot(id, message, bytes);
         } else {
@@ -325,7 +333,7 @@ impl Engine {
             }
             LinkStage::Client(_) => readers::on_attach_deadline(node, id),
             LinkStage::Relay(stage) => relay::on_deadline(node, id, *stage),
-            LinkStage::Surveying => node.close(id),
+            LinkStage::Surveying | LinkStage::CheckingAddress => node.close(id),
             LinkStage::SeekingTwin => former_address::on_deadline(node, id),
             LinkStage::Dialing => {}
         }
@@ -337,6 +345,9 @@ impl Engine {
         while let Some((id, stage)) = self.node.links.closed.pop_front() {
             self.connections.forget(&mut self.node, id, &stage);
             former_address::on_closed(&mut self.node, &mut self.forming, id);
+            if matches!(stage, LinkStage::CheckingAddress) {
+                address_checks::on_closed(&mut self.node, id);
+            }
             if matches!(stage, LinkStage::Peer(_)) {
                 self.reads.abandon_index_requests(&mut self.node, Some(id));
             }

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use atomix_protocol::advice::REJOIN;
 use atomix_protocol::autopilot::Message;
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::codec::Frame;
@@ -62,8 +63,9 @@ impl Forming {
                     None if configuration.index > Index::ZERO => NonMember::removed(configuration),
                     _ => NonMember {
                         configuration,
-                        notice: "no vote: the configuration in this data directory does not name the directory; start with an empty one and its seeds, or --join for fixed roles"
-                            .into(),
+                        notice: format!(
+                            "no vote: the configuration in this data directory does not name the directory; {REJOIN}"
+                        ),
                         was_removed: false,
                     },
                 };

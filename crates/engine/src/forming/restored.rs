@@ -7,18 +7,17 @@
 
 use core::time::Duration;
 
+use atomix_protocol::advice::AFTER_RESTORE;
 use atomix_protocol::{Address, Index};
 
 use super::Forming;
+use crate::connections::refusal_texts::RESTORED_SEPARATELY;
 use crate::disk::storage::Recovered;
 use crate::node::Node;
 use crate::output::{Notice, StopReason};
 
 /// An election timeout that never ends.
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
-
-/// What an operator must do after restores on several machines.
-const REMEDY: &str = "keep the restored directory on one machine, and start all other servers with empty directories and their seeds, or --join for fixed roles";
 
 /// Returns the index of the configuration that a restore wrote, if the directory has no later one. Only that
 /// configuration lacks its member's address.
@@ -67,7 +66,7 @@ impl Forming {
     /// The usual refusal would stop a restored server that serves already. This server is no danger to it,
     /// since it never leads while that one answers.
     pub(crate) fn refusal_while_waiting(&self) -> Option<String> {
-        self.awaits_listed.then(|| format!("it was restored separately, and does not serve: {REMEDY}"))
+        self.awaits_listed.then(|| RESTORED_SEPARATELY.into())
     }
 
     /// Returns why this restored server does not lead yet, and the remedy. `None` if it does not wait.
@@ -77,25 +76,27 @@ impl Forming {
         }
         if let Some(shared) = node.options.shared_addresses.first() {
             return Some(format!(
-                "this restored server does not lead, because {shared} stands for several servers, and any of them may be restored too; list each server by its own address, or only this server in --bootstrap"
+                "this restored server does not lead, because {shared} stands for several servers, and any of them may be restored too; list each server by its own address. Don't list only this server in --bootstrap unless the original cluster is lost for good, because clients would then have two clusters"
             ));
         }
         let missing: Vec<&Address> = node.peers.not_connected(&node.options).collect();
         let refusal = node.peers.refusals().find(|(address, _)| missing.contains(address));
         if let Some((address, refused)) = refusal {
-            return Some(format!("this restored server does not lead; {address} refuses it: {refused}"));
+            return Some(format!(
+                "this restored server does not lead; {address} refuses it: {refused}. {AFTER_RESTORE}"
+            ));
         }
         if node.options.autopilot.is_some() {
             let missing = Vec::from_iter(missing.into_iter().map(Address::as_str)).join(", ");
             let missing =
                 if missing.is_empty() { format!("{} more", lacking_servers(node)) } else { missing };
             return Some(format!(
-                "this restored server leads when all seeds have shown that they are empty, and there are as many servers as voters; missing: {missing}; start them with empty directories"
+                "this restored server leads when all seeds have shown that they are empty, and there are as many servers as voters; missing: {missing}. {AFTER_RESTORE}"
             ));
         }
         let missing: Vec<&str> = missing.into_iter().map(Address::as_str).collect();
         Some(format!(
-            "this restored server leads when all listed servers have shown that they are empty; missing: {}; start them with empty directories and --join, or list only this server in --bootstrap",
+            "this restored server leads when all listed servers have shown that they are empty; missing: {}. {AFTER_RESTORE}. In that case you can also list only this server in --bootstrap",
             missing.join(", ")
         ))
     }
@@ -109,8 +110,14 @@ fn lacking_servers(node: &Node) -> usize {
 }
 
 /// Stops this server, because a listed one belongs to another cluster. Both could grant the same lock.
-pub(super) fn stop_beside(node: &mut Node, address: &Address) {
-    let detail =
-        format!("it was restored, and the listed server {address} belongs to another cluster; {REMEDY}");
+pub(super) fn stop_beside(node: &mut Node, address: &Address, may_have_served: bool) {
+    let caution = if may_have_served {
+        "This server may have accepted writes since the restore that no other server has, so don't delete its directory. "
+    } else {
+        ""
+    };
+    let detail = format!(
+        "it was restored, and the listed server {address} belongs to another cluster. {caution}{AFTER_RESTORE}"
+    );
     node.stop(StopReason::ForeignCluster(detail));
 }

@@ -8,6 +8,7 @@ use atomix_protocol::autopilot::Message;
 use atomix_protocol::change::{Change, ChangeRefused, NewMember};
 use atomix_protocol::{Address, Configuration, EntryId, LinkId, Member, MemberKind, ServerId, limits};
 
+use super::presence::Presences;
 use super::requests::Purpose;
 use super::{Members, fitness, moved};
 use crate::admission::access;
@@ -24,7 +25,7 @@ impl Members {
         if has_seeds && let Some(kind) = autopilot::role_of_newcomer(node, &self.presences) {
             joining.kind = kind;
         }
-        let Some(change) = requested_change(node, id, &joining) else { return };
+        let Some(change) = requested_change(node, &self.presences, id, &joining) else { return };
         let members = node.configuration().map_or(0, |configuration| configuration.members.len());
         let is_full = members + change.add.len() > limits::MEMBERS + change.remove.len();
         if let Some(leader) = node.server().filter(|_| has_seeds && is_full) {
@@ -37,7 +38,12 @@ impl Members {
 }
 
 /// Checks a join request, and returns the change that this server can make for it now.
-fn requested_change(node: &mut Node, id: LinkId, joining: &NewMember) -> Option<Change> {
+fn requested_change(
+    node: &mut Node,
+    presences: &Presences,
+    id: LinkId,
+    joining: &NewMember,
+) -> Option<Change> {
     let (itself, server) = match node.links.stage(id) {
         Some(LinkStage::Forming(hello)) => (Some(hello.incarnation), None),
         Some(LinkStage::Peer(peer)) => match node.record(peer.server) {
@@ -57,11 +63,12 @@ fn requested_change(node: &mut Node, id: LinkId, joining: &NewMember) -> Option<
         node.reject(id, "a join request with an address that is too long".into());
         return None;
     }
-    if !access::admits_joiner(node, id, server, joining) {
+    // A server with an ID was admitted when it got that ID.
+    if server.is_none() && !access::admits_joiner(node, id, joining) {
         return None;
     }
     if let Some(server) = server
-        && moved::on_new_address(node, server, joining)
+        && moved::on_new_address(node, presences, id, server, joining)
     {
         // The member has moved. It keeps its role until the configuration names the new address.
         return None;

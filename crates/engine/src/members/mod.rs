@@ -4,6 +4,7 @@
 pub(crate) mod fitness;
 mod joins;
 mod moved;
+pub(crate) mod new_address;
 mod operators;
 pub(crate) mod presence;
 mod requests;

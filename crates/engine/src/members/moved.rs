@@ -1,14 +1,18 @@
 //! Members that have moved: they answer at another address than the configuration names.
 //!
 //! A server that moves keeps its data directory, and so its vote. The others find it through their lists, or
-//! through its own report. The leader then writes the new address into the configuration.
+//! through its own report. The leader then writes the new address into the configuration, when
+//! [`new_address`] says that this is safe.
 
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::NewMember;
 use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::NAMES;
 use atomix_protocol::{Address, LinkId, Member, ServerId};
 use atomix_raft::Role;
 
+use super::new_address::{self, Decision};
+use super::presence::Presences;
 use super::{Members, retired};
 use crate::forming::REPEAT;
 use crate::node::Node;
@@ -25,6 +29,9 @@ impl Members {
             None => server.0 >= configuration.next_server_id,
         };
         node.roster.moved.retain(|server, address| is_new(server, address));
+        node.roster.address_checks.retain(|server, check| {
+            configuration.member(*server).is_some_and(|member| member.peer_address == check.recorded.address)
+        });
         if has_moved(node) {
             self.next_report.get_or_insert(node.now);
         } else {
@@ -51,8 +58,8 @@ impl Members {
         }
     }
 
-    /// Transfers leadership once, so that another leader logs this server's new address. A leader does not
-    /// know whether the others reach it there.
+    /// Records this leader's own new address. If the voters don't confirm it and the old one is gone, transfers
+    /// leadership once so that another leader can record it.
     fn move_leader(&mut self, node: &mut Node, own: ServerId, new: &NewMember) {
         if !node.is_established() {
             return;
@@ -60,6 +67,11 @@ impl Members {
         let is_reached = node.record(own).is_some_and(|record| record.peer_address == new.peer_address);
         if is_reached || node.is_majority_alone() {
             return relocate(node, own, new);
+        }
+        match new_address::check(node, &self.presences, own, None, &new.peer_address) {
+            Decision::Record => return relocate(node, own, new),
+            Decision::Wait => return,
+            Decision::LeaveToSuccessor => {}
         }
         // A successor that has moved as well would transfer leadership in its turn.
         let mut moved = node.roster.moved.keys();
@@ -79,32 +91,32 @@ fn has_moved(node: &Node) -> bool {
     record.is_some_and(|record| is_elsewhere(record, &node.options.address, &node.options.client_address))
 }
 
-/// Takes a member's report of its address. Returns whether the member has moved.
-pub(crate) fn on_new_address(node: &mut Node, server: ServerId, new: &NewMember) -> bool {
+/// Handles a member's report of its address, which arrived on `link`. Returns whether the member has moved.
+pub(super) fn on_new_address(
+    node: &mut Node,
+    presences: &Presences,
+    link: LinkId,
+    server: ServerId,
+    new: &NewMember,
+) -> bool {
     let Some(record) = node.record(server) else { return false };
     if !is_elsewhere(record, &new.peer_address, &new.client_address) {
         return false;
     }
-    let dialed = node.peers.outgoing.get(&server).and_then(|link| node.links.link(*link)?.dialed.clone());
-    // A seed may be another name of the new address, as an IP address is of a host name.
-    let is_new_seed = |dialed: &Address| {
-        node.options.autopilot.is_some()
-            && node.options.join.contains(dialed)
-            && *dialed != record.peer_address
+    let is_same_for_servers = record.peer_address == new.peer_address;
+    if !node.peers.reaches(server) {
+        node.roster.moved.insert(server, new.peer_address.clone());
+        node.update_targets();
+    }
+    // A server before 0.1.4 doesn't respond to a check, so only this server's own connection can show where it is.
+    let responds_to_checks = node.links.link(link).is_some_and(|link| link.feature_level >= NAMES);
+    let is_safe = if is_same_for_servers || !responds_to_checks {
+        new_address::is_connected_at(node, link, &new.peer_address)
+    } else {
+        new_address::check(node, presences, server, Some(link), &new.peer_address) == Decision::Record
     };
-    match dialed {
-        // This server reaches the member there, so the others can too.
-        Some(dialed) if dialed == new.peer_address || is_new_seed(&dialed) => {
-            if node.is_established() && node.unnoted_configuration().is_none() {
-                relocate(node, server, new);
-            }
-        }
-        // The member still answers at an earlier address.
-        Some(_) => {}
-        None => {
-            node.roster.moved.insert(server, new.peer_address.clone());
-            node.update_targets();
-        }
+    if is_safe && node.is_established() && node.unnoted_configuration().is_none() {
+        relocate(node, server, new);
     }
     true
 }

@@ -70,6 +70,8 @@ pub(crate) enum LinkStage {
     Surveying,
     /// To the former address of this server, which is only asked for a twin.
     SeekingTwin,
+    /// To an address where this server only checks which process responds.
+    CheckingAddress,
     /// Open, and waiting for the handshake of the other end.
     Greeting,
     /// The other end shows the server id of another live process. Probes decide which of the two stays.

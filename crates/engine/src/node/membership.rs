@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use atomix_protocol::advice::REJOIN;
 use atomix_protocol::autopilot::{Intent, Profile};
 use atomix_protocol::change::Change;
 use atomix_protocol::status::Status;
@@ -15,6 +16,7 @@ use crate::autopilot::crashes::Process;
 use crate::autopilot::policy::Disk;
 use crate::autopilot::removal::Witness;
 use crate::autopilot::standing::Standing;
+use crate::connections::address_checks::AddressCheck;
 use crate::connections::former_address::FormerAddress;
 
 /// How far this server is on its way from an empty directory to a member of a cluster.
@@ -63,7 +65,7 @@ impl NonMember {
     pub(crate) fn removed(configuration: Configuration) -> Self {
         let index = configuration.index;
         let notice = format!(
-            "removed from the cluster by configuration {index}: no vote; to come back, it must join with an empty directory; with TLS, also add it with `atomix member add`"
+            "removed from the cluster by configuration {index}: no vote. If you want it back, {REJOIN}; with TLS, also add it with `atomix member add`"
         );
         NonMember { configuration, notice, was_removed: true }
     }
@@ -91,6 +93,8 @@ pub(crate) struct Roster {
     pub(crate) join_addresses: Vec<Address>,
     /// Members that answer at another address than the configuration names.
     pub(crate) moved: BTreeMap<ServerId, Address>,
+    /// The checks of members that advertise an address that isn't in the configuration yet.
+    pub(crate) address_checks: BTreeMap<ServerId, AddressCheck>,
     pub(crate) former_address: FormerAddress,
     /// Addresses that this empty server has learned from other empty ones.
     pub(crate) discovered: BTreeSet<Address>,

@@ -76,6 +76,8 @@ pub enum Notice {
         /// Its new address.
         address: Address,
     },
+    /// This leader keeps the old address of a member that advertises a new one. The text says why.
+    AddressKept(String),
     /// This leader adds or promotes a joining server.
     Joining {
         /// The joining server.

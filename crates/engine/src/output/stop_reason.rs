@@ -1,5 +1,6 @@
 //! The reasons for which a server stops by itself.
 
+use atomix_protocol::advice::REJOIN;
 use thiserror::Error;
 
 /// The reason why a server must stop itself.
@@ -24,8 +25,10 @@ pub enum StopReason {
     /// that those entries are preserved.
     #[error(
         "{0}; other servers have lost acknowledged writes, as after a rollback of their disks, and this may be the last \
-         copy. To keep these writes, stop all servers, and form a new cluster from this server's data with `atomix \
-         restore`. To give them up, check that the others have a leader, and start this server with an empty directory"
+         copy. Don't delete this directory, and back up the other servers first, because either choice drops the writes \
+         of one side. To keep this server's writes, stop all servers, and form a new cluster from its data with `atomix \
+         restore`. To give them up, check that the others have a leader, move this directory aside, and start this \
+         server with an empty directory"
     )]
     Contradicted(String),
     /// The cluster uses a feature, resource type, operation or code revision that this server doesn't
@@ -38,8 +41,6 @@ pub enum StopReason {
     /// The leader removed this server from the cluster. Applies only to servers that started from seeds.
     ///
     /// The server normally recovers by moving its data aside and joining the cluster again.
-    #[error(
-        "the leader has removed this member, because it was gone or has left; start it with an empty storage"
-    )]
+    #[error("the leader has removed this member, because it was gone or has left; {REJOIN}")]
     MustJoinAgain,
 }

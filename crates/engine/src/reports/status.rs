@@ -11,7 +11,7 @@ use crate::autopilot::interim;
 use crate::connections::{former_address, naming};
 use crate::disk::{self, repair};
 use crate::forming::{Forming, bootstrap, discovery, joining};
-use crate::members::presence;
+use crate::members::{new_address, presence};
 use crate::node::Node;
 use crate::node::membership::Membership;
 use crate::reports::{readiness, vacancies};
@@ -177,7 +177,7 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
                 node.call_watch.notice(),
                 disk::notice(node),
                 node.disk.repair.notice(),
-                notice_of_address(node),
+                notice_of_addresses(node),
                 notice_of_role(node, forming),
                 readiness::behind(node)
                     .filter(|_| !node.is_managed_reserve() && node.roster.arrival != Arrival::WithoutCopy),
@@ -193,12 +193,9 @@ fn own_record(node: &Node) -> Option<&Member> {
     node.configuration()?.member(node.server()?)
 }
 
-fn notice_of_address(node: &Node) -> Option<String> {
-    let there = &own_record(node)?.peer_address;
-    let here = &node.options.address;
-    (there != here).then(|| {
-        format!("this server has moved from {there} to {here}: the leader updates the configuration once it reaches the new address")
-    })
+fn notice_of_addresses(node: &Node) -> Option<String> {
+    let notices = new_address::notices(node);
+    (!notices.is_empty()).then(|| notices.join("; "))
 }
 
 fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {

@@ -36,6 +36,7 @@ mod members;
 mod missing_rights;
 mod moved_members;
 mod neighbours;
+mod new_addresses;
 mod overview;
 mod reader_openings;
 mod readers;

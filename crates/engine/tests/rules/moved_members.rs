@@ -1,7 +1,5 @@
 //! Members that come back with their data directories at other addresses (R7).
 
-use std::time::Duration;
-
 use atomix_protocol::{Address, Member};
 
 use crate::support::world::World;
@@ -51,17 +49,4 @@ fn r7_a_server_that_moves_tells_the_others() {
         restart(&mut world, server, &list[server].clone(), &list);
         world.until("the new address", |world| know(world, &list));
     }
-}
-
-/// A member that still answers at its old address keeps its record. The others may not reach the new one.
-#[test]
-fn r7_a_server_that_is_reached_where_it_was_has_not_moved() {
-    let mut world = World::formed(3);
-    let list = world.servers[0].list.clone();
-    world.crash(2);
-    world.servers[2].alias = Some(list[2].clone());
-    restart(&mut world, 2, &Address::new("alias"), &list);
-    world.until("a leader", |world| world.leader().is_some());
-    world.run(Duration::from_secs(5));
-    assert!(know(&world, &list));
 }

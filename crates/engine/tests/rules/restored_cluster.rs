@@ -91,6 +91,31 @@ fn i2_two_restored_servers_that_wait_stop_neither() {
     }
 }
 
+/// The listed servers may be the healthy original cluster, whether they respond or not.
+#[test]
+fn i2_a_restored_server_warns_against_emptying_the_others_before_it_suggests_that() {
+    let check = |message: &str| {
+        let (before, _) = message.split_once("empty").expect("advice");
+        assert!(
+            before.ends_with("Don't ") && message.contains("start this server with an empty"),
+            "{message}"
+        );
+    };
+    for seeds in [None, Some(crate::support::seeds::settings())] {
+        let mut rig =
+            SingleServer::with(restored(), list(&[1, 2]), |options| options.autopilot.clone_from(&seeds));
+        let link = rig.dialed(&address(2));
+        let notice = rig.engine.status(rig.now).notice;
+        check(notice.split_once("missing").expect("a wait").1);
+        rig.hear(link, &foreign());
+        let stop = rig.outputs.iter().find_map(|output| match output {
+            Output::Stop(reason) => Some(reason.to_string()),
+            _ => None,
+        });
+        check(&stop.expect("a stop"));
+    }
+}
+
 #[test]
 fn i2_a_restored_server_that_lists_only_itself_leads_at_once() {
     assert!(wrong_cluster::leads(&mut SingleServer::recovered(restored(), list(&[1]))));

@@ -11,7 +11,9 @@ use atomix_engine::{
 };
 use atomix_protocol::GroupId;
 use atomix_protocol::access::AccessToken;
+use atomix_protocol::address_report::AddressReport;
 use atomix_protocol::codec::Frame;
+use atomix_protocol::handshake::Hello;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, BootNonce, ClientId, ClusterId, Incarnation, LinkId, LocalTime, SessionKey};
 use atomix_session::core::{Core, Input as ClientInput, Options as ClientOptions, Output as ClientOutput};
@@ -45,6 +47,10 @@ pub(crate) struct Server {
     pub(crate) address: Address,
     /// Another address at which it is reached.
     pub(crate) alias: Option<Address>,
+    /// Addresses that it can't dial, as if their names didn't resolve. Open connections are unaffected.
+    pub(crate) unresolved: BTreeSet<Address>,
+    /// Set if it announces the feature level of an older version in its handshakes.
+    pub(crate) feature_level: Option<u32>,
     pub(crate) list: Vec<Address>,
     /// The servers of the cluster to join, instead of a list.
     pub(crate) join: Vec<Address>,
@@ -68,6 +74,15 @@ pub(crate) struct Server {
 }
 
 impl Server {
+    fn as_its_version(&self, frame: Bytes) -> Bytes {
+        match self.feature_level.map(|level| (level, Frame::decode(&frame))) {
+            Some((feature_level, Ok(Frame::Hello(hello)))) => {
+                Frame::Hello(Hello { feature_level, ..hello }).encode(GroupId::DEFAULT)
+            }
+            _ => frame,
+        }
+    }
+
     fn next_deadline(&self) -> Option<LocalTime> {
         self.engine.as_ref().and(self.deadline)
     }
@@ -117,6 +132,8 @@ impl World {
         let servers = list.iter().map(|address| Server {
             address: address.clone(),
             alias: None,
+            unresolved: BTreeSet::new(),
+            feature_level: None,
             list: list.clone(),
             join: Vec::new(),
             autopilot: None,
@@ -477,7 +494,8 @@ impl World {
         }
         let is_at = |server: &Server| server.address == *to || server.alias.as_ref() == Some(to);
         let found = self.servers.iter().position(|server| is_at(server) && server.engine.is_some());
-        let Some(server) = found.filter(|server| !self.is_cut(from.0, *server)) else {
+        let resolves = self.servers.get(from.0).is_none_or(|dialer| !dialer.unresolved.contains(to));
+        let Some(server) = found.filter(|server| resolves && !self.is_cut(from.0, *server)) else {
             self.happen(Event::Closed(from));
             return;
         };
@@ -532,7 +550,14 @@ impl World {
         let start = self.start_of(server);
         match output {
             Output::Dial(link, to) => self.schedule(LATENCY, Event::Dial { from: (server, start, link), to }),
-            Output::Send(link, frame) => self.send((server, start, link), frame),
+            // An older version neither sends this frame nor understands it.
+            Output::Send(_, frame)
+                if self.servers[server].feature_level.is_some()
+                    && AddressReport::decode(&frame).is_some() => {}
+            Output::Send(link, frame) => {
+                let frame = self.servers[server].as_its_version(frame);
+                self.send((server, start, link), frame)
+            }
             Output::Close(link) => self.close((server, start, link)),
             Output::Notice(notice) => self.servers[server].notices.push(notice),
             Output::Stop(reason) => {

@@ -309,6 +309,14 @@ impl Server {
         }
     }
 
+    /// Whether other servers reach this one at `address`, which it has or had. Every other move is only a new name,
+    /// so the previous address still works until the next move.
+    pub(crate) fn is_reached_at(&self, address: &Address) -> bool {
+        let is_renamed = (self.seed ^ self.number as u64 ^ u64::from(self.moves)) & 1 == 1;
+        place_of(address)
+            .is_some_and(|(_, moves)| moves == self.moves || (is_renamed && moves + 1 == self.moves))
+    }
+
     /// Whether the server was ever started.
     pub(crate) fn has_begun(&self) -> bool {
         !self.joins || self.epoch > 0 || self.given.is_some()

@@ -201,7 +201,7 @@ impl World {
             return;
         }
         // Clients find a server by its name, even after a move.
-        if node < self.servers.len() && self.servers[to].address() != *address {
+        if node < self.servers.len() && !self.servers[to].is_reached_at(address) {
             return self.network.dial_in_vain(self.now, node, link);
         }
         let to = if node < self.servers.len() && self.is_deceived(to) { self.impostor_node() } else { to };

@@ -1,0 +1,224 @@
+//! Decides when the leader records a member's new address (I8).
+//!
+//! Recording an address makes every server drop its connection to the old one. While the old address works, the
+//! leader therefore waits until every responding voter has reached the member at the new one. Once the old address
+//! is gone, there is nothing left to protect, and it is enough that the leader reaches the member.
+
+use core::time::Duration;
+
+use atomix_protocol::address_report::Reach;
+use atomix_protocol::handshake::ADDRESS_CHECKS;
+use atomix_protocol::{Address, LinkId, ServerId};
+
+use super::presence::Presences;
+use crate::connections::address_checks::AddressCheck;
+use crate::node::Node;
+use crate::output::{Notice, Output};
+
+/// How long a check runs before the leader explains what it is waiting for. A check that succeeds is over sooner.
+const EXPLAIN_AFTER: Duration = Duration::from_secs(4);
+/// How long the leader waits before it overrules a voter that can check. A voter that depends on the recorded address
+/// needs this time to reconnect to the restarted member and to tell the leader.
+const OVERRULE_AFTER: Duration = Duration::from_secs(2);
+/// How many attempts at the recorded address must fail in a row while the leader still has a connection through it.
+/// That connection outlives a deleted DNS name, but it also outlives a DNS server's brief failure.
+const FAILURES_WHILE_CONNECTED: u32 = 5;
+
+/// What the leader does about a new address for now.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Decision {
+    Record,
+    Wait,
+    /// The leader itself has left its recorded address, and not every voter confirmed the new one. It can't tell
+    /// whether it is reachable, so another leader has to decide.
+    LeaveToSuccessor,
+}
+
+/// A responding voter that hasn't confirmed the new address.
+struct Objection {
+    voter: ServerId,
+    /// `None` if the voter's version can't check addresses.
+    reach: Option<Reach>,
+    uses_recorded_address: bool,
+}
+
+/// Continues the check on a member's report, and returns what this server should do. A follower tells the leader
+/// what it found, and always waits.
+///
+/// `link` is the connection that the report arrived on, or `None` if this leader is the member.
+pub(super) fn check(
+    node: &mut Node,
+    presences: &Presences,
+    server: ServerId,
+    link: Option<LinkId>,
+    advertised: &Address,
+) -> Decision {
+    let Some(recorded) = node.record(server).map(|record| record.peer_address.clone()) else {
+        return Decision::Wait;
+    };
+    let peer = link.and_then(|link| node.links.peer(link));
+    let process = peer.map_or(node.options.boot_nonce, |peer| peer.boot_nonce);
+    let mut check = AddressCheck::take(node, server, process, recorded, advertised);
+    // A server often can't connect to its own public address, so the leader doesn't try.
+    if link.is_some() && (node.leads() || node.server().is_some_and(|own| voters(node).contains(&own))) {
+        check.advertised.start(node);
+    }
+    let decision = if node.is_established() {
+        check.recorded.start(node);
+        decide(node, presences, &mut check, link)
+    } else {
+        check.explanation = None;
+        report_to_leader(node, &check);
+        Decision::Wait
+    };
+    node.roster.address_checks.insert(server, check);
+    decision
+}
+
+fn report_to_leader(node: &mut Node, check: &AddressCheck) {
+    let link = node.known_leader().and_then(|leader| node.peers.links_of(leader).first().copied());
+    if let Some(link) = link.filter(|link| checks_addresses(node, *link)) {
+        let report = check.own_report(node);
+        node.push(Output::Send(link, report.encode()));
+    }
+}
+
+fn decide(
+    node: &mut Node,
+    presences: &Presences,
+    check: &mut AddressCheck,
+    link: Option<LinkId>,
+) -> Decision {
+    let objections = objections(node, presences, check);
+    let Some(objection) = objections.iter().min_by_key(|objection| objection.reach == Some(Reach::Pending))
+    else {
+        check.explanation = None;
+        // A leader that just lost all other voters has no objections to its own address, but no confirmation either.
+        let is_confirmed = link.is_some() || check.has_confirmation(node.now);
+        return if is_confirmed { Decision::Record } else { Decision::Wait };
+    };
+    let is_connected = check.own_report(node).uses_recorded_address;
+    let failures_needed = if is_connected { FAILURES_WHILE_CONNECTED } else { 1 };
+    let has_left = check.recorded.failures_in_a_row >= failures_needed;
+    let would_lose_connection = objections.iter().any(|objection| objection.uses_recorded_address);
+    let is_reached = check.advertised.last == Reach::Confirmed
+        || link.is_some_and(|link| is_connected_at(node, link, &check.advertised.address));
+    let awaits_reports = node.now.since(check.started) < OVERRULE_AFTER
+        && objections.iter().any(|objection| objection.reach.is_some());
+    if has_left && is_reached && !would_lose_connection && !awaits_reports {
+        check.explanation = None;
+        return Decision::Record;
+    }
+    if node.now.since(check.started) >= EXPLAIN_AFTER {
+        let explanation = explain(node, check, link, objection);
+        if check.explanation.as_ref() != Some(&explanation) {
+            node.notice(Notice::AddressKept(explanation.clone()));
+            check.explanation = Some(explanation);
+        }
+    }
+    let is_final = objection.reach != Some(Reach::Pending) || check.explanation.is_some();
+    if link.is_none() && has_left && is_final { Decision::LeaveToSuccessor } else { Decision::Wait }
+}
+
+/// Returns the voters of the configuration, including those that a change in progress removes.
+fn voters(node: &Node) -> Vec<ServerId> {
+    let Some(configuration) = node.configuration() else { return Vec::new() };
+    configuration.voters().chain(configuration.outgoing_voters.iter().flatten().copied()).collect()
+}
+
+fn objections(node: &Node, presences: &Presences, check: &AddressCheck) -> Vec<Objection> {
+    let own_report = check.own_report(node);
+    let is_leader = |voter| node.server() == Some(voter);
+    // A voter whose connection just broke still counts, or a brief interruption would overrule it.
+    let responds = |voter| is_leader(voter) || node.peers.reaches(voter) || presences.of(node, voter).is_up();
+    let voters = voters(node).into_iter().filter(|voter| *voter != check.server && responds(*voter));
+    let findings = voters.map(|voter| {
+        let report = if is_leader(voter) { Some(&own_report) } else { check.report_of(voter, node.now) };
+        let is_too_old = node.peers.links_of(voter).into_iter().any(|link| !checks_addresses(node, link));
+        Objection {
+            voter,
+            reach: (!is_too_old).then(|| report.map_or(Reach::Pending, |report| report.reach)),
+            uses_recorded_address: report.is_some_and(|report| report.uses_recorded_address),
+        }
+    });
+    findings.filter(|finding| finding.reach != Some(Reach::Confirmed)).collect()
+}
+
+fn checks_addresses(node: &Node, link: LinkId) -> bool {
+    node.links.link(link).is_some_and(|link| link.feature_level >= ADDRESS_CHECKS)
+}
+
+/// Returns whether this server's own connection to the member behind `link` goes through `advertised`, and the
+/// member's certificate is valid there. A seed counts too, because it may be another name for that address.
+pub(super) fn is_connected_at(node: &Node, link: LinkId, advertised: &Address) -> bool {
+    let Some(record) = node.links.peer(link).and_then(|peer| node.record(peer.server)) else { return false };
+    let dialed = node.peers.outgoing.get(&record.id).and_then(|id| node.links.link(*id)?.dialed.as_ref());
+    let is_new_seed = |dialed: &Address| {
+        node.options.autopilot.is_some()
+            && node.options.join.contains(dialed)
+            && *dialed != record.peer_address
+    };
+    dialed.is_some_and(|dialed| dialed == advertised || is_new_seed(dialed))
+        && has_certificate_for(node, link, record.id, advertised)
+}
+
+fn has_certificate_for(node: &Node, link: LinkId, server: ServerId, address: &Address) -> bool {
+    node.links.link(link).is_some_and(|link| link.origin.fits(Some(server), Some(address)))
+}
+
+fn explain(node: &Node, check: &AddressCheck, link: Option<LinkId>, objection: &Objection) -> String {
+    let (server, new, old) = (check.server, &check.advertised.address, &check.recorded.address);
+    let address = node.record(objection.voter).map(|record| record.peer_address.as_str()).unwrap_or_default();
+    let voter = format!("server {} ({address})", objection.voter);
+    // TLS rejects a certificate with the wrong name before the engine sees it, so that looks like a failed connection.
+    let lacks_name = link.is_some_and(|link| !has_certificate_for(node, link, server, new));
+    let reach = if lacks_name { Some(Reach::WrongCertificate) } else { objection.reach };
+    let reason = match reach {
+        Some(Reach::WrongCertificate) => {
+            "its certificate isn't valid for the new address. Give it a certificate for both addresses".into()
+        }
+        Some(Reach::OtherServer) => format!(
+            "{voter} finds a different server at the new address. Advertise an address that leads only to server {server}"
+        ),
+        Some(Reach::Unreachable) => format!(
+            "{voter} can't connect to the new address. Check `advertise`, DNS, firewalls and, with TLS, the names in the certificate"
+        ),
+        Some(Reach::Pending | Reach::Confirmed) => {
+            format!(
+                "{voter} hasn't confirmed the new address yet. Check the network between these two servers"
+            )
+        }
+        None => format!(
+            "{voter} runs a version before 0.1.6, which can't check the new address. Upgrade that server"
+        ),
+    };
+    format!(
+        "server {server} advertises {new}, but the cluster keeps its old address {old}, because {reason}. Until the new address is recorded, keep the old one in DNS and in the certificate"
+    )
+}
+
+/// Returns the parts of this server's status that are about addresses that aren't recorded yet.
+pub(crate) fn notices(node: &Node) -> Vec<String> {
+    let checks =
+        node.roster.address_checks.values().filter(|check| node.leads() && check.is_active(node.now));
+    let explained: Vec<_> =
+        checks.filter_map(|check| Some((check.server, check.explanation.clone()?))).collect();
+    let is_own_explained = explained.iter().any(|(server, _)| node.server() == Some(*server));
+    let own = own_notice(node).filter(|_| !is_own_explained);
+    own.into_iter().chain(explained.into_iter().map(|(_, explanation)| explanation)).collect()
+}
+
+fn own_notice(node: &Node) -> Option<String> {
+    let old = &node.configuration()?.member(node.server()?)?.peer_address;
+    let new = &node.options.address;
+    if old == new {
+        return None;
+    }
+    let links = node.known_leader().map(|leader| node.peers.links_of(leader)).unwrap_or_default();
+    let outlook = if links.into_iter().any(|link| !checks_addresses(node, link)) {
+        "The leader runs a version before 0.1.6, so it records the new address only if it can't reach this server at the old one. If the old address still works, keep it in DNS and in the certificate until you have upgraded all voters"
+    } else {
+        "The leader records the new address once every responding voter has reached this server there. If that takes more than a few seconds, the leader's status and `atomix doctor` say why"
+    };
+    Some(format!("this server has moved from {old} to {new}. {outlook}"))
+}

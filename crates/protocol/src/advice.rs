@@ -1,0 +1,17 @@
+//! Advice for operators that several crates give.
+//!
+//! A server rarely knows the state of the whole cluster, and operators follow its messages under pressure. Any
+//! message that suggests deleting, emptying, restoring or forcing must therefore first say when that is the wrong
+//! thing to do, and should suggest moving data aside rather than deleting it.
+
+/// How to bring back a server that can't use its data directory.
+pub const REJOIN: &str = "keep the data directory as it is unless the other servers have a leader and your data \
+    (check with `atomix status`), because it may be the last copy. If they do, move it aside and start the server \
+    with an empty one and its seeds, or --join for fixed roles";
+
+/// What to do with a restored data directory when other servers may still have the original data.
+pub const AFTER_RESTORE: &str = "Don't empty the other servers if their cluster still works or can be started \
+    again, because you would lose every write since the backup. That cluster needs no restore, so move the restored \
+    directory aside and start this server with an empty one, and it will copy the current data. Only if that \
+    cluster is lost for good, keep the restored directory on one machine, move the data of the other servers aside, \
+    and start them with empty directories and their seeds, or --join for fixed roles";
