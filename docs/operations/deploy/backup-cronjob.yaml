@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum c068fd7c). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum 87ca88b0). Edit a copy.
 ---
 # Source: atomix/templates/backup.yaml
 apiVersion: v1
@@ -6,8 +6,9 @@ kind: PersistentVolumeClaim
 metadata:
   name: atomix-backups
   labels:
-    app.kubernetes.io/instance: "atomix"
-  annotations: { helm.sh/resource-policy: keep }
+    app.kubernetes.io/instance: atomix
+  annotations:
+    helm.sh/resource-policy: keep
 spec:
   accessModes: [ReadWriteOnce]
   resources:
@@ -19,7 +20,7 @@ kind: CronJob
 metadata:
   name: atomix-backup
   labels:
-    app.kubernetes.io/instance: "atomix"
+    app.kubernetes.io/instance: atomix
 spec:
   schedule: "0 3 * * *"
   timeZone: Etc/UTC
@@ -32,7 +33,8 @@ spec:
       template:
         metadata:
           # With the servers' label, the pod would be part of their service.
-          labels: { app.kubernetes.io/name: atomix-backup }
+          labels:
+            app.kubernetes.io/name: atomix-backup
         spec:
           restartPolicy: Never
           automountServiceAccountToken: false
@@ -60,8 +62,11 @@ spec:
                 - { name: ATOMIX_TLS_KEY, value: "/etc/atomix/backup/backup.key" }
               # The verification loads the state, so it needs about as much memory as a server.
               resources:
-                requests: { cpu: 100m, memory: 3Gi }
-                limits: { memory: 3Gi }
+                limits:
+                  memory: 3Gi
+                requests:
+                  cpu: 100m
+                  memory: 3Gi
               volumeMounts:
                 - { name: backups, mountPath: /backups }
                 - { name: tls, mountPath: /etc/atomix/backup, readOnly: true }

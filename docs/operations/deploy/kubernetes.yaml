@@ -1,4 +1,4 @@
-# Generated from the Helm chart by `cargo xtask chart` (checksum 73656887). Edit a copy.
+# Generated from the Helm chart by `cargo xtask chart` (checksum d648a48d). Edit a copy.
 ---
 # Source: atomix/templates/servers.yaml
 apiVersion: policy/v1
@@ -6,11 +6,11 @@ kind: PodDisruptionBudget
 metadata:
   name: atomix
   labels:
-    app.kubernetes.io/instance: "atomix"
+    app.kubernetes.io/instance: atomix
 spec:
   maxUnavailable: 1
   selector:
-    matchLabels: { app.kubernetes.io/name: atomix }
+    matchLabels: { app.kubernetes.io/name: "atomix" }
 ---
 # Source: atomix/templates/servers.yaml
 apiVersion: v1
@@ -18,12 +18,14 @@ kind: Service
 metadata:
   name: atomix
   labels:
-    app.kubernetes.io/instance: "atomix"
+    app.kubernetes.io/instance: atomix
+  annotations:
+    atomix/placement: separate
 spec:
   clusterIP: None
   # Servers must find each other before any of them is ready.
   publishNotReadyAddresses: true
-  selector: { app.kubernetes.io/name: atomix }
+  selector: { app.kubernetes.io/name: "atomix" }
   ports:
     - { name: atomix, port: 8701 }
     - { name: admin, port: 9701 }
@@ -34,19 +36,20 @@ kind: StatefulSet
 metadata:
   name: atomix
   labels:
-    app.kubernetes.io/instance: "atomix"
+    app.kubernetes.io/instance: atomix
+  annotations:
+    atomix/pod-checksum: 8748a8fcd1035fb03e6ad1b0d47104476c5e73e9b3b6e55c9ddc4aaa48a117a6
 spec:
-  serviceName: atomix
+  serviceName: "atomix"
   replicas: 3
   # A new cluster needs all servers at once.
   podManagementPolicy: Parallel
-  # A ready server has caught up and votes. This time lets clients settle before the next one stops.
-  minReadySeconds: 10
   selector:
-    matchLabels: { app.kubernetes.io/name: atomix }
+    matchLabels: { app.kubernetes.io/name: "atomix" }
   template:
     metadata:
-      labels: { app.kubernetes.io/name: atomix }
+      labels:
+        app.kubernetes.io/name: atomix
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
@@ -58,18 +61,28 @@ spec:
         seccompProfile: { type: RuntimeDefault }
       # A voter may take 25 s to hand its vote to a standby.
       terminationGracePeriodSeconds: 30
-      # A node that lacks one of these labels gets no server.
+      affinity:
+        podAntiAffinity:
+          requiredDuringSchedulingIgnoredDuringExecution:
+          - labelSelector:
+              matchLabels:
+                app.kubernetes.io/name: atomix
+            topologyKey: kubernetes.io/hostname
       topologySpreadConstraints:
-        - maxSkew: 1
+        - labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: atomix
+          maxSkew: 1
+          nodeTaintsPolicy: Honor
           topologyKey: topology.kubernetes.io/zone
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector:
-            matchLabels: { app.kubernetes.io/name: atomix }
-        - maxSkew: 1
+          whenUnsatisfiable: ScheduleAnyway
+        - labelSelector:
+            matchLabels:
+              app.kubernetes.io/name: atomix
+          maxSkew: 1
+          nodeTaintsPolicy: Honor
           topologyKey: kubernetes.io/hostname
-          whenUnsatisfiable: DoNotSchedule
-          labelSelector:
-            matchLabels: { app.kubernetes.io/name: atomix }
+          whenUnsatisfiable: ScheduleAnyway
       containers:
         - name: atomix
           image: atomix:0.1.6
@@ -111,8 +124,11 @@ spec:
             periodSeconds: 2
           # The server needs three times its memory quota.
           resources:
-            requests: { cpu: 500m, memory: 3Gi }
-            limits: { memory: 3Gi }
+            limits:
+              memory: 3Gi
+            requests:
+              cpu: 500m
+              memory: 3Gi
           volumeMounts:
             - { name: data, mountPath: /var/lib/atomix }
             # For the temporary files of `atomix export` and `atomix import`.

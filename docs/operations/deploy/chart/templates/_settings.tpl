@@ -2,7 +2,6 @@
 {{- define "atomix.derivedSettings" -}}
 {{- $name := include "atomix.name" . }}
 {{- $host := .Values.ipv6 | ternary "[::]" "0.0.0.0" }}
-{{- $mebibytes := mul (regexFind "[0-9]+" .Values.memory) (hasSuffix "Gi" .Values.memory | ternary 1024 1) }}
 listen: "{{ $host }}:8701"
 admin: "{{ $host }}:9701"
 advertise: $(POD).{{ $name }}.$(NS).svc:8701
@@ -14,7 +13,10 @@ seeds:
   - {{ $name }}-{{ . }}.{{ $name }}.$(NS).svc:8701
   {{- end }}
 data-dir: /var/lib/atomix/data
-max-state-memory: {{ div $mebibytes 3 }}Mi
+max-state-memory: {{ include "atomix.quota" . }}
+{{- if (.Values.token).secret }}
+token-file: /etc/atomix/token/token
+{{- end }}
 {{- if .Values.tls.enabled }}
 require-auth: true
 tls-ca: /etc/atomix/tls/{{ .Values.tls.ca }}
@@ -25,28 +27,57 @@ tls-key: /etc/atomix/tls/{{ .Values.tls.key }}
 http: "{{ $host }}:8700"
 {{- if not .Values.tls.enabled }}
 http-host:
-  {{- range list "" ".$(NS)" ".$(NS).svc" ".$(NS).svc.cluster.local" }}
+  {{- range list "" ".$(NS)" ".$(NS).svc" (print ".$(NS).svc." (.Values.clusterDomain | default "cluster.local" | trimSuffix ".")) }}
   - {{ $name }}-http{{ . }}
   {{- end }}
 {{- end }}
 {{- end }}
 {{- end -}}
 
-{{/* The variables of a server. */}}
-{{- define "atomix.env" -}}
+{{/* The environment of a server. */}}
+{{- define "atomix.serverEnv" -}}
 {{- $settings := include "atomix.derivedSettings" . | fromYaml -}}
 {{- range $setting, $value := .Values.settings -}}
+{{- /* The server accepts only whole numbers in sizes, so convert 1.5Gi to bytes. */ -}}
+{{- $isSize := regexMatch "-(bytes|memory|quota)" $setting -}}
+{{- if and $isSize (regexMatch "^[0-9]*\\.[0-9]+([KMGT]iB?|[kMGT]B)$" (toString $value)) -}}
+{{- $value = include "atomix.number" (trimSuffix "B" $value) | float64 | int64 -}}
+{{- end -}}
 {{- $_ := set $settings $setting $value -}}
 {{- end -}}
+{{- $variables := dict -}}
+{{- range $setting, $value := $settings -}}
+{{- $_ := set $variables (print "ATOMIX_" ($setting | upper | replace "-" "_")) $value -}}
+{{- end -}}
 - { name: POD, valueFrom: { fieldRef: { fieldPath: metadata.name } } }
-- { name: NS, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
-{{- range $setting, $value := $settings }}
-- { name: ATOMIX_{{ $setting | upper | replace "-" "_" }}, value: {{ include "atomix.text" $value | quote }} }
-{{- end }}
-{{- if not (hasKey $settings "zone") }}
+{{ include "atomix.env" (list $variables .Values.extraEnv) }}
+{{- $hasZone := hasKey $settings "zone" }}
+{{- range .Values.extraEnv }}{{ $hasZone = or $hasZone (eq .name "ATOMIX_ZONE") }}{{ end }}
+{{- if not $hasZone }}
 # Where Kubernetes does not copy this label from the node to the pod, the server has no zone.
 - name: ATOMIX_ZONE
   valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+{{- end }}
+{{- end -}}
+
+{{/*
+Environment variables. Takes a map of the chart's variables, and the user's `extraEnv`. The user's variables
+replace those of the same name, and come first so that a setting can refer to them as $(NAME).
+*/}}
+{{- define "atomix.env" -}}
+{{- $variables := first . -}}
+- { name: NS, valueFrom: { fieldRef: { fieldPath: metadata.namespace } } }
+{{- range last . }}
+{{- if has .name (list "POD" "NS") }}
+{{- fail (printf "`extraEnv` can't set %s, because the chart builds addresses from that variable. Choose another name." .name) }}
+{{- end }}
+{{- $_ := unset $variables .name }}
+{{- $variable := deepCopy . }}
+{{- if hasKey . "value" }}{{ $_ := set $variable "value" (include "atomix.text" .value) }}{{ end }}
+- {{ toJson $variable }}
+{{- end }}
+{{- range $name, $value := $variables }}
+- { name: {{ $name }}, value: {{ include "atomix.text" $value | quote }} }
 {{- end }}
 {{- end -}}
 

@@ -2,7 +2,7 @@
 # Unlike the servers' own service, this one leads only to ready pods.
 apiVersion: v1
 kind: Service
-{{ include "atomix.metadata" (list . "-http") }}
+{{ include "atomix.metadata" (dict "root" . "suffix" "-http" "annotations" .Values.http.annotations) }}
 spec:
   selector: {{ include "atomix.selector" . }}
   ports:

@@ -3,8 +3,7 @@
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PodMonitor
-{{ include "atomix.metadata" (list . "") }}
-    {{- with $monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+{{ include "atomix.metadata" (dict "root" . "labels" $monitoring.labels) }}
 spec:
   selector:
     matchLabels: {{ include "atomix.selector" . }}
@@ -21,8 +20,7 @@ spec:
 ---
 apiVersion: monitoring.coreos.com/v1
 kind: PrometheusRule
-{{ include "atomix.metadata" (list $ "") }}
-    {{- with $monitoring.labels }}{{ toYaml . | nindent 4 }}{{ end }}
+{{ include "atomix.metadata" (dict "root" $ "labels" $monitoring.labels) }}
 spec:
   groups: {{- (fromYaml .).groups | required "`monitoring.alerts` has no rules: use --set-file" | toYaml | nindent 4 }}
 {{- end }}
@@ -31,8 +29,7 @@ spec:
 ---
 apiVersion: v1
 kind: ConfigMap
-{{ include "atomix.metadata" (list $ "-dashboard") }}
-    grafana_dashboard: "1"
+{{ include "atomix.metadata" (dict "root" $ "suffix" "-dashboard" "labels" (dict "grafana_dashboard" "1")) }}
 data:
   atomix.json: {{ quote . }}
 {{- end }}

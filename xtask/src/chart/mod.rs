@@ -1,7 +1,11 @@
 //! `cargo xtask chart`: lints the Helm chart, and generates the plain Kubernetes manifests from it.
 //!
-//! A manifest begins with a checksum of the chart and of its own text. So a test finds a stale or edited
-//! manifest on a machine without Helm. Another test checks that the chart still has every released value.
+//! Each manifest starts with a checksum of the chart and of its own text, which lets a test detect a stale or
+//! edited manifest even on a machine without Helm. Other tests check that the chart still accepts every
+//! released value, and that the manual lists every value.
+
+#[cfg(test)]
+mod rendering;
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -21,7 +25,8 @@ const MANIFESTS: [(&str, &[&str]); 2] = [
 ];
 
 /// Arguments that render the parts that are off by default.
-const ALL_PARTS: [&str; 2] = [
+const ALL_PARTS: [&str; 3] = [
+    "--set=serviceAccount.create=true,token.secret=servers,backup.token.secret=job",
     "--set=http.enabled=true,backup.enabled=true,monitoring.enabled=true,maintenance=true",
     "--set-file=monitoring.alerts=alerts.yml,monitoring.dashboard=grafana.json",
 ];
@@ -32,7 +37,7 @@ pub(crate) fn run() -> Result<End> {
     let chart = copy::read(&folder.join("chart"))?;
     lint(&folder.join("chart"))?;
     for released in released_charts()? {
-        // `helm upgrade --reuse-values` replaces the new defaults with the old ones, so newer values are unset.
+        // `helm upgrade --reuse-values` uses the old chart's defaults, so newer values are unset.
         let mut upgraded = chart.clone();
         upgraded.insert("values.yaml".into(), fs::read(released.join("values.yaml"))?);
         let copy = Metadata::load()?.target_directory.join("released/chart");
@@ -118,6 +123,39 @@ mod tests {
             broken["properties"]["user"]["type"] = json!("integer");
             assert_eq!(lost_values(&released, &broken), ["tls.secret", "user"]);
         }
+    }
+
+    /// Returns the dotted names of all values in a schema.
+    fn value_names(schema: &Value) -> Vec<String> {
+        let mut names = Vec::new();
+        for (name, value) in schema["properties"].as_object().into_iter().flatten() {
+            let inner = value_names(value);
+            if inner.is_empty() {
+                names.push(name.clone());
+            }
+            names.extend(inner.iter().map(|inner| format!("{name}.{inner}")));
+        }
+        names
+    }
+
+    #[test]
+    fn the_manual_lists_every_value() {
+        let schema = fs::read(root().join(FOLDER).join("chart/values.schema.json")).unwrap();
+        let page = fs::read_to_string(root().join("docs/operations/kubernetes.md")).unwrap();
+        let rows = page.lines().filter_map(|line| line.strip_prefix("| ")?.split('|').next());
+        let listed = String::from_iter(rows);
+        for name in value_names(&serde_json::from_slice(&schema).unwrap()) {
+            let is_listed = listed.contains(&format!("`{name}`")) || listed.contains(&format!("`{name}."));
+            assert!(is_listed, "add `{name}` to the table of values");
+        }
+    }
+
+    #[test]
+    fn compose_builds_one_image_with_the_current_version() {
+        let compose = fs::read_to_string(root().join(FOLDER).join("compose.yaml")).unwrap();
+        let values = |key| Vec::from_iter(compose.lines().filter_map(|line| line.trim().strip_prefix(key)));
+        assert_eq!(values("image: atomix:"), [env!("CARGO_PKG_VERSION")]);
+        assert_eq!([values("image:").len(), values("build:").len()], [1, 1]);
     }
 
     #[test]
