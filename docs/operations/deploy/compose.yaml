@@ -1,7 +1,14 @@
+# docs/operations/compose.md explains how to start, upgrade and restore this cluster.
 name: atomix
 
 x-server: &server
-  build: { context: ../../.., dockerfile: docs/operations/deploy/Dockerfile }
+  # All services share the image that atomix-0 builds, so that the backup job has the servers' version.
+  image: atomix:0.1.6
+  # There is no public image, so don't look for this name on Docker Hub.
+  pull_policy: never
+  logging:
+    driver: json-file
+    options: { max-size: 10m, max-file: "5" }
   restart: unless-stopped
   read_only: true
   cap_drop: [ALL]
@@ -38,6 +45,7 @@ x-settings: &settings
 services:
   atomix-0:
     <<: *server
+    build: { context: ../../.., dockerfile: docs/operations/deploy/Dockerfile }
     environment:
       <<: *settings
       ATOMIX_ADVERTISE: "atomix-0:8701"
