@@ -1,4 +1,5 @@
-//! The gauges of task queues. Their number is bounded, and so is the work in each second.
+//! Decides which task queues get their own gauges, and updates them. Both the number of series and the work per
+//! second are bounded.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem;
@@ -8,39 +9,38 @@ use std::time::Duration;
 use atomix_engine::Engine;
 use atomix_protocol::{ClusterTime, LocalTime};
 use atomix_session::{QueueGauges, QueuePage};
-use metrics::{Gauge, Label};
+use metrics::Label;
 
 use crate::meters::{MAX_PATHS, path_label};
+use crate::queue_series::{QueueExport, QueueSeries};
 
-/// The label of the queues that have no series of their own. No path is like it.
+/// The label for the sum of all queues that don't have their own series. It isn't a valid path.
 const OTHERS: &str = "others";
+
+/// Maximum number of different paths that a server ever registers with an application's recorder, which may keep
+/// the series of deleted queues forever.
+const MAX_RECORDED_PATHS: usize = 10 * MAX_PATHS;
 
 /// Minimum time between two pages.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-type Reading = fn(&QueueGauges) -> f64;
-
-const GAUGES: [(&str, &str, Reading); 4] = [
-    ("atomix_queue_waiting_tasks", "Tasks that wait, including delayed ones.", |queue| queue.waiting as f64),
-    ("atomix_queue_oldest_task_seconds", "How long the oldest waiting task has been due.", |queue| {
-        queue.longest_wait.as_secs_f64()
-    }),
-    ("atomix_queue_running_tasks", "Tasks that workers have.", |queue| queue.running as f64),
-    ("atomix_queue_dead_tasks", "Tasks that have failed for good.", |queue| queue.dead as f64),
-];
-
-/// Visits all queues, one page at a time.
+/// Scans all queues repeatedly, one page at a time.
 pub(crate) struct QueueMeters {
     server: Label,
-    /// The series of the first queues, and of [`OTHERS`]. A recorder can't forget a series, so none is replaced.
-    series: BTreeMap<Arc<str>, [Gauge; 4]>,
-    /// The path behind which the visit goes on.
+    export: &'static QueueExport,
+    /// The series of up to [`MAX_PATHS`] queues. A queue keeps its series until it is deleted.
+    series: BTreeMap<Arc<str>, QueueSeries>,
+    /// The series labeled [`OTHERS`], once it has been needed.
+    others: Option<QueueSeries>,
+    /// Every path that was registered with the application's recorder.
+    recorded: BTreeSet<Arc<str>>,
+    /// The path after which the scan continues.
     after: Arc<str>,
     next_page_at: LocalTime,
-    /// The queues with a series that this visit has found.
+    /// The queues with their own series that this scan has found so far.
     found: BTreeSet<Arc<str>>,
-    /// The sum of the other ones.
-    others: Option<QueueGauges>,
+    /// The sum of the remaining queues that this scan has found so far.
+    sum: Option<QueueGauges>,
     /// The time of the last applied entry, and when this server first saw it.
     applied: (ClusterTime, LocalTime),
 }
@@ -49,11 +49,14 @@ impl QueueMeters {
     pub(crate) fn new(server: Label) -> Self {
         QueueMeters {
             server,
+            export: QueueExport::global(),
             series: BTreeMap::new(),
+            others: None,
+            recorded: BTreeSet::new(),
             after: "".into(),
             next_page_at: LocalTime::ZERO,
             found: BTreeSet::new(),
-            others: None,
+            sum: None,
             applied: (ClusterTime::ZERO, LocalTime::ZERO),
         }
     }
@@ -67,52 +70,109 @@ impl QueueMeters {
             return;
         }
         self.next_page_at = now + INTERVAL;
-        // Tasks grow older also while no entry is applied.
+        // Tasks grow older even while no entry is applied.
         self.take(sizes.queues(&self.after, applied.plus(now.since(self.applied.1))));
     }
 
     fn take(&mut self, page: QueuePage) {
         for (path, queue) in page.queues {
-            if self.series.contains_key(&path) || self.series.len() < MAX_PATHS {
-                self.set(&path, &queue);
-                self.found.insert(path);
+            if let Some(series) = self.series.get(&path) {
+                series.set(&queue);
+            } else if self.reserve_label(&path) {
+                self.series.insert(path.clone(), self.new_series(&path, &queue));
             } else {
-                let sum = self.others.get_or_insert_default();
+                let sum = self.sum.get_or_insert_default();
                 sum.waiting += queue.waiting;
                 sum.longest_wait = sum.longest_wait.max(queue.longest_wait);
                 sum.running += queue.running;
                 sum.dead += queue.dead;
+                continue;
             }
+            self.found.insert(path);
         }
         self.after = page.next.unwrap_or_default();
-        if !self.after.is_empty() {
-            return;
+        if self.after.is_empty() {
+            self.finish_scan();
         }
-        if let Some(others) = self.others.take() {
-            self.set(&OTHERS.into(), &others);
-            self.found.insert(OTHERS.into());
-        }
-        let found = mem::take(&mut self.found);
-        let gone = self.series.iter().filter(|(path, _)| !found.contains(*path));
-        gone.flat_map(|(_, gauges)| gauges).for_each(|gauge| gauge.set(0));
     }
 
-    fn set(&mut self, path: &Arc<str>, queue: &QueueGauges) {
-        let gauges = self.series.entry(path.clone()).or_insert_with(|| {
-            GAUGES.map(|(name, help, _)| {
-                metrics::describe_gauge!(name, help);
-                metrics::gauge!(name, vec![self.server.clone(), path_label(path)])
-            })
-        });
-        for (gauge, (_, _, read)) in gauges.iter().zip(GAUGES) {
-            gauge.set(read(queue));
+    /// Returns whether a queue that has no series yet can have one.
+    fn reserve_label(&mut self, path: &Arc<str>) -> bool {
+        if self.series.len() >= MAX_PATHS {
+            return false;
         }
+        if self.export.is_enabled() {
+            return true;
+        }
+        if self.recorded.len() < MAX_RECORDED_PATHS {
+            self.recorded.insert(path.clone());
+        }
+        self.recorded.contains(path)
+    }
+
+    /// Publishes the sum, and frees the labels of deleted queues for the next scan.
+    fn finish_scan(&mut self) {
+        match (&self.others, self.sum.take()) {
+            (Some(others), sum) => others.set(&sum.unwrap_or_default()),
+            (None, sum) => self.others = sum.map(|sum| self.new_series(OTHERS, &sum)),
+        }
+        let found = mem::take(&mut self.found);
+        self.series.retain(|path, _| found.contains(path));
+    }
+
+    fn new_series(&self, path: &str, queue: &QueueGauges) -> QueueSeries {
+        QueueSeries::new(self.export, vec![self.server.clone(), path_label(path)], queue)
     }
 }
 
-/// The recorder may live longer than the server.
-impl Drop for QueueMeters {
-    fn drop(&mut self) {
-        self.series.values().flatten().for_each(|gauge| gauge.set(0));
+#[cfg(test)]
+mod tests {
+    use std::ops::Range;
+
+    use super::*;
+
+    fn meters(is_exported: bool) -> QueueMeters {
+        let export: &QueueExport = Box::leak(Box::default());
+        if is_exported {
+            export.enable();
+        }
+        QueueMeters { export, ..QueueMeters::new(Label::new("server", "here")) }
+    }
+
+    /// Scans the queues with these numbers in pages of 30, and returns the numbers that have a series.
+    fn scan(meters: &mut QueueMeters, numbers: Range<usize>) -> Vec<usize> {
+        let queues =
+            Vec::from_iter(numbers.map(|it| (Arc::from(format!("/{it:05}")), QueueGauges::default())));
+        for page in queues.chunks(30) {
+            meters.take(QueuePage {
+                queues: page.to_vec(),
+                next: page.last().map(|(path, _)| Arc::clone(path)),
+            });
+        }
+        meters.take(QueuePage::default());
+        meters.series.keys().map(|path| path[1..].parse().unwrap()).collect()
+    }
+
+    #[test]
+    fn a_queue_keeps_its_label_until_it_is_deleted() {
+        for is_exported in [false, true] {
+            let mut meters = meters(is_exported);
+            assert_eq!(scan(&mut meters, 50..200), Vec::from_iter(50..150));
+            assert_eq!(scan(&mut meters, 0..200), Vec::from_iter(50..150));
+            assert_eq!(scan(&mut meters, 60..200), Vec::from_iter(60..150));
+            assert_eq!(scan(&mut meters, 60..200), Vec::from_iter(60..160));
+        }
+    }
+
+    #[test]
+    fn only_an_applications_recorder_limits_the_paths_over_time() {
+        for is_exported in [false, true] {
+            let mut meters = meters(is_exported);
+            for start in (0..2 * MAX_RECORDED_PATHS).step_by(50) {
+                let expected = if is_exported || start < MAX_RECORDED_PATHS { 50 } else { 0 };
+                assert_eq!(scan(&mut meters, start..start + 50).len(), expected);
+            }
+            assert_eq!(scan(&mut meters, 7..8), [7], "a known path can always return");
+        }
     }
 }

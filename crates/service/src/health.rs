@@ -65,6 +65,7 @@ impl Health {
             .set_buckets_for_metric(Matcher::Suffix("_seconds".into()), SECONDS)
             .and_then(PrometheusBuilder::install_recorder)
             .map_err(io::Error::other)?;
+        Replica::queue_export().enable();
         let metrics = METRICS.get_or_init(|| metrics).clone();
         let upkeep = move || {
             loop {
@@ -92,7 +93,7 @@ impl Health {
                 (StatusCode::METHOD_NOT_ALLOWED, "use GET\n".into())
             }
             "/metrics" => match METRICS.get() {
-                Some(metrics) => (StatusCode::OK, metrics.render()),
+                Some(metrics) => (StatusCode::OK, metrics.render() + &queue_gauges()),
                 None => (StatusCode::NOT_FOUND, "this program has its own recorder of metrics\n".into()),
             },
             "/live" => (StatusCode::OK, "live\n".into()),
@@ -121,6 +122,14 @@ impl Health {
         };
         Some(reasons.pop().unwrap_or_else(|| "no server runs".into()))
     }
+}
+
+/// Renders the gauges of the task queues that exist now. A recorder never forgets a series, so each scrape uses
+/// a new one.
+fn queue_gauges() -> String {
+    let recorder = PrometheusBuilder::new().build_recorder();
+    Replica::queue_export().record_into(&recorder);
+    recorder.handle().render()
 }
 
 /// Returns why a server is not ready.

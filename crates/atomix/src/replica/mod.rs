@@ -16,7 +16,7 @@ use atomix_client::ClientOptions;
 use atomix_protocol::Address;
 use atomix_protocol::status::Status;
 use atomix_resource::Joinable;
-use atomix_server::Server;
+use atomix_server::{QueueExport, Server};
 use atomix_transport::Transport;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
@@ -255,6 +255,13 @@ impl Replica {
     #[must_use]
     pub fn longest_election_timeout(&self) -> Duration {
         self.longest_election_timeout
+    }
+
+    /// Returns the task queue gauges of all servers in this process.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn queue_export() -> &'static QueueExport {
+        QueueExport::global()
     }
 }
 

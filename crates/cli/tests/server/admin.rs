@@ -4,6 +4,7 @@ use atomix_cli::cluster::free_addresses;
 use serde_json::json;
 use tokio::net::TcpStream;
 
+use crate::support::http::ask;
 use crate::support::servers::answers;
 use crate::support::shell::Shell;
 
@@ -40,6 +41,12 @@ async fn queues_have_gauges_and_a_bounded_number_of_series() {
     answers(&admin, "GET /metrics", 200, "path=\"others\"} 7\n").await;
     shell.out("tasks submit /q000 second").await;
     answers(&admin, "GET /metrics", 200, "path=\"/q000\"} 2\n").await;
+
+    // A deleted queue disappears, and one of the others takes over its label.
+    shell.out("delete /q000").await;
+    answers(&admin, "GET /metrics", 200, "path=\"others\"} 6\n").await;
+    let metrics = ask(&admin, "GET /metrics", "", "").await;
+    assert!(!metrics.contains("/q000") && metrics.contains("path=\"/q100\"} 1\n"), "{metrics}");
 }
 
 #[tokio::test]

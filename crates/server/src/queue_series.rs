@@ -1,0 +1,117 @@
+//! Where the gauges of task queues are kept.
+//!
+//! The `metrics` crate has no way to remove a series, but applications create and delete queues all the time.
+//! When Atomix serves `/metrics` itself, it therefore keeps these gauges out of the process's recorder and adds
+//! them to each response, so that a deleted queue leaves nothing behind. When the application has its own
+//! recorder, the gauges go there, and those of a deleted queue are set to zero.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+
+use atomix_session::QueueGauges;
+use metrics::{Gauge, Label, Recorder};
+
+type Reading = fn(&QueueGauges) -> f64;
+
+const GAUGES: [(&str, &str, Reading); 4] = [
+    ("atomix_queue_waiting_tasks", "Tasks that wait, including delayed ones.", |queue| queue.waiting as f64),
+    ("atomix_queue_oldest_task_seconds", "How long the oldest waiting task has been due.", |queue| {
+        queue.longest_wait.as_secs_f64()
+    }),
+    ("atomix_queue_running_tasks", "Tasks that workers have.", |queue| queue.running as f64),
+    ("atomix_queue_dead_tasks", "Tasks that have failed for good.", |queue| queue.dead as f64),
+];
+
+/// The gauges of the queues that currently exist, for an exporter that collects them on every scrape.
+#[derive(Debug, Default)]
+pub struct QueueExport {
+    is_enabled: AtomicBool,
+    queues: Mutex<Vec<Weak<Exported>>>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Exported {
+    labels: Vec<Label>,
+    latest: Mutex<QueueGauges>,
+}
+
+impl QueueExport {
+    /// Returns the export that all servers in this process share.
+    #[must_use]
+    pub fn global() -> &'static Self {
+        static GLOBAL: QueueExport =
+            QueueExport { is_enabled: AtomicBool::new(false), queues: Mutex::new(Vec::new()) };
+        &GLOBAL
+    }
+
+    /// Makes servers publish the gauges of new queues here instead of in the process's recorder.
+    pub fn enable(&self) {
+        self.is_enabled.store(true, Ordering::Relaxed);
+    }
+
+    pub(crate) fn is_enabled(&self) -> bool {
+        self.is_enabled.load(Ordering::Relaxed)
+    }
+
+    /// Copies the current gauges to `recorder`, which you should discard after one scrape.
+    pub fn record_into(&self, recorder: &dyn Recorder) {
+        let queues = Vec::from_iter(lock(&self.queues).iter().filter_map(Weak::upgrade));
+        metrics::with_local_recorder(recorder, || {
+            for queue in queues {
+                let latest = *lock(&queue.latest);
+                set(&register(&queue.labels), &latest);
+            }
+        });
+    }
+}
+
+/// The gauges for one value of the `path` label. Dropping this removes them, or zeroes them if it can't.
+pub(crate) enum QueueSeries {
+    Exported(Arc<Exported>),
+    Recorded([Gauge; 4]),
+}
+
+impl QueueSeries {
+    pub(crate) fn new(export: &QueueExport, labels: Vec<Label>, queue: &QueueGauges) -> Self {
+        if !export.is_enabled() {
+            let gauges = register(&labels);
+            set(&gauges, queue);
+            return QueueSeries::Recorded(gauges);
+        }
+        let exported = Arc::new(Exported { labels, latest: Mutex::new(*queue) });
+        let mut queues = lock(&export.queues);
+        queues.retain(|queue| queue.strong_count() > 0);
+        queues.push(Arc::downgrade(&exported));
+        QueueSeries::Exported(exported)
+    }
+
+    pub(crate) fn set(&self, queue: &QueueGauges) {
+        match self {
+            QueueSeries::Exported(exported) => *lock(&exported.latest) = *queue,
+            QueueSeries::Recorded(gauges) => set(gauges, queue),
+        }
+    }
+}
+
+impl Drop for QueueSeries {
+    fn drop(&mut self) {
+        self.set(&QueueGauges::default());
+    }
+}
+
+fn register(labels: &[Label]) -> [Gauge; 4] {
+    GAUGES.map(|(name, help, _)| {
+        metrics::describe_gauge!(name, help);
+        metrics::gauge!(name, labels.to_vec())
+    })
+}
+
+fn set(gauges: &[Gauge; 4], queue: &QueueGauges) {
+    for (gauge, (_, _, read)) in gauges.iter().zip(GAUGES) {
+        gauge.set(read(queue));
+    }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
