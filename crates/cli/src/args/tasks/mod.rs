@@ -249,7 +249,8 @@ pub(crate) struct TaskSchedule {
     /// Tick at each multiple of this time since 1970: 1h ticks at each full hour
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub(crate) every: Option<Duration>,
-    /// Tick when this matches: minute, hour, day, month and weekday, as in crontab
+    /// Run when this matches: minute, hour, day, month and weekday, as in crontab (1 is Monday; 0 and 7 are
+    /// Sunday). With six fields, the seconds come first
     #[arg(long, value_name = "EXPRESSION", requires = "time_zone")]
     pub(crate) cron: Option<String>,
     /// Time zone of --cron, such as Europe/Berlin or UTC

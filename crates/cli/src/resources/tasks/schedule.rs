@@ -3,6 +3,8 @@
 use std::time::{Duration, SystemTime};
 
 use atomix::collections::queue::{Missed, Schedule, ScheduleInfo};
+use jiff::Timestamp;
+use jiff::tz::TimeZone;
 use serde_json::{Value, json};
 
 use super::AnyTasks;
@@ -11,9 +13,9 @@ use crate::args::{At, MissedTicks, ResourceQuery, TaskSchedule};
 use crate::client::session;
 use crate::exit::{Result, ensure, failure, say};
 use crate::output::durations::rough;
-use crate::output::stderr;
 use crate::output::table::{Table, or_dash};
 use crate::output::text::{excerpt, name};
+use crate::output::{stderr, warnings};
 use crate::resources::values::read;
 use crate::signals::{INTERRUPTS, Signals};
 
@@ -23,8 +25,10 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
     args.options.check(false)?;
     let schedule = schedule(args)?;
     let task = read(Some(&args.value), None, args.json)?;
-    // The library logs when a tick waits because the queue is full.
-    session::print_warnings(&format!("{},atomix_collections=warn", session::CONNECTION_WARNINGS));
+    warnings::tell(schedule.warnings("--every"));
+    // The library logs when a tick waits because the queue is full. It would also repeat the warnings above.
+    let filter = "atomix_collections=warn,atomix_collections::cron=off";
+    session::print_warnings(&format!("{},{filter}", session::CONNECTION_WARNINGS));
     session::with_client(cluster, true, async |atomix| {
         let mut signals = Signals::to(INTERRUPTS)?;
         let ticking = async {
@@ -39,10 +43,14 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
                     known.times
                 ));
             }
-            let next = schedule.next_after(SystemTime::now()).map_or("never".into(), with_distance);
+            let now = SystemTime::now();
+            let next = schedule.next_after(now).map_or("never".into(), with_distance);
             stderr::tell(format_args!(
                 "running the schedule `{name_shown}` of {path}, {times}; next tick: {next}"
             ));
+            if let Some(runs) = next_runs(&schedule, now) {
+                stderr::tell(format_args!("next runs: {runs}"));
+            }
             match tasks.schedule(name, schedule, &task).await? {}
         };
         tokio::select! {
@@ -51,6 +59,16 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
         }
     })
     .await
+}
+
+/// Lists the next three runs with their weekdays, in the schedule's time zone, so that the user can check that
+/// the schedule means what they intended. Returns `None` if it will never run again.
+fn next_runs(schedule: &Schedule, now: SystemTime) -> Option<String> {
+    let zone = schedule.time_zone().cloned().unwrap_or(TimeZone::UTC);
+    let runs = std::iter::successors(schedule.next_after(now), |run| schedule.next_after(*run)).take(3);
+    let local = |run: Timestamp| run.to_zoned_datetime(zone.clone()).strftime("%A %F %T%.f %Z").to_string();
+    let runs = Vec::from_iter(runs.map_while(|run| Timestamp::try_from(run).ok()).map(local));
+    (!runs.is_empty()).then(|| runs.join(", "))
 }
 
 fn schedule(args: &TaskSchedule) -> Result<Schedule> {
@@ -132,6 +150,24 @@ fn with_distance(time: SystemTime) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_next_runs_have_local_weekdays() {
+        let seconds = "2026-03-20T12:00:00Z".parse::<Timestamp>().unwrap().as_second();
+        let now = SystemTime::UNIX_EPOCH + Duration::from_secs(seconds.cast_unsigned());
+        let cron = |expression| next_runs(&Schedule::cron(expression, "Europe/Berlin").unwrap(), now);
+        assert_eq!(
+            cron("0 30 0 ? * 6").unwrap(),
+            "Saturday 2026-03-21 00:30:00 CET, Saturday 2026-03-28 00:30:00 CET, Saturday 2026-04-04 00:30:00 CEST"
+        );
+        assert_eq!(cron("0 0 0 1 1 * 2027").unwrap(), "Friday 2027-01-01 00:00:00 CET");
+        assert_eq!(cron("0 0 0 1 1 * 2020"), None);
+        let often = next_runs(&Schedule::every(Duration::from_millis(500)), now).unwrap();
+        assert!(
+            often.starts_with("Friday 2026-03-20 12:00:00.5 UTC, Friday 2026-03-20 12:00:01 UTC"),
+            "{often}"
+        );
+    }
 
     #[test]
     fn the_text_of_a_schedule_is_understood() {

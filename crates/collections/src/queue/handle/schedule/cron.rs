@@ -42,7 +42,8 @@ impl HasEffect for ScheduleError {
 #[derive(Debug)]
 pub(super) struct Cron {
     pattern: croner::Cron,
-    zone: TimeZone,
+    pub(super) expression: String,
+    pub(super) zone: TimeZone,
     /// Whether it ticks in all hours alike.
     is_hourly: bool,
     /// The expression and the zone, in one spelling.
@@ -69,7 +70,7 @@ impl Cron {
         let text = format!("{expression} in {}", found.iana_name().unwrap_or(zone));
         let is_hourly =
             fields.get(day - 1).map_or(expression.eq_ignore_ascii_case("@hourly"), |hour| *hour == "*");
-        let cron = Cron { pattern, zone: found, is_hourly, text };
+        let cron = Cron { pattern, expression: expression.clone(), zone: found, is_hourly, text };
         match cron.next_after(0) {
             Some(_) => Ok(cron),
             None => Err(invalid("no day matches it".into())),
@@ -153,6 +154,32 @@ mod tests {
             assert_eq!(first, second);
         }
         assert_eq!(local("30 * * * *", "Europe/Berlin", "2026-10-25T01:10:00Z"), None);
+    }
+
+    /// These forms have changed between patch releases of croner. If an update changes them again, existing
+    /// schedules will run on different days, and users need to be told.
+    #[test]
+    fn weekday_steps_and_last_weekdays_keep_their_meaning() {
+        // June 1, 2026 is a Monday, so the first seven dates equal their weekday numbers.
+        for (weekday, expected) in [
+            ("5/2", &[5, 12][..]),
+            ("FRI/2", &[5, 12]),
+            ("1/1", &[1, 2, 3, 4, 5, 6, 8]),
+            ("1/2", &[1, 3, 5, 8]),
+            ("0/2", &[2, 4, 6, 7]),
+            ("*/2", &[2, 4, 6, 7]),
+            ("7/2", &[7, 14]),
+            ("5-7/2", &[5, 7, 12]),
+            ("5/2#L", &[26, 31]),
+            ("5-6L", &[26, 27]),
+        ] {
+            let ticks = ticks(&format!("0 9 * * {weekday}"), "UTC", "2026-06-01T00:00:00Z", expected.len());
+            let days = Vec::from_iter(ticks.iter().map(|tick| tick[..2].parse::<u8>().unwrap()));
+            assert_eq!(days, expected, "{weekday}");
+        }
+        for weekday in ["5#2L", "5LL"] {
+            assert!(Cron::parse(&format!("0 9 * * {weekday}"), "UTC").is_err(), "{weekday}");
+        }
     }
 
     #[test]

@@ -3,6 +3,8 @@
 #[cfg(feature = "cron")]
 mod cron;
 mod plan;
+#[cfg(feature = "cron")]
+mod steps;
 pub(super) mod wall_clock;
 
 use std::convert::Infallible;
@@ -111,6 +113,16 @@ impl Schedule {
     /// # Ok::<(), atomix_collections::queue::ScheduleError>(())
     /// ```
     ///
+    /// # Steps and weekdays
+    ///
+    /// A step selects values within one field, so it isn't always an interval. For example, `*/45` in the
+    /// minute field matches minutes 0 and 45, and `*/90` matches only minute 0. A schedule with such a step
+    /// logs a warning when it starts. Use [`Schedule::every`] if you need a fixed interval.
+    ///
+    /// Weekdays are numbered as in crontab: 1 is Monday, and both 0 and 7 are Sunday. Quartz starts with 1 for
+    /// Sunday instead, so names such as `FRI` are safer. A weekday step without an end, such as `5/2`, stops at
+    /// Saturday.
+    ///
     /// # Daylight saving time
     ///
     /// An expression with a fixed time of day runs exactly once on a day when the clocks change. If the
@@ -162,6 +174,29 @@ impl Schedule {
         self.tick_after(to_millis(time)).map(from_millis)
     }
 
+    /// Returns the time zone of a cron schedule.
+    #[cfg(feature = "cron")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn time_zone(&self) -> Option<&jiff::tz::TimeZone> {
+        match &self.times {
+            Times::Every(_) => None,
+            Times::Cron(cron) => Some(&cron.zone),
+        }
+    }
+
+    /// Returns a warning for each misleading step in a cron expression. `interval_option` is how the reader
+    /// can ask for a fixed interval instead.
+    #[cfg(feature = "cron")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn warnings(&self, interval_option: &str) -> Vec<String> {
+        match &self.times {
+            Times::Every(_) => Vec::new(),
+            Times::Cron(cron) => steps::warnings(&cron.expression, interval_option),
+        }
+    }
+
     /// Returns the span of a tick in local time, if the schedule has a time zone.
     #[cfg_attr(not(feature = "cron"), expect(unused_variables, reason = "only cron has time zones"))]
     fn local(&self, span: Span) -> Option<Span> {
@@ -204,6 +239,10 @@ pub(super) async fn run(
     task: &FullTask,
 ) -> Result<Infallible, QueueError> {
     let handle = queue.handle();
+    #[cfg(feature = "cron")]
+    for warning in schedule.warnings("Schedule::every") {
+        tracing::warn!(target: "atomix_collections::cron", queue = handle.path(), schedule = name, "{warning}");
+    }
     let mut record = read(queue, name).await?.unwrap_or_default();
     let mut change = schedule.change(&record, wall_clock::now());
     let mut backoff = Backoff::default();

@@ -1,0 +1,193 @@
+//! Warnings about cron steps that don't do what they appear to do.
+//!
+//! A step such as `*/45` looks like an interval, but it only selects values within its field: minutes 0 and
+//! 45 of every hour. Such expressions are valid and some people want them, so we warn instead of rejecting.
+
+use atomix_resource::text::brief;
+
+/// One field of a cron expression.
+#[derive(PartialEq)]
+struct Field {
+    name: &'static str,
+    /// What a step in this field counts.
+    units: &'static str,
+    /// The period after which the field starts over.
+    cycle: &'static str,
+    first: usize,
+    last: usize,
+    /// Names that can be used instead of numbers, starting with the name of `first`.
+    aliases: &'static [&'static str],
+}
+
+const SECOND: Field =
+    Field { name: "second", units: "seconds", cycle: "minute", first: 0, last: 59, aliases: &[] };
+const MINUTE: Field = Field { name: "minute", units: "minutes", cycle: "hour", ..SECOND };
+const HOUR: Field = Field { name: "hour", units: "hours", cycle: "day", last: 23, ..SECOND };
+const DAY: Field = Field { name: "day", units: "days", cycle: "month", first: 1, last: 31, aliases: &[] };
+const MONTH: Field = Field {
+    name: "month",
+    units: "months",
+    cycle: "year",
+    first: 1,
+    last: 12,
+    aliases: &["JAN", "FEB", "MAR", "APR", "MAY", "JUN", "JUL", "AUG", "SEP", "OCT", "NOV", "DEC"],
+};
+const WEEKDAY: Field = Field {
+    name: "weekday",
+    units: "days",
+    cycle: "week",
+    first: 0,
+    last: 6,
+    aliases: &["SUN", "MON", "TUE", "WED", "THU", "FRI", "SAT"],
+};
+
+/// The second number for Sunday, which lets a range end on it.
+const LATE_SUNDAY: usize = 7;
+
+/// Returns a warning for each misleading step in a valid expression. `interval_option` is how the reader can
+/// ask for a fixed interval instead.
+pub(super) fn warnings(expression: &str, interval_option: &str) -> Vec<String> {
+    let texts = Vec::from_iter(expression.split_whitespace());
+    // The optional year is left out because it never starts over.
+    let fields = [SECOND, MINUTE, HOUR, DAY, MONTH, WEEKDAY];
+    let fields = if texts.len() > 5 { &fields[..] } else { &fields[1..] };
+    let entries =
+        fields.iter().zip(texts).flat_map(|(field, text)| text.split(',').map(move |it| (field, it)));
+    let steps = entries.filter_map(|(field, entry)| Step::parse(field, entry));
+    steps
+        .filter_map(|step| step.sunday_warning().or_else(|| step.interval_warning(interval_option)))
+        .collect()
+}
+
+/// A list entry that has a step, such as `*/15`, `5/2` or `9-17/2`.
+struct Step<'a> {
+    field: &'a Field,
+    text: &'a str,
+    start: usize,
+    /// `None` if the entry runs to the end of its field.
+    end: Option<usize>,
+    size: usize,
+    /// What follows the step in a weekday such as `5/2#L`.
+    suffix: &'a str,
+}
+
+impl<'a> Step<'a> {
+    fn parse(field: &'a Field, text: &'a str) -> Option<Self> {
+        let value = |text: &str| {
+            let alias = field.aliases.iter().position(|alias| alias.eq_ignore_ascii_case(text));
+            alias.map(|position| field.first + position).or_else(|| text.parse().ok())
+        };
+        let (range, step) = text.trim_start_matches('+').split_once('/')?;
+        let (size, suffix) = step.split_at(step.find(|c: char| !c.is_ascii_digit()).unwrap_or(step.len()));
+        let (start, end) = match range.split_once('-') {
+            None if ["*", "?", ""].contains(&range) => (field.first, None),
+            None => (value(range)?, None),
+            Some((start, end)) => {
+                let (start, end) = (value(start)?, value(end)?);
+                // The only valid range that seems to run backward is one like `FRI-SUN`.
+                (start, Some(if end < start { LATE_SUNDAY } else { end }))
+            }
+        };
+        Some(Step { field, text, start, end, size: size.parse().ok().filter(|size| *size > 0)?, suffix })
+    }
+
+    /// Warns about a weekday step such as `5/2`, which croner 5.1.0 to 5.1.2 continued to Sunday.
+    fn sunday_warning(&self) -> Option<String> {
+        let Step { field, start, end, size, suffix, .. } = *self;
+        let reached_sunday = *field == WEEKDAY
+            && end.is_none()
+            && (1..LATE_SUNDAY).contains(&start)
+            && (LATE_SUNDAY - start).is_multiple_of(size);
+        reached_sunday.then(|| {
+            format!(
+                "the weekday step `{}` stops at Saturday, although Atomix 0.1.5 and older could also run it on \
+                 Sunday. To include Sunday, write `{start}-7/{size}{suffix}`; otherwise, list the weekdays that \
+                 you want",
+                brief(self.text)
+            )
+        })
+    }
+
+    fn interval_warning(&self, interval_option: &str) -> Option<String> {
+        let Step { field, start, size, .. } = *self;
+        let Field { name, units, cycle, .. } = field;
+        let period = field.last - field.first + 1;
+        let is_misleading = match self.end {
+            // A range such as `9-17/2` has a deliberate gap, so only a step that has no effect is a mistake.
+            Some(end) if start > field.first || end < field.last => size > end - start && size != period,
+            // Months differ in length, so no step divides all of them.
+            _ if *field == DAY => size > 1,
+            _ => !period.is_multiple_of(size),
+        };
+        if !is_misleading {
+            return None;
+        }
+        let end = self.end.unwrap_or(field.last).max(start);
+        let values = Vec::from_iter((start..=end).step_by(size).map(|value| value.to_string()));
+        let matches = match &values[..] {
+            [only] => format!("only {name} {only}"),
+            [first, second, _, _, _, .., last] => format!("{name}s {first}, {second}, ..., {last}"),
+            values => format!("{name}s {}", values.join(", ")),
+        };
+        Some(format!(
+            "the cron step `{}` doesn't mean every {size} {units}: it starts over every {cycle}, so it matches \
+             {matches}. For a fixed interval, use {interval_option}",
+            brief(self.text)
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::cron::Cron;
+    use super::*;
+
+    fn warnings_of(expression: &str) -> Vec<String> {
+        Cron::parse(expression, "UTC").expect(expression);
+        warnings(expression, "--every")
+    }
+
+    #[test]
+    fn a_misleading_step_gets_one_warning_that_says_what_it_matches() {
+        for (expression, words) in [
+            ("*/90 * * * *", "90 minutes: it starts over every hour, so it matches only minute 0. For a"),
+            ("0/120 * * * *", "only minute 0"),
+            ("/45 * * * *", "minutes 0, 45."),
+            ("0-59/45 * * * *", "minutes 0, 45."),
+            ("5,10/7 * * * *", "minutes 10, 17, ..., 59."),
+            ("*/90 * * * * *", "only second 0"),
+            ("0 0 */36 * * * *", "only hour 0"),
+            ("0 */5 * * *", "hours 0, 5, 10, 15, 20."),
+            ("0 9-17/12 * * *", "only hour 9"),
+            ("0 0 */14 * *", "days 1, 15, 29."),
+            ("0 0 */31 * *", "only day 1"),
+            ("0 0 1 jul/18 *", "only month 7"),
+            ("0 0 * * */14", "only weekday 0"),
+            ("0 0 * * 7/2", "only weekday 7"),
+            ("0 0 * * 5/2", "write `5-7/2`"),
+            ("0 0 1 * +mon/1", "write `1-7/1`"),
+            ("0 0 0 ? * FRI/2#L", "write `5-7/2#L`"),
+        ] {
+            let warnings = warnings_of(expression);
+            assert!(matches!(&warnings[..], [only] if only.contains(words)), "{expression}: {warnings:?}");
+        }
+    }
+
+    #[test]
+    fn a_step_that_does_what_it_says_gets_no_warning() {
+        for expression in [
+            "@daily",
+            "30 2 * * MON-FRI",
+            "*/15 */6 */1 */3 */1",
+            "*/60 */24 * */12 */7",
+            "5/20 9-17/3 1-15/7 * *",
+            "0-30/60 * * * *",
+            "0 0 12 1/1 * ? */5",
+            "0 0 * * 5-7/2",
+            "0 0 * * FRI-SUN/2",
+            "0 0 * * 1-5/2L",
+        ] {
+            assert_eq!(warnings_of(expression), [""; 0], "{expression}");
+        }
+    }
+}
