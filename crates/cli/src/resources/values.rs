@@ -12,6 +12,7 @@ use atomix::resource::limits::{self, COMMAND_BYTES_MAX};
 use crate::client::sizes;
 use crate::exit::{Result, bail, failure, print};
 use crate::output::text::{excerpt, shown};
+use crate::resources::tasks::input as text_file;
 
 /// Argument that stands for standard input.
 const STANDARD_INPUT: &str = "-";
@@ -24,6 +25,7 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     if !is_json {
         return Ok(Any::Text(text.into()));
     }
+    let text = text_file::without_marks(text);
     if let Some(integer) = too_long_integer(text).map(excerpt) {
         bail!(Usage, "the integer {integer} has more than 128 bits: use text, as in '\"{integer}\"'");
     }
@@ -82,11 +84,13 @@ fn read_source(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Re
             and at most {COMMAND_BYTES_MAX} bytes: send less at once"
         );
     }
-    match String::from_utf8(bytes) {
-        Ok(text) => typed(&text, is_json),
-        Err(_) if is_json => Err(failure!(Usage, "the value is not JSON: it is not text")),
-        Err(error) => Ok(Any::Bytes(error.into_bytes().into())),
+    if is_json {
+        let text = text_file::decode(bytes).map_err(|line| {
+            failure!(Usage, "the value is not JSON: line {line} of {source} is not text; save it as UTF-8")
+        })?;
+        return typed(&text, true);
     }
+    Ok(String::from_utf8(bytes).map_or_else(|error| Any::Bytes(error.into_bytes().into()), Any::Text))
 }
 
 /// Reads one byte more than any value may have, so that an endless source is refused too.
@@ -160,6 +164,27 @@ mod tests {
             };
             assert!(shown(&read(maximum).unwrap(), is_json).ends_with('7'));
             assert!(read(maximum + 1).is_err_and(|failure| failure.message.contains("too large")));
+        }
+    }
+
+    #[test]
+    fn json_is_decoded_however_it_was_saved_and_other_values_keep_their_bytes() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let read = |bytes: &[u8], is_json| {
+            std::fs::write(&file, bytes).unwrap();
+            read_source(None, Some(file.path()), is_json)
+        };
+        let text = "\u{feff}[\"zoë 🦀\",\r\n18446744073709551616]\r\n\x1a";
+        let expected = Any::List(vec![Any::Text("zoë 🦀".into()), Any::Unsigned(1 << 64)]);
+        let utf16 = |unit: fn(u16) -> [u8; 2]| Vec::from_iter(text.encode_utf16().flat_map(unit));
+        for bytes in [Vec::from(text), utf16(u16::to_le_bytes), utf16(u16::to_be_bytes)] {
+            assert_eq!(read(&bytes, true).unwrap(), expected);
+            assert_eq!(raw(&read(&bytes, false).unwrap()).unwrap(), bytes);
+        }
+        assert_eq!(typed(text, true).unwrap(), expected);
+        assert_eq!(typed("\"\u{feff}\"", true).unwrap(), Any::Text("\u{feff}".into()));
+        for bytes in [&b"\"zo\xeb\""[..], b"7\0", b"\xff\xfe7"] {
+            assert!(read(bytes, true).is_err_and(|failure| failure.message.contains("save it as UTF-8")));
         }
     }
 

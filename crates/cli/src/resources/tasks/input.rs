@@ -31,7 +31,7 @@ pub(crate) fn read(file: &Path) -> Result<String> {
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the first line that is not
 /// text.
-fn decode(bytes: Vec<u8>) -> Result<String, usize> {
+pub(crate) fn decode(bytes: Vec<u8>) -> Result<String, usize> {
     let utf16 = |rest: &[u8], unit: fn([u8; 2]) -> u16| {
         let (pairs, odd) = rest.as_chunks();
         let characters = char::decode_utf16(pairs.iter().copied().map(unit));
@@ -48,6 +48,12 @@ fn decode(bytes: Vec<u8>) -> Result<String, usize> {
     };
     let fault = lines(&text).find(|(_, line)| line.contains('\0')).map(|(number, _)| number);
     fault.map_or(Ok(text), Err)
+}
+
+/// Removes the byte order mark that Windows tools put at the start of a file, and the Ctrl-Z that DOS puts at
+/// the end.
+pub(crate) fn without_marks(text: &str) -> &str {
+    text.trim_start_matches('\u{feff}').trim_end_matches('\x1a')
 }
 
 /// Returns the lines that are not blank, with their numbers. A line ends with LF, CRLF or CR.

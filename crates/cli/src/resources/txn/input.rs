@@ -24,8 +24,7 @@ pub(super) fn read(argument: Option<&str>, file: Option<&Path>) -> Result<Any> {
 }
 
 pub(super) fn parse(text: &str) -> Result<Any> {
-    // DOS ends a file with Ctrl-Z.
-    let text = text.trim_start_matches('\u{feff}').trim_end_matches('\x1a');
+    let text = text_file::without_marks(text);
     if text.len() > JSON_BYTES {
         let size = text.len();
         bail!(
