@@ -3,10 +3,12 @@
 use atomix::collections::map::Prefix;
 use atomix::resource::encoding::Any;
 use atomix::{DistributedMap, MapChange};
+use atomix_http::json::Lookalike;
 
 use crate::args::{KeyAt, Map, ResourceQuery};
 use crate::exit::{self, Result, ensure, say};
 use crate::output::text::{excerpt, field, listed_value, name, shown};
+use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, warn_of_zero_ttl, with_lookalike};
 use crate::resources::values::{print_values, raw, read, refuse_twin, typed};
 
 /// Words for messages of a watch.
@@ -20,8 +22,12 @@ pub(crate) async fn run(args: Map) -> Result {
         Map::Put { key: KeyAt { at, key, json, output }, value, file, ttl } => {
             let key = typed(&key, json)?;
             let value = read(value.as_deref(), file.as_deref(), json)?;
+            warn_of_zero_ttl(ttl);
             let put = async |map: AnyMap| {
                 refuse_twin(&at.path, &key, json, |key| map.contains_key(key)).await?;
+                if may_be_mistyped(&key) {
+                    warn_of_lookalike(&at.path, Lookalike::in_map(&map, &key).await, "--json");
+                }
                 let map = ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl));
                 Ok(print_values(map.put(&key, &value).await?.as_slice(), json || output.is_json()))
             };
@@ -29,19 +35,23 @@ pub(crate) async fn run(args: Map) -> Result {
         }
         Map::Get { key: KeyAt { at, key, json, output }, raw: is_raw } => {
             let typed = typed(&key, json)?;
-            match at.find(async |map: AnyMap| Ok(map.get(&typed).await?)).await? {
-                Some(value) if is_raw => raw(&value).map(exit::write),
-                value => {
-                    ensure(print_values(value.as_slice(), json || output.is_json()), absent(&at.path, &key))
+            let get = async |map: AnyMap| Ok(or_lookalike(&map, &typed, map.get(&typed).await?).await);
+            match at.find(get).await? {
+                (Some(value), _) if is_raw => raw(&value).map(exit::write),
+                (value, other) => {
+                    let is_there = print_values(value.as_slice(), json || output.is_json());
+                    ensure(is_there, absent(&at.path, &key, other))
                 }
             }
         }
         Map::Remove(KeyAt { at, key, json, output }) => {
             let typed = typed(&key, json)?;
             let remove = async |map: AnyMap| {
-                Ok(print_values(map.remove(&typed).await?.as_slice(), json || output.is_json()))
+                let (value, other) = or_lookalike(&map, &typed, map.remove(&typed).await?).await;
+                Ok((print_values(value.as_slice(), json || output.is_json()), other))
             };
-            ensure(at.find(remove).await?, absent(&at.path, &key))
+            let (is_removed, other) = at.find(remove).await?;
+            ensure(is_removed, absent(&at.path, &key, other))
         }
         Map::List { look: ResourceQuery { at, json }, prefix } => {
             let entries = at.find(async |map: AnyMap| match prefix {
@@ -60,7 +70,10 @@ pub(crate) async fn run(args: Map) -> Result {
             let key = key.map(|key| typed(&key, json_key)).transpose()?;
             let open = async |map: AnyMap| {
                 let changes = match key {
-                    Some(key) => map.watch_key(&key).await?,
+                    Some(key) => {
+                        warn_of_lookalike(&at.path, Lookalike::in_map(&map, &key).await, "--json-key");
+                        map.watch_key(&key).await?
+                    }
                     None => map.watch().await?,
                 };
                 Ok(if current { changes.current_first() } else { changes })
@@ -71,8 +84,14 @@ pub(crate) async fn run(args: Map) -> Result {
     }
 }
 
-fn absent(path: &str, key: &str) -> String {
-    format!("{path} has no key `{}`", excerpt(key))
+/// Passes on the value of a key. If there is none, also looks for the same key with another type.
+async fn or_lookalike(map: &AnyMap, key: &Any, value: Option<Any>) -> (Option<Any>, Option<Lookalike>) {
+    let other = if value.is_none() { Lookalike::in_map(map, key).await } else { None };
+    (value, other)
+}
+
+fn absent(path: &str, key: &str, other: Option<Lookalike>) -> String {
+    with_lookalike(format!("{path} has no key `{}`", excerpt(key)), other)
 }
 
 /// Formats a change as one line: JSON, or fields with tabs between them.

@@ -3,6 +3,7 @@
 pub(crate) mod coordination;
 mod following;
 pub(crate) mod group;
+pub(crate) mod hints;
 pub(crate) mod holders;
 pub(crate) mod list;
 pub(crate) mod management;

@@ -2,10 +2,12 @@
 
 use atomix::collections::{DistributedMultiMap, DistributedSet, SetChange};
 use atomix::resource::encoding::Any;
+use atomix_http::json::Lookalike;
 
 use crate::args::{KeyAt, MultiMap, ResourceQuery, Set, SetValue};
 use crate::exit::{Result, ensure, say};
 use crate::output::text::{change_line, name, shown};
+use crate::resources::hints::{may_be_mistyped, warn_of_lookalike, warn_of_zero_ttl, with_lookalike};
 use crate::resources::map;
 use crate::resources::values::{print_values, refuse_twin, typed};
 
@@ -17,22 +19,18 @@ pub(crate) async fn run(args: Set) -> Result {
     match args {
         Set::Add { value: SetValue { at, value, json }, ttl } => {
             let value = typed(&value, json)?;
+            warn_of_zero_ttl(ttl);
             let add = async |set: AnySet| {
                 refuse_twin(&at.path, &value, json, |value| set.contains(value)).await?;
+                if may_be_mistyped(&value) {
+                    warn_of_lookalike(&at.path, Lookalike::in_set(&set, &value).await, "--json");
+                }
                 Ok(ttl.map_or(set.clone(), |ttl| set.with_ttl(ttl)).add(&value).await?)
             };
             ensure(at.open(add).await?, format!("{} has this value already", at.path))
         }
-        Set::Remove(SetValue { at, value, json }) => {
-            let value = typed(&value, json)?;
-            let is_removed = at.find(async |set: AnySet| Ok(set.remove(&value).await?)).await?;
-            ensure(is_removed, format!("{} has no such value", at.path))
-        }
-        Set::Contains(SetValue { at, value, json }) => {
-            let value = typed(&value, json)?;
-            let is_there = at.find(async |set: AnySet| Ok(set.contains(&value).await?)).await?;
-            ensure(is_there, format!("{} has no such value", at.path))
-        }
+        Set::Remove(value) => member(&value, async |set, value| Ok(set.remove(value).await?)).await,
+        Set::Contains(value) => member(&value, async |set, value| Ok(set.contains(value).await?)).await,
         Set::List(ResourceQuery { at, json }) => {
             at.find(async |set: AnySet| {
                 let mut values = set.range(..);
@@ -59,27 +57,46 @@ pub(crate) async fn run(args: Set) -> Result {
     }
 }
 
+/// Runs an operation that returns whether the set had a member. Fails if it didn't.
+async fn member(
+    SetValue { at, value, json }: &SetValue,
+    operation: impl AsyncFnOnce(&AnySet, &Any) -> Result<bool>,
+) -> Result {
+    let value = typed(value, *json)?;
+    let run = async |set: AnySet| {
+        let is_there = operation(&set, &value).await?;
+        Ok((is_there, if is_there { None } else { Lookalike::in_set(&set, &value).await }))
+    };
+    let (is_there, other) = at.find(run).await?;
+    ensure(is_there, with_lookalike(format!("{} has no such value", at.path), other))
+}
+
 /// Runs `atomix multimap`.
 pub(crate) async fn run_multimap(args: MultiMap) -> Result {
     match args {
         MultiMap::Put { key: KeyAt { at, key, json, .. }, value, ttl } => {
             let key = typed(&key, json)?;
             let value = typed(&value, json)?;
+            warn_of_zero_ttl(ttl);
             let put = async |map: AnyMultiMap| {
                 refuse_twin(&at.path, &key, json, |key| map.contains_key(key)).await?;
                 refuse_twin(&at.path, &value, json, |value| map.contains(&key, value)).await?;
+                if may_be_mistyped(&key) || may_be_mistyped(&value) {
+                    let other = Lookalike::in_multimap(&map, &key, Some(&value)).await;
+                    warn_of_lookalike(&at.path, other, "--json");
+                }
                 Ok(ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl)).put(&key, &value).await?)
             };
             ensure(at.open(put).await?, format!("the key of {} has this value already", at.path))
         }
-        MultiMap::Get(key) => values(&key, async |map, key| Ok(map.get(key).await?)).await,
+        MultiMap::Get(key) => values(&key, None, async |map, key| Ok(map.get(key).await?)).await,
         MultiMap::Remove { key, value } => {
             let value = value.map(|value| typed(&value, key.json)).transpose()?;
-            let remove = async |map: &AnyMultiMap, key: &Any| match value {
+            let remove = async |map: &AnyMultiMap, key: &Any| match &value {
                 None => Ok(map.remove_all(key).await?),
-                Some(value) => Ok(Vec::from_iter(map.remove(key, &value).await?.then_some(value))),
+                Some(value) => Ok(Vec::from_iter(map.remove(key, value).await?.then(|| value.clone()))),
             };
-            values(&key, remove).await
+            values(&key, value.as_ref(), remove).await
         }
         MultiMap::List(ResourceQuery { at, json }) => {
             at.find(async |map: AnyMultiMap| {
@@ -95,13 +112,19 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
     }
 }
 
-/// Prints the values that an operation returns. Fails if there are none.
+/// Prints the values that an operation returns. Fails if there are none. `value` is the one that the operation
+/// looks for, if any.
 async fn values(
     KeyAt { at, key, json, output }: &KeyAt,
+    value: Option<&Any>,
     operation: impl AsyncFnOnce(&AnyMultiMap, &Any) -> Result<Vec<Any>>,
 ) -> Result {
     let key = typed(key, *json)?;
     let prints_json = *json || output.is_json();
-    let is_any = at.find(async |map| Ok(print_values(&operation(&map, &key).await?, prints_json))).await?;
-    ensure(is_any, format!("{} has no such value", at.path))
+    let run = async |map: AnyMultiMap| {
+        let is_any = print_values(&operation(&map, &key).await?, prints_json);
+        Ok((is_any, if is_any { None } else { Lookalike::in_multimap(&map, &key, value).await }))
+    };
+    let (is_any, other) = at.find(run).await?;
+    ensure(is_any, with_lookalike(format!("{} has no such value", at.path), other))
 }

@@ -11,6 +11,7 @@ mod revocation;
 mod shard_members;
 mod shards;
 mod shared_grants;
+mod surprises;
 mod tasks;
 mod topic;
 mod txn;

@@ -6,6 +6,7 @@
 mod clients;
 mod data;
 mod shards;
+mod spelling;
 mod tasks;
 
 use std::time::Duration;
@@ -17,6 +18,7 @@ use utoipa::ToSchema;
 pub use self::clients::{ClusterClient, ClusterParticipant, SessionFacts};
 pub use self::data::{Data, twin_in};
 pub use self::shards::{ShardStatus, shard_json};
+pub use self::spelling::Lookalike;
 pub use self::tasks::{TaskFacts, reason};
 
 /// Greatest integer that stays distinct in a parser that reads numbers as floats, such as JavaScript's.

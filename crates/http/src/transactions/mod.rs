@@ -6,6 +6,7 @@
 //! | `conditions`, `reads`, `effects` | the operations of each list, and their calls of the library |
 //! | `handles`, `compared` | the open resources, and the equality of values |
 //! | `answer` | the results |
+//! | `warnings` | parts that are valid but probably mistaken |
 
 mod answer;
 mod compared;
@@ -15,6 +16,7 @@ mod fields;
 mod handles;
 mod plan;
 mod reads;
+mod warnings;
 
 use atomix::{Transaction, TransactionError};
 

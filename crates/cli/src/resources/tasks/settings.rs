@@ -1,5 +1,6 @@
 //! The settings of a task queue. Only the settings that flags give are compared with the queue's.
 
+use std::sync::Once;
 use std::time::Duration;
 
 use atomix::collections::queue::QueueSettings;
@@ -27,6 +28,7 @@ pub(super) async fn open(atomix: &Atomix, path: &str, given: &TaskSettings) -> R
     if *given == TaskSettings::default() {
         return Ok(atomix.get(path).await?);
     }
+    warn_of_zeros(given);
     let mut pauses = PAUSES.into_iter();
     loop {
         let mut found = QueueSettings::default();
@@ -85,6 +87,7 @@ async fn open_with(atomix: &Atomix, path: &str, wanted: QueueSettings) -> Result
 
 /// Runs `atomix tasks configure`.
 pub(super) async fn configure(ResourceQuery { at, json }: &ResourceQuery, given: &TaskSettings) -> Result {
+    warn_of_zeros(given);
     let settings = at.open(async |tasks: AnyTasks| {
         let settings = changed(tasks.inspect().await?.settings, given);
         tasks.configure(settings).await?;
@@ -97,6 +100,23 @@ pub(super) async fn configure(ResourceQuery { at, json }: &ResourceQuery, given:
         say!("{}", as_text(&settings));
     }
     Ok(())
+}
+
+/// Warns about limits of zero, which mean "unlimited" in many other systems. A worker that reopens its queue
+/// doesn't repeat the warnings.
+fn warn_of_zeros(given: &TaskSettings) {
+    static WARNED: Once = Once::new();
+    WARNED.call_once(|| {
+        if given.patience == Some(Some(Duration::ZERO)) {
+            note(
+                "warning: with a patience of zero, every attempt times out as soon as it starts. For no timeout, \
+                 use --patience none",
+            );
+        }
+        if given.capacity == Some(Some(0)) {
+            note("warning: a queue with a capacity of zero rejects every task. For no limit, use --capacity none");
+        }
+    });
 }
 
 /// Returns the settings of a queue, with the given ones in their places.

@@ -12,6 +12,7 @@ use crate::args::Txn;
 use crate::client::{session, sizes};
 use crate::exit::{Exit, Failure, Result, changes, failure, note, try_write};
 use crate::output::durations::exact;
+use crate::resources::hints::ZERO_TTL;
 
 /// Exit code if a condition does not hold. [`Exit`] is released, and can't get a variant.
 const UNMET: u8 = 10;
@@ -27,6 +28,12 @@ pub(crate) async fn run(args: Txn) -> Result<u8> {
     let json = input::read(args.transaction.as_deref(), args.file.as_deref())?;
     let plan = Plan::parse(&json).map_err(|message| Failure::new(Exit::Usage, message))?;
     plan.check_length().map_err(|message| failure!("{message}"))?;
+    if let Some(place) = plan.zero_ttls().next() {
+        let parts = with_others(place, plan.zero_ttls().count());
+        note(&format!(
+            "warning: {parts}: {ZERO_TTL}. To store a value that never expires, leave out \"ttl\""
+        ));
+    }
     sizes::note_input(&json);
     changes::expect(plan.first_effect().is_some());
     let execute = async |atomix: &Atomix| execute(atomix, &plan, args.cluster.timeout).await;
@@ -55,6 +62,15 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
             Err(error) => return Err(blame(place, &explained(atomix, &place.path, error).await)),
         }
     }
+    let lookalikes = plan.lookalikes(&handles).await;
+    if let Some((place, found)) = lookalikes.first() {
+        note(&format!(
+            "warning: {}: what you wrote has a different type: {} has {}. In JSON, text has quotes and numbers don't",
+            with_others(place, lookalikes.len()),
+            place.path,
+            found.describe()
+        ));
+    }
     let begin = Instant::now();
     loop {
         let error = match attempt(&handles, plan, |_, _| ()).await {
@@ -78,6 +94,11 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
         };
         return Err(blame(place, &failure));
     }
+}
+
+/// Names the first of `count` parts that a warning applies to.
+fn with_others(first: &Place, count: usize) -> String {
+    if count > 1 { format!("{first} and {} more", count - 1) } else { first.to_string() }
 }
 
 /// Names a part in its failure.

@@ -48,6 +48,8 @@ pub(super) struct Facts {
     pub(super) undated: u64,
     /// Number of records whose time to live is shorter than the age of their export.
     pub(super) expired: u64,
+    /// Number of records outside any export whose TTL is zero. In an export, that means the record had expired.
+    pub(super) zero_ttls: u64,
     /// Length and line of the longest record.
     pub(super) longest: (usize, u64),
 }
@@ -224,6 +226,7 @@ impl<'a> Parser<'a> {
             Record::Queued(QueueRecord::Task(record), _) if record.task.delay_ms > 0 => None,
             _ => return,
         };
+        self.facts.zero_ttls += u64::from(ttl_ms == Some(0) && self.open.is_none());
         match self.facts.age_ms(self.number) {
             Some(age) => {
                 self.facts.expired += u64::from(ttl_ms.is_some_and(|left| left < age + TIME_PRECISION_MS))

@@ -24,6 +24,7 @@ use crate::args::Import;
 use crate::client::session;
 use crate::exit::{Exit, Failure, Result, bail, failure, note, print_report};
 use crate::output::table::Table;
+use crate::resources::hints::ZERO_TTL;
 
 pub(crate) async fn run(args: &Import) -> Result {
     let input = read(&args.file, args.to.as_deref())?;
@@ -88,6 +89,12 @@ fn read(file: &Path, to: Option<&str>) -> Result<Input> {
 }
 
 fn warn_of_times(input: &Input) {
+    if let lines @ 1.. = input.facts.zero_ttls {
+        note(&format!(
+            "warning: `ttl_ms` is 0 in {lines} of the lines: {ZERO_TTL}. To store a value that never expires, leave \
+             out `ttl_ms`"
+        ));
+    }
     if let expired @ 1.. = input.facts.expired {
         note(&format!(
             "warning: {expired} of the entries would have expired since the export; each gets the time that it had left then"

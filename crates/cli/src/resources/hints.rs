@@ -1,0 +1,58 @@
+//! Messages about arguments that are valid but probably don't do what the user meant. They only go to standard
+//! error and never change an exit code, because scripts may pass such arguments on purpose.
+
+use std::time::Duration;
+
+use atomix::resource::encoding::Any;
+use atomix_http::json::Lookalike;
+
+use crate::exit::note;
+use crate::output::text::excerpt;
+
+/// What a write with a TTL of zero does. In memcached and some other systems, zero means "never expire".
+pub(crate) const ZERO_TTL: &str =
+    "a TTL of zero expires the value immediately, and any value that it replaces is lost too";
+
+/// Warns if `--ttl` is zero.
+pub(crate) fn warn_of_zero_ttl(ttl: Option<Duration>) {
+    if ttl.is_some_and(|ttl| ttl.is_zero()) {
+        note(&format!("warning: {ZERO_TTL}. To store a value that never expires, leave out --ttl"));
+    }
+}
+
+/// Adds a hint to the message about a missing key, if the collection has that key with another type.
+pub(crate) fn with_lookalike(missing: String, found: Option<Lookalike>) -> String {
+    match found {
+        Some(found) => format!("{missing}, but it has {}", advice(&found, "--json")),
+        None => missing,
+    }
+}
+
+/// Warns that a command continues with a key that the collection has only with another type. `flag` is the
+/// option that makes the command parse the key as JSON.
+pub(crate) fn warn_of_lookalike(path: &str, found: Option<Lookalike>, flag: &str) {
+    if let Some(found) = found {
+        note(&format!("warning: what you passed has a different type: {path} has {}", advice(&found, flag)));
+    }
+}
+
+/// Returns whether to check for a lookalike before adding a key. `--json` also applies to the value, so it can
+/// turn a key into a number by accident. A key in JSON quotes is clearly meant as text.
+pub(crate) fn may_be_mistyped(key: &Any) -> bool {
+    !matches!(key, Any::Text(_))
+}
+
+fn advice(found: &Lookalike, flag: &str) -> String {
+    let arguments = Vec::from_iter(found.0.iter().map(argument)).join(" ");
+    format!("{}. To use that, pass {arguments} with {flag}", found.describe())
+}
+
+/// Formats a key as JSON, quoted for a shell.
+fn argument(key: &Any) -> String {
+    let json = excerpt(&key.to_string());
+    if json.chars().all(|c| c.is_ascii_alphanumeric() || c == '.' || c == '-') {
+        json
+    } else {
+        format!("'{}'", json.replace('\'', r"'\''"))
+    }
+}

@@ -1,0 +1,92 @@
+//! Arguments that are valid but probably don't do what the user meant.
+
+use rustix::process::Signal;
+use serde_json::json;
+
+use crate::support::process;
+use crate::support::servers::{cluster, served};
+
+#[tokio::test]
+async fn every_write_warns_about_a_ttl_of_zero_and_about_no_other() {
+    let (_cluster, shell) = served().await;
+    for (ttl, ttl_ms) in [("0s", 0), ("1h", 3_600_000)] {
+        let put = json!({"op": "map put", "path": "/m", "key": "k", "value": 1, "ttl": ttl});
+        shell.write("txn", json!({"then": [put]}).to_string());
+        let entry = json!({"type": "map", "path": "/i", "key": ttl, "value": 1, "ttl_ms": ttl_ms});
+        shell.write("import", entry.to_string());
+        let writes = ["map put /m k v", "set add /s", "multimap put /mm k", "value set /v v"];
+        // The set and the multimap get a new value in each round, since adding one twice is an error.
+        let value = |write: &str| if write.ends_with('v') { "" } else { ttl };
+        let writes = writes.map(|write| format!("{write} {} --ttl {ttl}", value(write)));
+        for line in writes.iter().map(String::as_str).chain(["txn --file txn", "import import"]) {
+            let ended = shell.run(line).await;
+            ended.check(0, &[]);
+            assert_eq!(ended.err.contains("TTL of zero"), ttl_ms == 0, "{line}: {ended:?}");
+            assert!(!ended.out.contains("TTL"), "{line}: {ended:?}");
+        }
+    }
+}
+
+#[tokio::test]
+async fn zero_is_not_mistaken_for_an_unlimited_queue_setting() {
+    let (_cluster, shell) = served().await;
+    shell.run("tasks submit /t a --patience 0s").await.check(0, &["--patience none"]);
+    shell.run("tasks configure /t --capacity 0").await.check(0, &["--capacity none"]);
+    assert_eq!(shell.run("tasks configure /t --capacity none --patience 1s").await.err, "");
+}
+
+#[tokio::test]
+async fn a_missing_key_is_reported_with_its_lookalike() {
+    let (_cluster, shell) = served().await;
+    for line in
+        ["map put /m 7 1 --json", "map put /m 8 a", "set add /s true --json", "multimap put /mm 1 2 --json"]
+    {
+        assert_eq!(shell.run(line).await.err, "", "{line}");
+    }
+    for (line, hint) in [
+        ("map get /m 7", Some("the number 7. To use that, pass 7 with --json")),
+        ("map get /m 7 --raw", Some("the number 7")),
+        ("map remove /m 7", Some("the number 7")),
+        ("map get /m 8 --json", Some(r#"the text "8". To use that, pass '"8"' with --json"#)),
+        ("set contains /s true", Some("pass true with --json")),
+        ("set remove /s true", Some("pass true with --json")),
+        ("multimap get /mm 1", Some("pass 1 with --json")),
+        ("multimap remove /mm 1", Some("pass 1 with --json")),
+        ("multimap remove /mm 1 2", Some("pass 1 2 with --json")),
+        (r#"multimap remove /mm 1 "2" --json"#, Some("the number 1 paired with the number 2")),
+        ("map get /m 9", None),
+        ("map get /m 1.5", None),
+        ("map get /nothing 7", None),
+        ("set contains /s ada", None),
+        ("multimap remove /mm 1 3 --json", None),
+    ] {
+        let ended = shell.run(line).await;
+        ended.check(1, hint.as_slice());
+        assert_eq!((&*ended.out, ended.err.contains("--json")), ("", hint.is_some()), "{line}: {ended:?}");
+    }
+    shell.start("map watch /m 7").says("pass 7 with --json-key").await;
+
+    let get = |key| json!({"op": "map get", "path": "/m", "key": key});
+    shell.write("txn", json!({"read": [get(json!(7)), get(json!("7"))]}).to_string());
+    let ended = shell.run("txn --file txn").await;
+    ended.check(0, &["read[1]", "the number 7"]);
+    assert!(!ended.err.contains("read[0]"), "{ended:?}");
+
+    shell.run("map put /m 8 1 --json").await.check(0, &["warning", r#"the text "8""#]);
+    assert_eq!(shell.run("map put /m 8 2 --json").await.err, "", "both keys exist now");
+}
+
+#[tokio::test]
+async fn a_schedule_shows_its_next_runs_in_its_own_time_zone() {
+    let (_cluster, all) = cluster(1).await;
+    let start = |cron| {
+        let schedule = ["tasks", "schedule", "/t", "n", "v", "--time-zone", "Asia/Tokyo", "--cron", cron];
+        process::start(&[&schedule[..], &["--cluster", &all]].concat())
+    };
+    start("*/90 * * * *").says("only minute 0. For a fixed interval, use --every").await;
+    // It is still Friday in UTC.
+    let mut schedule = start("0 30 1 ? * 6");
+    schedule.says("01:30:00 JST, Saturday 2").await;
+    schedule.signal(Signal::TERM);
+    schedule.ended().await.check(0, &[]);
+}
