@@ -2,4 +2,5 @@
 
 mod endings;
 mod process_states;
+mod session_limit;
 mod terminal;

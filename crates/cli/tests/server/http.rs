@@ -30,7 +30,9 @@ async fn wrong_settings_name_their_remedy() {
     }
     shell.run(&format!("config check {SERVER} --http 0.0.0.0:2")).await.check(0, &["without TLS"]);
     shell.export("ATOMIX_URL", "http://127.0.0.1:8700");
-    assert_eq!(shell.run(&format!("config check {SERVER}")).await.err, "");
+    let warnings = shell.run(&format!("config check {SERVER}")).await.err;
+    // Many systems keep temporary directories in memory.
+    assert!(warnings.lines().all(|line| line.contains("kept in memory")), "{warnings}");
     shell.export("ATOMIX_HTTP", "http://127.0.0.1:8700");
     shell
         .run(&format!("config check {SERVER}"))

@@ -13,4 +13,5 @@ mod large_values;
 mod owners;
 mod rollback;
 mod routine_events;
+mod setup_mistakes;
 mod systemd;

@@ -1,7 +1,9 @@
-//! What a server tells systemd.
+//! What a server tells systemd, and when the example unit restarts it.
 
 use std::process::Stdio;
+use std::time::{Duration, SystemTime};
 
+use atomix::tls::{Authority, Validity};
 use atomix_cli::cluster::free_addresses;
 use rustix::process::Signal;
 use tokio::io::AsyncReadExt as _;
@@ -41,6 +43,27 @@ async fn a_server_is_ready_only_with_its_cluster_and_tells_of_its_stop() {
     first.signal(Signal::TERM);
     while !next(&socket).await.starts_with("STOPPING=1\n") {}
     first.ended().await.check(0, &[]);
+}
+
+#[tokio::test]
+async fn the_unit_keeps_restarting_a_server_until_its_certificate_is_valid() {
+    let unit = include_str!("../../../../docs/operations/deploy/atomix.service");
+    let values = |name: &'static str| unit.lines().filter_map(move |line| line.strip_prefix(name));
+    assert!(values("Restart=").eq(["on-failure"]) && values("StartLimitIntervalSec=").eq(["0"]));
+    assert!(values("RestartPreventExitStatus=").flat_map(str::split_whitespace).all(|code| code != "2"));
+
+    let shell = Shell::new();
+    let ca = Authority::new("prod", Validity::days(30)).expect("a CA");
+    shell.write("ca.pem", ca.certificate_pem());
+    let serve = "serve --listen 127.0.0.1:1 --seeds 127.0.0.1:1 --data-dir data \
+                 --tls-ca ca.pem --tls-cert s.pem --tls-key s.key";
+    let (now, day) = (SystemTime::now(), Duration::from_secs(86_400));
+    for (from, problem) in [(now + day, "not yet valid"), (now - 2 * day, "has expired")] {
+        let issued = ca.server(&["127.0.0.1:1"], Validity::between(from, from + day)).expect("issued");
+        shell.write("s.pem", issued.certificate_pem());
+        shell.write("s.key", issued.key_pem());
+        shell.run(serve).await.check(2, &[problem]);
+    }
 }
 
 /// Takes a lease on a file. The kernel then blocks each opening for writing, until this program ends.
