@@ -7,8 +7,10 @@ use atomix_protocol::codec::Frame;
 use atomix_protocol::handshake::NAMES;
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::text::brief;
-use atomix_transport::{Connection, FrameReceiver, Listener, Transport, TransportError};
+use atomix_transport::{Connection, FrameReceiver, Transport, TransportError};
 use bytes::Bytes;
+
+use crate::connector::Connector;
 
 /// The error of a connection without the question, if its server could have answered that.
 pub(crate) const NAME_NOT_TOLD: &str = "the server has not told its cluster's name";
@@ -28,7 +30,7 @@ impl ExpectedName {
     /// round trip.
     #[must_use]
     pub fn guard(&self, inner: Arc<dyn Transport>) -> Arc<dyn Transport> {
-        Arc::new(WithName { inner, expected: self.clone() })
+        WithName { inner, expected: self.clone() }.into_transport()
     }
 }
 
@@ -37,8 +39,11 @@ struct WithName {
     expected: ExpectedName,
 }
 
-#[async_trait]
-impl Transport for WithName {
+impl Connector for WithName {
+    fn inner(&self) -> &Arc<dyn Transport> {
+        &self.inner
+    }
+
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let ExpectedName { name, accepts_unnamed } = &self.expected;
         let mut connection = self.inner.connect(address).await?;
@@ -61,34 +66,6 @@ impl Transport for WithName {
             },
         };
         Err(TransportError::Unreachable { address: address.into(), reason })
-    }
-
-    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
-        self.inner.listen(address).await
-    }
-
-    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
-        self.inner.resolve(address).await
-    }
-
-    async fn is_shared(&self, address: &str) -> bool {
-        self.inner.is_shared(address).await
-    }
-
-    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
-        self.inner.addresses(written)
-    }
-
-    fn suits_any_runtime(&self) -> bool {
-        self.inner.suits_any_runtime()
-    }
-
-    fn frame_bytes(&self) -> usize {
-        self.inner.frame_bytes()
-    }
-
-    fn between_clients(&self) -> Option<Arc<dyn Transport>> {
-        Some(self.inner.between_clients().unwrap_or_else(|| self.inner.clone()))
     }
 }
 

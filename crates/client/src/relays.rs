@@ -11,13 +11,14 @@ use atomix_protocol::handshake::OPERATORS;
 use atomix_protocol::relay::Destination;
 use atomix_protocol::status::Status;
 use atomix_protocol::{Address, ClusterId, limits};
-use atomix_transport::{Connection, FrameReceiver, Listener, Transport, TransportError};
+use atomix_transport::{Connection, FrameReceiver, Transport, TransportError};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
 use crate::ClientError;
+use crate::connector::Connector;
 use crate::rpc::{Failure, RpcConnection};
 use crate::same_name::{OTHER_NAME, with_same_name};
 use crate::server_list::read_addresses;
@@ -50,7 +51,7 @@ pub fn with_relays(transport: Arc<dyn Transport>, servers: &[Address]) -> Arc<dy
     // The caller meets an address that can't be read when it uses that address itself.
     let servers = read_addresses(&*transport, servers).unwrap_or_default();
     let inner = with_same_name(transport, servers.clone());
-    Arc::new(WithRelays { inner, servers, clusters: Arc::default(), relayed: Mutex::default() })
+    WithRelays { inner, servers, clusters: Arc::default(), relayed: Mutex::default() }.into_transport()
 }
 
 /// Returns the status of a server that you want to add to a cluster, even if you can't reach that server
@@ -219,8 +220,11 @@ fn with_refusal(error: TransportError, failure: Failure) -> TransportError {
     }
 }
 
-#[async_trait]
-impl Transport for WithRelays {
+impl Connector for WithRelays {
+    fn inner(&self) -> &Arc<dyn Transport> {
+        &self.inner
+    }
+
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let head_start = if self.relayed.lock().contains(address) { Duration::ZERO } else { HEAD_START };
         let mut direct = pin!(self.direct(address));
@@ -240,33 +244,5 @@ impl Transport for WithRelays {
             Ok(connection) => Ok(connection),
             Err(error) => relayed.await.map_err(|failure| with_refusal(error, failure)),
         }
-    }
-
-    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
-        self.inner.listen(address).await
-    }
-
-    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
-        self.inner.resolve(address).await
-    }
-
-    async fn is_shared(&self, address: &str) -> bool {
-        self.inner.is_shared(address).await
-    }
-
-    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
-        self.inner.addresses(written)
-    }
-
-    fn suits_any_runtime(&self) -> bool {
-        self.inner.suits_any_runtime()
-    }
-
-    fn frame_bytes(&self) -> usize {
-        self.inner.frame_bytes()
-    }
-
-    fn between_clients(&self) -> Option<Arc<dyn Transport>> {
-        Some(self.inner.between_clients().unwrap_or_else(|| self.inner.clone()))
     }
 }

@@ -6,12 +6,12 @@
 use std::collections::VecDeque;
 use std::sync::Arc;
 
-use async_trait::async_trait;
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::{Address, ClusterId, Incarnation, limits};
-use atomix_transport::{Connection, Listener, Transport, TransportError};
+use atomix_transport::{Connection, Transport, TransportError};
 use parking_lot::Mutex;
 
+use crate::connector::Connector;
 use crate::name_request;
 
 /// A part of the error for a refused address.
@@ -20,7 +20,7 @@ pub(crate) const OTHER_NAME: &str = "this client was sent to the cluster";
 /// Returns a transport that accepts any name at the `given` addresses, and only their name at all others.
 pub(crate) fn with_same_name(inner: Arc<dyn Transport>, given: Vec<Address>) -> Arc<dyn Transport> {
     let informants = Arc::new(Mutex::new(Informants { given, accepted: VecDeque::new() }));
-    Arc::new(WithSameName { inner, informants })
+    WithSameName { inner, informants }.into_transport()
 }
 
 /// A server that the client has accepted, and so may have learned addresses from.
@@ -72,41 +72,16 @@ struct WithSameName {
     informants: Arc<Mutex<Informants>>,
 }
 
-#[async_trait]
-impl Transport for WithSameName {
+impl Connector for WithSameName {
+    fn inner(&self) -> &Arc<dyn Transport> {
+        &self.inner
+    }
+
     async fn connect(&self, address: &str) -> Result<Connection, TransportError> {
         let informants = self.informants.clone();
         let dialed = Address::new(address);
         let check = move |plate, directory| informants.lock().check(dialed, plate, directory);
         name_request::connect(self.inner.clone(), address, check).await
-    }
-
-    async fn listen(&self, address: &str) -> Result<Box<dyn Listener>, TransportError> {
-        self.inner.listen(address).await
-    }
-
-    async fn resolve(&self, address: &str) -> Result<Vec<String>, TransportError> {
-        self.inner.resolve(address).await
-    }
-
-    async fn is_shared(&self, address: &str) -> bool {
-        self.inner.is_shared(address).await
-    }
-
-    fn addresses(&self, written: &[String]) -> Result<Vec<String>, TransportError> {
-        self.inner.addresses(written)
-    }
-
-    fn suits_any_runtime(&self) -> bool {
-        self.inner.suits_any_runtime()
-    }
-
-    fn frame_bytes(&self) -> usize {
-        self.inner.frame_bytes()
-    }
-
-    fn between_clients(&self) -> Option<Arc<dyn Transport>> {
-        Some(self.inner.between_clients().unwrap_or_else(|| self.inner.clone()))
     }
 }
 
