@@ -38,7 +38,7 @@ const EXEMPT: &[(&str, &str)] = &[
          *::end MapView::mark_unchanged Request::is_abandoned StreamItem::value Atomix::retries Atomix::session_end \
          TakenTask::attempt Attempt::id Attempt::number Attempt::is_last Attempt::key Attempt::tick Attempt::is_stopping \
          Attempt::is_suspect Attempt::group Attempt::header Attempt::headers DistributedTaskQueue::note_outlived \
-         Atomix::missing_right",
+         Atomix::missing_right Atomix::granted_session_timeout",
     ),
     (
         "builds a plain value",

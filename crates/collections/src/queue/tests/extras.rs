@@ -122,8 +122,8 @@ fn a_transaction_uses_the_key_and_the_place_of_the_task_that_it_completes() {
         assert_eq!(drain(&tasks), next, "a log without the feature replays as released");
     }
 
-    let tasks = numbers(&loopback(), defaults().capacity(1));
-    ready(tasks.submit(&1)).unwrap();
+    let tasks = numbers(&loopback(), defaults().capacity(2));
+    ready(tasks.submit_all([0, 1])).unwrap();
     let (task, txn) = (take(&tasks).unwrap(), Transaction::new());
     (2..4).for_each(|successor| _ = tasks.within(&txn).submit(&successor));
     task.within(&txn).done();

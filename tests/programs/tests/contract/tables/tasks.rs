@@ -34,6 +34,7 @@ pub(super) fn tasks() -> Table {
             writes submit_tracked: tasks.submit_tracked(&x.value(), TaskOptions::new()).await?;
             writes submit_all: tasks.submit_all([x.value()]).await?;
             writes submit_all_with: tasks.submit_all_with([(x.value(), TaskOptions::new().key("new"))]).await?;
+            writes submit_all_explained: tasks.submit_all_explained(&[(x.value(), TaskOptions::new())]).await?;
             writes cancel: tasks.cancel(old(tasks).await?).await?;
             writes cancel_by_key: tasks.cancel_by_key(KEY).await?;
             writes configure: tasks.configure(QueueSettings::default().backoff(x.time(), x.time()).time_limit(x.time())).await?;

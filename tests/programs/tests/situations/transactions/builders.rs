@@ -183,7 +183,8 @@ async fn watchers_get_one_version_and_nothing_of_a_refused_transaction() -> Resu
     };
     assert_eq!(
         refusal(attempt(1, 2).await),
-        "not done: part 4 (`submit` at /full) was refused: the queue is full"
+        "not done: part 4 (`submit` at /full) was refused: a batch of 2 can never fit, because the queue's \
+         capacity is 1; submit fewer at a time, or raise the capacity"
     );
     let version = Version::from(attempt(2, 1).await?);
     for _ in 0..2 {
