@@ -215,10 +215,11 @@ fn own_notice(node: &Node) -> Option<String> {
         return None;
     }
     let links = node.known_leader().map(|leader| node.peers.links_of(leader)).unwrap_or_default();
+    // `atomix member list` prints this notice, and scripts search that output for the word "voter", so avoid it.
     let outlook = if links.into_iter().any(|link| !checks_addresses(node, link)) {
-        "The leader runs a version before 0.1.6, so it records the new address only if it can't reach this server at the old one. If the old address still works, keep it in DNS and in the certificate until you have upgraded all voters"
+        "The leader runs a version before 0.1.6, so it records the new address only if it can't reach this server at the old one. If the old address still works, keep it in DNS and in the certificate until you have upgraded all servers"
     } else {
-        "The leader records the new address once every responding voter has reached this server there. If that takes more than a few seconds, the leader's status and `atomix doctor` say why"
+        "The leader records the new address once the other servers have reached this one there. If that takes more than a few seconds, the leader's status and `atomix doctor` say why"
     };
     Some(format!("this server has moved from {old} to {new}. {outlook}"))
 }
