@@ -158,13 +158,13 @@ fn row_another_format() {
 #[test]
 fn row_no_manifest() {
     let image = without(&written(&log()), &["manifest-0", "manifest-1"]);
-    row(&image, "no manifest", &["identity, term and vote are lost", "new member"]);
+    row(&image, "no manifest", &["identity, term and vote are lost", "may be the last copy"]);
 }
 
 #[test]
 fn row_identity_lost() {
     let image = flipped(&flipped(&written(&log()), "manifest-0", 70), "manifest-1", 70);
-    let report = row(&image, "identity lost", &["identity, term and vote are lost", "new member"]);
+    let report = row(&image, "identity lost", &["identity, term and vote are lost", "may be the last copy"]);
     assert_eq!(report.manifests.map(|copy| copy.to_string()), ["damaged", "damaged"]);
 }
 

@@ -112,7 +112,7 @@ impl Directory {
             let is_kept = [SET_ASIDE, CORRUPT].iter().any(|ending| number_of(&name, ending).is_some());
             if !is_kept && ![LOCK, UNFINISHED, RESERVE].contains(&name.as_str()) {
                 return Err(StorageError::Foreign(format!(
-                    "the directory has no {DATABASE}, but contains {name}: choose an empty directory"
+                    "the directory has no {DATABASE}, but contains {name}: if that is the data of a server with a different storage, start the server with that storage; otherwise choose an empty directory"
                 )));
             }
         }

@@ -354,10 +354,10 @@ pub trait Storage: Send {
     /// Returns an error if the device fails. The default implementation always returns an error, which stops
     /// the server.
     fn set_aside(&mut self) -> Result<(), StorageError> {
-        Err(StorageError::Unusable(
-            "the leader has removed this member, and its storage can't set the data aside: start it with an empty one"
-                .into(),
-        ))
+        Err(StorageError::Unusable(format!(
+            "the leader has removed this member, and its storage can't set the data aside: {}",
+            atomix_protocol::advice::REJOIN
+        )))
     }
 
     /// Creates the writer that the server uses to write snapshots on another thread. Only one writer exists

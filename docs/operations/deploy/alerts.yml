@@ -94,7 +94,7 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.instance }} will soon refuse writes. Delete data (`atomix list --long --sort bytes`), or enlarge the volume."
+          summary: "{{ $labels.instance }} will soon refuse writes. Never delete files in the data directory. Enlarge the volume, or delete data that you no longer need (`atomix list --long --sort bytes`)."
       - alert: AtomixBackupsStopped
         expr: min by (job) (atomix_backup_age_seconds) > 26 * 3600
         for: 5m
@@ -106,12 +106,12 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $labels.job }} has {{ $value | humanizePercentage }} of its quota. Delete data, or raise max-state-memory or max-state-bytes."
+          summary: "{{ $labels.job }} has {{ $value | humanizePercentage }} of its quota. Raise max-state-memory or max-state-bytes, or delete data that you no longer need."
       - alert: AtomixQuotaReached
         expr: rate(atomix_limit_refusals_total{limit=~"max-state-.*"}[5m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.job }} refuses writes at its quota. Delete data, or raise {{ $labels.limit }}."
+          summary: "{{ $labels.job }} refuses writes at its quota. Raise {{ $labels.limit }}, or delete data that you no longer need."
       - alert: AtomixEtcdQuotaNear
         expr: atomix_etcd_bytes / atomix_etcd_quota_bytes >= 0.8
         for: 5m
@@ -122,7 +122,7 @@ groups:
         expr: atomix_etcd_bytes > atomix_etcd_quota_bytes
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses the puts of etcd's clients. Compact the key space, delete keys, or raise etcd-quota."
+          summary: "{{ $labels.instance }} refuses the puts of etcd's clients. Raise etcd-quota, or delete keys that you no longer need and compact the key space."
       - alert: AtomixFrequentElections
         expr: max by (job) (atomix_recent_elections) >= 4
         labels: {severity: warning}

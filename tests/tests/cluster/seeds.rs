@@ -73,7 +73,7 @@ async fn u4_an_instance_returns_after_leaving_but_not_after_an_operators_removal
     _ = returned.shutdown().await;
     let refused = start(folder.path(), &addresses, 0).await;
     let error = timeout(LIMIT, refused.ready()).await.expect("in time").expect_err("it was removed");
-    assert!(error.to_string().contains("start it with an empty data directory"), "{error}");
+    assert!(error.to_string().contains(atomix::advice::REJOIN), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -14,11 +14,13 @@ use super::{Finding, Severity, Subject};
 /// How long a difference stays a finding after its repair.
 const REMEMBERED: Duration = Duration::from_secs(24 * 3_600);
 
-const REPAIR: &str = "first back up each copy, with `atomix backup FILE --cluster ADDRESS` and only that server's \
+const REPAIR: &str = "don't empty a server before you know which copy is right; \
+    first back up each copy, with `atomix backup FILE --cluster ADDRESS` and only that server's \
     address; find the right one in the files, since a majority can be wrong; make its server the leader with \
     `atomix member transfer ADDRESS`, or, if members have priorities, give it the highest with \
     `atomix member add ADDRESS --priority NUMBER`; while it leads, start each server that has another copy with an \
-    empty directory, one at a time, and with `--join` in place of `--bootstrap`; then run the doctor again";
+    empty directory, and with `--join` in place of `--bootstrap`, one at a time and only while all others are \
+    ready; then run the doctor again";
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     // Each server reports what it has found as a leader.

@@ -30,7 +30,7 @@ pub(super) fn findings_of(server: &ServerReport, status: &Status) -> Vec<Finding
 fn corruption(server: &ServerReport, status: &Status) -> Option<Finding> {
     let problem = format!("{}: {}", server.address, status.notice);
     if status.role == "failed" {
-        let remedy = "repair the disk and restart the server, or replace the server";
+        let remedy = "repair the disk and restart the server; don't discard the disk unless the other servers have a leader, because it may hold the last copy of the data; if they do, you can also replace the server";
         return Some(Finding::new(Severity::Critical, Subject::DamagedDisk, &problem, remedy));
     }
     if status.has_damaged_files() {
@@ -58,7 +58,7 @@ fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {
         if let Some(millis) = server.gauge("disk_waiting_ms").filter(|millis| *millis > 0) {
             problem += &format!(": a write has waited for {}", time(Duration::from_millis(millis)));
         }
-        let remedy = "check the volume and the kernel's log; if the disk does not return, replace the server";
+        let remedy = "check the volume and the kernel's log; don't discard the disk unless the other servers have a leader; if they do and the disk does not return, replace the server";
         return Some(Finding::new(Severity::Critical, Subject::SlowDisk, &problem, remedy));
     }
     let sync = Duration::from_micros(server.gauge("disk_sync_micros")?);
@@ -73,7 +73,7 @@ fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {
 
 fn space(server: &ServerReport, status: &Status) -> Option<Finding> {
     let address = &server.address;
-    let remedy = "delete data (`atomix list --long --sort bytes` shows the largest), or enlarge the volume";
+    let remedy = "never delete files in the data directory; enlarge the volume, or delete data that you no longer need (`atomix list --long --sort bytes` shows the largest)";
     if status.full {
         let mut problem = format!("the disk of {address} is full");
         if let Some(free) = server.gauge("disk_free_bytes").filter(|free| *free >= 1 << 20) {

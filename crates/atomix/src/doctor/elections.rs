@@ -42,12 +42,12 @@ const NOTICED: [Cause; 6] = [
     Cause {
         name: "full_disk",
         words: "the leader's disk was full",
-        remedy: "delete data (`atomix list --long --sort bytes` shows the largest), or enlarge the volumes",
+        remedy: "never delete files in the data directories; enlarge the volumes, or delete data that you no longer need (`atomix list --long --sort bytes` shows the largest)",
     },
     Cause {
         name: "failed_disk",
         words: "the leader's disk failed",
-        remedy: "the servers' logs name the errors; repair or replace those disks",
+        remedy: "the servers' logs name the errors; repair those disks, or replace them one at a time and only while the other servers have a leader",
     },
     Cause {
         name: "hung_resource",

@@ -86,7 +86,7 @@ fn no_leader(evidence: &Evidence) -> Finding {
     let remedy = if answering > all / 2 || all == 0 {
         "the findings about the servers say what each one waits for"
     } else {
-        "start the missing voters, or fix the network between them; if they are lost for good, first copy the data directories of any servers with ephemeral disks to persistent storage, because stopping those servers may discard the only copies of the data; then make a new cluster with `atomix restore`"
+        "start the missing voters, or fix the network between them; don't restore while they can still come back, because a restore loses the writes that only they have; if they are lost for good, first copy the data directories of any servers with ephemeral disks to persistent storage, because stopping those servers may discard the only copies of the data; then make a new cluster with `atomix restore`, from the most recent data directory that is left, or else from a backup"
     };
     Finding::new(Severity::Critical, Subject::NoLeader, &problem, remedy)
 }
@@ -169,7 +169,7 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
     }
     let is_replaced = |other: &ServerReport| other.member.is_none() && other.address == *address;
     let remedy = if evidence.servers.iter().any(is_replaced) {
-        "start it with its own data directory; if that is lost, start it with an empty one and its seeds, or `--join` for fixed roles"
+        "start it with its own data directory; only if that is lost and the other servers have a leader, start it with an empty one and its seeds, or `--join` for fixed roles"
             .into()
     } else if evidence.leader().is_some() {
         format!(
@@ -257,7 +257,7 @@ fn non_member(evidence: &Evidence, server: &ServerReport, status: &Status, notic
         ),
         _ if is_copy => (
             "runs on a copy of a member's data directory".into(),
-            "stop it; a new server needs an empty data directory, and seeds or `--join`",
+            "stop it, but don't delete its directory until you are sure that it is the copy and not the original; a new server needs an empty data directory, and seeds or `--join`",
         ),
         _ if status.role == "removed" => (
             "was removed from the cluster".into(),

@@ -35,7 +35,7 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         let problem = format!("{} has {}", trouble.path, count(trouble.dead_tasks, "dead task"));
         let path = argument(&trouble.path);
         let remedy = format!(
-            "`atomix tasks list {path} --state dead` shows why; then run `atomix tasks revive {path} ID` or `atomix tasks discard {path} ID`"
+            "`atomix tasks list {path} --state dead` shows why; if a task still has to run, use `atomix tasks revive {path} ID`, and only otherwise `atomix tasks discard {path} ID`, which deletes it"
         );
         Finding::new(Severity::Warning, Subject::DeadTasks, &problem, &remedy)
     });
@@ -43,7 +43,7 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
 
     let large = evidence.sizes.iter().filter(|resource| resource.bytes >= thresholds.resource_bytes).map(|large| {
         let problem = format!("{} is large: {}, entries: {}", large.path, size(large.bytes), large.entries);
-        let remedy = "every server keeps it in memory and in each snapshot: remove old entries, or give them a time to live";
+        let remedy = "every server keeps it in memory and in each snapshot: unless you still need them, remove old entries, or give them a time to live";
         Finding::new(Severity::Warning, Subject::LargeResource, &problem, remedy)
     });
     add_first(large, findings);
@@ -79,7 +79,9 @@ fn quota(evidence: &Evidence, [setting, max, used, words]: &[&str; 4]) -> Option
     if let Some(largest) = evidence.sizes.first() {
         problem += &format!("; the largest resource is {}, with {}", largest.path, size(largest.bytes));
     }
-    let remedy = format!("delete data, or raise `{setting}` on all servers");
+    let remedy = format!(
+        "if you need all of the data, raise `{setting}` on all servers; otherwise delete data that you no longer need"
+    );
     Some(Finding::new(severity, Subject::Quota, &problem, &remedy))
 }
 

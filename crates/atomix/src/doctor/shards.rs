@@ -49,7 +49,7 @@ fn without_members(evidence: &Evidence, findings: &mut Vec<Finding>) {
     let all = evidence.sizes.iter().filter(|size| size.kind == "shards" && size.entries > 0);
     let unused = all.filter(|size| !in_use.contains(&size.path)).map(|size| {
         let problem = format!("{} has {} and no running member", size.path, count(size.entries, "shard"));
-        let remedy = "start the service, or delete the shards if it is gone for good";
+        let remedy = "keep the shards and start the service if it is only stopped; delete them only if it is gone for good";
         Finding::new(Severity::Advice, Subject::IdleShards, &problem, remedy)
     });
     add_first(unused, findings);

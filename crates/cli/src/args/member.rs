@@ -43,8 +43,10 @@ Examples:
 Example:
   atomix member remove 2 --cluster 127.0.0.1:8701
 
-A leader can be removed: another server leads then. Ids are never used again. A removed server continues to run, without a vote. To return,
-it needs an empty data directory.")]
+A leader can be removed: another server leads then. Ids are never used again. A removed server continues to run, without a vote.
+
+Don't remove a server that is only down for a while, because it can only return with an empty data directory. Keep its old directory until
+this command has succeeded and the remaining servers are ready.")]
     Remove {
         /// Ids or addresses of the members
         #[arg(required = true, value_name = "ID|HOST:PORT", value_parser = server_name)]

@@ -221,7 +221,11 @@ Examples:
   atomix restore data/1 --data-dir data/new
   gzip -dc atomix.backup.gz | atomix restore - --data-dir data/new
 
-Restore on one machine only. Then start all servers with their usual seeds, the others with empty directories:
+Don't restore if the cluster still has a leader or can be started again, because you would lose every write since the backup. To repair one
+broken server of a working cluster, move its data directory aside and start it with an empty one. It then copies the current data.
+
+If the cluster is lost for good, restore on one machine only, and move the data directories of the other servers aside. Then start all servers
+with their usual seeds, the others with empty directories:
   atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/new
 
 For fixed roles, start the restored server with only its own address in --bootstrap, and the others with --join.

@@ -29,7 +29,8 @@ If its disk fails, a server stops serving, but its process continues. Another se
 is ended, it exits with 6. While its disk is full, a server is not ready. The cluster accepts writes if enough other servers have disk space.
 
 Never replace the data directory of a member with an older copy of a data directory while other members live. The cluster could lose writes
-that it has acknowledged. A server that has lost its data directory returns with an empty one and its seeds, or with --join for fixed roles.
+that it has acknowledged. Don't restore a backup on one server either: while the others have a leader, a server that has lost its data
+directory returns with an empty one and its seeds, or with --join for fixed roles.
 
 The log goes to standard error. --log debug adds details. SIGTERM and SIGINT end the server cleanly: a leader first hands over to
 another server. SIGHUP reloads the certificates, the token file, the log filter, and the quotas and limits of clients.

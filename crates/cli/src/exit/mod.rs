@@ -8,6 +8,7 @@ use std::fmt;
 use std::io::{self, Write};
 use std::path::Path;
 
+use atomix::advice::REJOIN;
 use atomix::host::files;
 use atomix::resource::CallError;
 use atomix::shards::ShardsError;
@@ -173,7 +174,7 @@ impl From<Error> for Failure {
             Error::DataDirectory { path, problem, .. } => (DataDirectory, &*advice(path, *problem)),
             Error::DuplicateIdentity(_) => (
                 DuplicateIdentity,
-                "give this server an empty data directory of its own; only if it replaces the other process, stop that one",
+                "don't empty either directory before you know which one is the copy. If this server is the original or replaces the other process, stop that one; otherwise give this server an empty data directory of its own",
             ),
             Error::CannotListen { reason, .. } if reason.contains("Permission denied") => (
                 Refused,
@@ -197,9 +198,10 @@ impl From<Error> for Failure {
                 "is a majority of the servers running? check --cluster, and see `atomix status`",
             ),
             Error::DifferentClusters(_) => (Usage, "check --cluster, and see `atomix status`"),
-            Error::DiskFailed(_) => {
-                (DataDirectory, "replace or repair the disk, then start the server again")
-            }
+            Error::DiskFailed(_) => (
+                DataDirectory,
+                "repair the disk, then start the server again; don't replace the disk unless the other servers have a leader, because it may hold the last copy of the data",
+            ),
             Error::Stopped(_) | Error::Storage(_) => {
                 (DataDirectory, "remove the cause, then start the server again")
             }
@@ -283,7 +285,7 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::BadPath(_) => "a path is `/` and names, such as /users",
         ResourceError::WrongKind { .. } => "choose another path",
         ResourceError::OtherConfiguration { .. } => {
-            "all clients must use the same settings; or delete the resource, and create a new one"
+            "all clients must use the same settings, so change this client's or use another path; only if nobody needs its contents, delete the resource and create a new one"
         }
         ResourceError::Stopped(_) => {
             "correct its code, start all servers with the new code, then use `atomix resume`"
@@ -292,7 +294,7 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
             "this map is of the first release and takes only text here; use a new map"
         }
         ResourceError::NotDone(NotDone::Full) => {
-            "nothing was changed; delete data (`atomix list --sort bytes` finds the largest) or free space on the disks of the servers, and they accept commands again"
+            "nothing was changed. Never delete files in a data directory: enlarge the servers' disks, or delete data that you no longer need (`atomix list --sort bytes` finds the largest), and they accept commands again"
         }
         ResourceError::NotDone(NotDone::OverQuota) => {
             "nothing was changed; `atomix list --sort bytes` finds the largest resources"
@@ -300,7 +302,9 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::NotUnderstood { .. } => {
             "if all servers are upgraded, `atomix upgrade finish` ends the hold, and rules out a rollback"
         }
-        ResourceError::InUse(_) => "use --force to revoke what clients hold of it",
+        ResourceError::InUse(_) => {
+            "if its holders are still working, let them finish (`atomix holders` lists them); otherwise use --force to revoke what they hold and delete it"
+        }
         ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles) => {
             "nothing was changed"
         }
@@ -320,22 +324,26 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
         }
         DirectoryProblem::Unusable => "choose a --data-dir that can be created and written",
         DirectoryProblem::Failing => "check its disk, and the rights to its files, then start it again",
-        DirectoryProblem::Corrupt => &format!(
-            "{verify}; move the directory away, and start as a new member with an empty one and its seeds, or --join for fixed roles. \
-             If this was the only voter, restore a backup"
-        ),
-        DirectoryProblem::Irreparable => {
-            &format!("{verify}; restore it from a backup, or start a new cluster with an empty one")
+        DirectoryProblem::Corrupt => {
+            &format!("{verify}; {REJOIN}. Restore a backup only if no other server has the data")
         }
-        DirectoryProblem::Foreign => "move the other files out of it, or choose another --data-dir",
+        DirectoryProblem::Irreparable => &format!(
+            "{verify}; don't delete the directory, because it may have writes that no backup has. If the cluster has a \
+             standby, run `atomix restore` on that server's directory, and otherwise on your latest backup. Starting \
+             with an empty directory creates a new cluster without any of the data"
+        ),
+        DirectoryProblem::Foreign => {
+            "check --data-dir, and don't touch the files if they are the data of another program or storage backend; \
+             otherwise move the other files out of it"
+        }
         DirectoryProblem::OtherVersion => {
-            "start the version that wrote it, or start as a new member with an empty one and its seeds, or --join for fixed roles"
+            &format!("the data is intact, so start the version that wrote it. If you can't, {REJOIN}")
         }
         DirectoryProblem::Unreadable => {
             "nothing is lost: start the program that wrote it; or correct the type of the state, for example with `#[serde(default)]` at \
              a field that can be missing"
         }
-        DirectoryProblem::Sealed => "a restore drops the later writes of the others, so back those up first",
+        DirectoryProblem::Sealed => &verify,
         DirectoryProblem::OtherCluster => "check --data-dir, and --seeds, --bootstrap or --join",
         _ => "choose another --data-dir",
     };
@@ -430,6 +438,8 @@ mod tests {
             assert!(words.iter().all(|word| said.contains(word)), "{words:?} in {said}");
             assert!(!wrong.iter().any(|word| said.contains(word)), "{wrong:?} in {said}");
             assert!(said.matches("empty").count() <= 1, "{said}");
+            let before_emptying = said.split_once("empty").map(|(before, _)| before);
+            assert!(before_emptying.is_none_or(|it| it.contains("unless") || it.contains("don't")), "{said}");
         }
     }
 }

@@ -27,7 +27,7 @@ pub(crate) async fn run(args: Upgrade) -> Result {
     let mut status = asked.await.map_err(explain)?;
     if action == UpgradeAction::Finish && status.switched_on.is_empty() && !status.waiting_for.is_empty() {
         bail!(
-            "not done: the upgrade waits for {}; start each of them with the new release, or remove it",
+            "not done: the upgrade waits for {}; start each of them with the new release, or, only if it is gone for good, remove it",
             list(&status.waiting_for)
         );
     }

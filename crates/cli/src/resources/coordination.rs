@@ -70,7 +70,7 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
 async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> {
     let lock = match atomix.read_write_lock(&at.path).await {
         Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == "lock" => {
-            let advice = "delete it when no client uses it";
+            let advice = "wait until no client uses it, and then delete it";
             bail!("{} is a lock of an earlier version, which can't be shared; {advice}", at.path)
         }
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {

@@ -22,7 +22,7 @@ pub(crate) async fn delete(At { path, cluster }: &At, force: bool) -> Result {
             return Ok(());
         }
         let is_folder = atomix.keys(path).await.is_ok_and(|below| !below.is_empty());
-        ensure(!is_folder, format!("{path} is a folder: to delete all resources in it, add --recursive"))?;
+        ensure(!is_folder, format!("{path} is a folder: check with `atomix list` that you need none of the resources in it, and then add --recursive to delete them all"))?;
         ensure(false, nothing_at(path))
     })
     .await

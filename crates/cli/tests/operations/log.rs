@@ -181,7 +181,7 @@ async fn damaged(directory: &Path) {
     let lost = copy();
     lost.flip("manifest-0", 70);
     lost.flip("manifest-1", 70);
-    lost.check("identity lost", 6, &["identity, term and vote are lost", "new member"]).await;
+    lost.check("identity lost", 6, &["identity, term and vote are lost", "may be the last copy"]).await;
 
     let newer = copy();
     newer.of_another_version(&newest);

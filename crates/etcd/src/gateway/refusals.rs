@@ -133,9 +133,12 @@ pub(super) fn of_client(error: Error) -> Status {
         Error::Resource(UnknownKind(_) | NotUnderstood { .. } | Refused(NotDone::UnknownKind)) => {
             servers_lack_the_store()
         }
-        Error::Resource(WrongKind { .. }) => {
-            own(Code::FailedPrecondition, format!("another resource is at {PATH}: delete it"))
-        }
+        Error::Resource(WrongKind { .. }) => own(
+            Code::FailedPrecondition,
+            format!(
+                "another resource is at {PATH}: if an application uses it, move it first with `atomix export` and `atomix import --to`, and only then delete it"
+            ),
+        ),
         _ => timed_out(),
     }
 }

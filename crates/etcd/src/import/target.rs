@@ -78,7 +78,7 @@ fn explain<T>(outcome: Result<(atomix::Index, Result<T, Refusal>), ResourceError
         Ok((_, Ok(reply))) => return Ok(reply),
         Ok((_, Err(Refusal::NotEmpty))) => {
             format!(
-                "clients have used this cluster's key space: to replace it, first run `atomix delete {PATH} --force`"
+                "clients have used this cluster's key space. If they still need their keys, import into a different cluster. Only if you want to erase those keys, take a backup and run `atomix delete {PATH} --force`"
             )
         }
         Ok((_, Err(Refusal::ImportReplaced))) => "another import has begun since: let that one finish".into(),

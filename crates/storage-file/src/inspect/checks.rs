@@ -63,7 +63,7 @@ pub(super) fn seal(survey: &Survey) -> Option<Finding> {
         file: None,
         offset: None,
         what: "sealed, because a leader lacked entries that are committed here".into(),
-        follows: "keep those writes with `atomix restore` from this directory, or give them up and start with an empty one".into(),
+        follows: "don't delete this directory, which may be the last copy of those writes, and back up the other servers first; then either keep the writes with `atomix restore` from this directory, which drops what only the others have, or give them up by moving it aside and starting with an empty one".into(),
     })
 }
 
@@ -106,8 +106,7 @@ pub(super) fn next_start(survey: &Survey) -> String {
             return "refused: this version can't read the directory, and changes nothing".into();
         }
         Verdict::Lost => {
-            return "refused: start a server with an empty directory instead, which joins as a new member"
-                .into();
+            return format!("refused: {}", atomix_protocol::advice::REJOIN);
         }
         Verdict::Fresh => return "starts as a new server: nothing was ever acknowledged here".into(),
         Verdict::Serve => vec!["serves everything that is here".to_owned()],

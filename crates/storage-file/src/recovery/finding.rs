@@ -132,8 +132,7 @@ pub(super) fn of_log(survey: &Survey) -> Vec<Finding> {
             .collect(),
         Verdict::Lost => {
             let follows =
-                "no server can start with this directory; start one with an empty directory, which joins the cluster as a new member"
-                    .to_owned();
+                format!("no server can start with this directory; {}", atomix_protocol::advice::REJOIN);
             vec![Finding { file: None, offset: None, what: LOST.into(), follows }]
         }
         Verdict::Abstain => of_missing(survey),

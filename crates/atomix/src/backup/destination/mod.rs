@@ -173,7 +173,7 @@ impl Target {
             if begin.elapsed() > self.limit {
                 let path = path.display();
                 return Err(io::Error::other(format!(
-                    "another run holds {path}; end that run, or remove the file"
+                    "another run holds {path}; let that run finish if it is still writing a backup, and otherwise end that run, or remove the file"
                 )));
             }
             std::thread::sleep(PAUSE);

@@ -102,7 +102,7 @@ fn not_written(error: Error) -> Failure {
         Error::Settings(reason) if is_full => failure!(
             Usage,
             "{reason}; this run has made no backup, because a new one needs room beside those that stay: \
-             enlarge the volume, remove files from it, or keep fewer backups"
+             enlarge the volume, or keep fewer backups. If you remove files, keep the newest backup and never touch a data directory"
         ),
         Error::Settings(reason) => failure!(Usage, "{reason}; this run has made no backup"),
         error => denial::of_manager(error),
@@ -177,13 +177,10 @@ pub(crate) fn restore(
     say!(
         "{directory}: a new cluster with the state through entry {last}; what only other servers had is missing"
     );
+    say!("{}", atomix::advice::AFTER_RESTORE);
     say!(
-        "restore on no other machine: start all servers with their --seeds, the others with empty directories"
+        "for fixed roles, start the restored server with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}"
     );
-    say!(
-        "for fixed roles, start it with: atomix serve --listen HOST:PORT --bootstrap HOST:PORT --data-dir {directory}"
-    );
-    say!("and the other servers with empty directories and --join");
     Ok(())
 }
 
@@ -233,7 +230,7 @@ fn not_restored(error: Error, source: &Path) -> Failure {
             "nothing was restored: check the free space on its disk and the rights to it, or choose another --data-dir"
         }
         DirectoryProblem::Corrupt => &format!(
-            "`atomix log verify {}` reports what is wrong; restore from the directory of another server, or from a backup",
+            "`atomix log verify {}` reports what is wrong; keep this directory, and restore from the directory of another server, or else from a backup, which may be older",
             path.display()
         ),
         DirectoryProblem::Failing => "check its disk, and the rights to its files",

@@ -75,14 +75,19 @@ pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
     let knows_more = new.configuration_index > view.configuration.index && new.role != "removed";
     let own = new.members.iter().find(|member| member.incarnation == new.incarnation);
     let reason = match new.server.or(own.map(|own| own.id)) {
-        _ if view.status.cluster != Some(cluster) => format!("belongs to cluster {cluster}"),
+        _ if view.status.cluster != Some(cluster) => bail!(
+            "{address} belongs to cluster {cluster}; check the address and --cluster, and leave the server alone if that \
+             cluster is still needed. Otherwise, move its data aside and start it with an empty data directory"
+        ),
         _ if knows_more || view.configuration.member_by_incarnation(new.incarnation).is_some() => {
             return Ok(());
         }
         Some(id) => format!("was server {id}, which has been removed: it can't be added again"),
         None => "has the data directory of a member that has been removed: it can't be added again".into(),
     };
-    bail!("{address} {reason}; start it with an empty data directory")
+    bail!(
+        "{address} {reason}; if you may still need its old data, move that aside rather than deleting it, and then start it with an empty data directory"
+    )
 }
 
 /// Returns the member that `--replace` names. `None` if an earlier run has replaced the member at that
@@ -119,7 +124,10 @@ async fn replaceable(
         let Some(&Member { id, kind, .. }) = known else { return Ok(()) };
         ensure(id != other, format!("{address} is server {other} itself: a server can't replace itself"))?;
         let reason = format!("server {id} is a voter already, and replaces no other");
-        return ensure(kind != MemberKind::Voter, format!("{reason}; use `atomix member remove {other}`"));
+        return ensure(
+            kind != MemberKind::Voter,
+            format!("{reason}; if server {other} should leave anyway, use `atomix member remove {other}`"),
+        );
     }
     // A plan has the id of the next new member. That the leader would refuse the change does not matter.
     let change = Change { expected: configuration.index, remove: vec![other], ..Change::default() };

@@ -350,12 +350,12 @@ pub(super) fn refusal(refused: ChangeRefused) -> Failure {
         ChangeRefused::Changed(_) => "check it with `atomix member list`, then retry",
         ChangeRefused::UnknownMember(_) => "`atomix member list` shows the members",
         ChangeRefused::AlreadyMember(_) => {
-            "see `atomix member list`; if it was removed, start it with an empty data directory"
+            "if `atomix member list` shows it, there is nothing to do; only if it was removed, move its data aside and start it with an empty data directory"
         }
         ChangeRefused::NotALearner => "make it a learner, and wait until it has caught up",
         ChangeRefused::NotCaughtUp { .. } => "retry when it has: see `atomix member list`",
         ChangeRefused::NoQuorum { .. } => {
-            "start the servers that do not answer, or remove them instead; a server whose disk hangs counts as one of them"
+            "start the servers that do not answer, or, only if they are gone for good, remove them instead; a server whose disk hangs counts as one of them"
         }
         refused if is_temporary(refused) => "retry",
         _ => "nothing was changed",

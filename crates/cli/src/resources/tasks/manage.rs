@@ -45,7 +45,9 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
         }
         let Some(Task { id, state, .. }) = chosen.get(&tasks).await? else { return Ok(false) };
         match state {
-            TaskState::Dead => bail!("task {id} is dead: remove it with `atomix tasks discard`"),
+            TaskState::Dead => bail!(
+                "task {id} is dead: if it never has to run again, remove it with `atomix tasks discard`"
+            ),
             TaskState::InHand => bail!("task {id} is in progress: only a task that waits can be cancelled"),
             _ => bail!("task {id} was not waiting a moment ago: retry"),
         }

@@ -105,7 +105,7 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
         let Signs { resource, id } = &input.facts.signs;
         let danger = "the exported cluster has a far longer log, so this one may repeat its ids and hand out lower fencing tokens";
         let remedy = format!(
-            "--allow-lower-tokens accepts that, and {WHEN_SAFE}; otherwise raise them: replace this cluster by `atomix restore` of its own backup; nothing was imported"
+            "--allow-lower-tokens accepts that, and {WHEN_SAFE}; otherwise raise them: stop all clients, because later writes would be lost, take a new backup, and replace this cluster by `atomix restore` of that backup; nothing was imported"
         );
         if let Some(path) = resource {
             bail!("{danger}, and {path} uses them; {remedy}");

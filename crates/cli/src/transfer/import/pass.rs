@@ -85,7 +85,10 @@ impl<'a> Pass<'a> {
         let kind = self.resource.kind;
         match atomix.exists(self.path).await? {
             Some(other) if other != kind.name() => {
-                bail!("it is a {other}, and the input has a {}; delete it, or use --to", kind.name())
+                bail!(
+                    "it is a {other}, and the input has a {}; use --to to import elsewhere, or, only if nobody needs its contents, delete it",
+                    kind.name()
+                )
             }
             found => self.exists = found.is_some(),
         }
@@ -149,7 +152,7 @@ impl<'a> Pass<'a> {
                 return false;
             }
             Found::Other => {
-                self.keep_existing(1, line, "has another value; add --overwrite or --skip-existing");
+                self.keep_existing(1, line, "has another value; add --skip-existing to keep it, or, only if the input's value should replace it, --overwrite");
                 return false;
             }
         }

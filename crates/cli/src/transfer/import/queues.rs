@@ -78,7 +78,7 @@ fn tell_of_repeats(pass: &Pass<'_>, imported: u64, counts_tasks: bool) {
     let path = pass.path;
     if imported > 0 {
         note(&format!(
-            "{path} got {imported} of these lines earlier; to import them again, delete the queue first"
+            "{path} got {imported} of these lines earlier; to import them again, and only if the queue has no other items that you need, delete the queue first"
         ));
     }
     let is_piped_export = pass.args.file.as_os_str() == "-" && pass.input.facts.folder.is_some();

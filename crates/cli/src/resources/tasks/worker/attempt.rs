@@ -87,7 +87,7 @@ impl<'a> Attempts<'a> {
         let text = shown(&task, false);
         if let Some(misfit) = misfit(&text, Some(task.attempt())) {
             self.report(task.fail(format!("the task {misfit}")), &shutdown).await;
-            let advice = "unless `atomix tasks dead` lists it now, remove it with `atomix tasks cancel`";
+            let advice = "unless `atomix tasks dead` lists it now or another worker can run it, remove it with `atomix tasks cancel`";
             return Ok(End::Unfit(failure!("task {id} of {path} {misfit}; {advice}")));
         }
         if shutdown.has_begun() {
