@@ -73,23 +73,23 @@ pub enum ChangeRefused {
     ///
     /// The leader must wait for such an entry, because otherwise its change could overlap with a change from
     /// a previous term.
-    #[error("the leader has committed nothing in its term yet")]
+    #[error("the leader has committed nothing in its term yet; try again in a moment")]
     NotEstablished,
     /// Another membership change, at the given log index, is still in progress.
-    #[error("the change at index {0} is not complete yet")]
+    #[error("the membership change at index {0} is still in progress")]
     Pending(Index),
     /// Another membership change happened first, so the expected configuration is no longer the latest.
     /// Contains the index of the latest configuration.
-    #[error("the configuration has changed since: the latest is that of index {0}")]
+    #[error("the configuration has changed in the meantime, and the latest one is at index {0}")]
     Changed(Index),
     /// The leader is transferring its leadership.
     #[error("the leader is transferring its leadership")]
     HandingOver,
     /// The leader's in-memory log is full.
-    #[error("the leader is busy: its log in memory is full")]
+    #[error("the leader is busy, because its in-memory log is full")]
     Busy,
     /// The change would have no effect, or it mentions the same member twice.
-    #[error("the change is empty, or contradicts itself")]
+    #[error("the membership change is empty or contradicts itself")]
     Malformed,
     /// The cluster has no member with the given ID.
     #[error("server {0} is not a member")]
@@ -116,7 +116,10 @@ pub enum ChangeRefused {
         behind: u64,
     },
     /// Too few voters of the new configuration are currently responding to form a quorum.
-    #[error("only {answering} of {voters} voters of the new configuration respond, which is no quorum")]
+    #[error(
+        "only {answering} of {voters} voters in the new configuration are responding, which is not a \
+        majority"
+    )]
     NoQuorum {
         /// The number of voters in the new configuration that are currently responding.
         answering: u32,
@@ -185,10 +188,10 @@ pub enum TransferRefused {
     #[error("server {0} can't take over: it is not a voter, or is the leader already")]
     NotATarget(ServerId),
     /// No other voter is responding, so no server can take over.
-    #[error("no other voter responds, so no server can take over")]
+    #[error("no other voter is responding, so no server can take over as leader")]
     Nobody,
     /// Another leadership transfer is in progress.
-    #[error("another transfer of leadership is in progress")]
+    #[error("another leadership transfer is in progress")]
     Pending,
     /// A membership change isn't committed yet, and the leader that proposed the change must complete it
     /// first.

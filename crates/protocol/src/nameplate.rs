@@ -34,7 +34,8 @@ pub fn parse_name(text: &str) -> Result<String, String> {
         None => return Ok(name.to_ascii_lowercase()),
     };
     Err(format!(
-        "the cluster's name {problem}: write up to {NAME_BYTES} ASCII letters, digits and `-_.:/`, such as shop-production"
+        "the cluster's name {problem}: use up to {NAME_BYTES} ASCII letters, digits and `-_.:/`, such as \
+         shop-production"
     ))
 }
 

@@ -76,7 +76,7 @@ pub enum ConfigError {
     #[error("the lease must be at most the minimum election timeout, after which followers may vote again")]
     PromiseTooLong,
     /// With this drift a clock could stand still.
-    #[error("the bound on clock drift must be below 1,000,000 millionths")]
+    #[error("the bound on clock drift must be below 1,000,000 parts per million")]
     DriftTooLarge,
     /// A limit is zero.
     #[error("a limit must not be zero: {0}")]

@@ -30,18 +30,20 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
     }
     if options.has_ephemeral_disk {
         return refused(
-            "a server with an ephemeral disk leaves at each stop, which needs automatic roles: start it from seeds".into(),
+            "a server with an ephemeral disk leaves the cluster whenever it stops, which requires automatic \
+             roles: start it from seeds"
+                .into(),
         );
     }
     if !options.join.is_empty() {
         if !options.bootstrap.is_empty() {
             return refused(
-                "a server either forms a cluster or joins one: give one of the two lists, not both".into(),
+                "a server can either form a cluster or join one: set only one of the two server lists".into(),
             );
         }
         if options.join.iter().all(|address| *address == options.address) {
             return refused(
-                "the list of servers to join names only this server: name a member of the cluster".into(),
+                "the list of servers to join contains only this server: add a member of the cluster".into(),
             );
         }
         if options.kind == MemberKind::Leaving {
@@ -53,12 +55,14 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
     }
     if !options.bootstrap.contains(&options.address) {
         let address = &options.address;
-        return refused(format!("the list of servers that form the cluster lacks this one: add {address}"));
+        return refused(format!(
+            "the list of servers that form the cluster doesn't include this server: add {address}"
+        ));
     }
     if options.bootstrap.len() > limits::VOTERS {
         let listed = options.bootstrap.len();
         let max = limits::VOTERS;
-        return refused(format!("the list names {listed} servers: at most {max} can form a cluster"));
+        return refused(format!("the list has {listed} servers, but at most {max} can form a cluster"));
     }
     Ok(())
 }
@@ -66,21 +70,23 @@ fn check_lists(options: &ServerOptions) -> Result<(), ServerError> {
 fn check_seeds(options: &ServerOptions) -> Result<(), String> {
     let ServerOptions { voters, replace_after, election_timeout: (_, longest), .. } = *options;
     if !options.bootstrap.is_empty() || !options.join.is_empty() {
-        Err("a server with seeds forms or joins its cluster by itself: give no other list of servers".into())
+        Err("a server with seeds forms or joins its cluster automatically: remove the other list of servers"
+            .into())
     } else if options.kind != MemberKind::Voter {
-        Err("the leader chooses the role of a server with seeds: set no kind of member".into())
+        Err("the leader chooses the role of a server with seeds: don't set a member kind".into())
     } else if options.seeds.len() > SEEDS {
         Err(format!(
-            "there are {} seeds: list at most {SEEDS}, or a name that stands for all",
+            "there are {} seeds: list at most {SEEDS}, or use one DNS name that resolves to all of them",
             options.seeds.len()
         ))
     } else if !(1..=limits::VOTERS).contains(&voters) {
         Err(format!("a cluster can't have {voters} voters: choose 1 to {}, usually 3 or 5", limits::VOTERS))
     } else if options.zone.len() > ZONE_BYTES {
-        Err(format!("the name of the zone has {} bytes: the maximum is {ZONE_BYTES}", options.zone.len()))
+        Err(format!("the zone name is {} bytes long: the maximum is {ZONE_BYTES}", options.zone.len()))
     } else if replace_after < longest {
         Err(format!(
-            "the time after which a voter is replaced is {replace_after:?}, so an election would cause it: choose at least {longest:?}"
+            "voters would be replaced after only {replace_after:?}, so an election could be enough to \
+             replace one: choose at least {longest:?}"
         ))
     } else {
         Ok(())
@@ -140,7 +146,7 @@ pub(crate) fn engine_options(
     engine.hold = options.hold_upgrades;
     if options.resource_timeout.is_zero() {
         return Err(ServerError::Settings(
-            "the resource timeout is zero, so each call would hang: raise it".into(),
+            "the resource timeout is zero, so every call would be treated as hung: raise it".into(),
         ));
     }
     engine.resource_timeout = options.resource_timeout;
@@ -165,7 +171,7 @@ pub(crate) fn engine_limits(
 ) -> Result<BTreeMap<Limit, u64>, ServerError> {
     if let Some((limit, _)) = limits.iter().find(|(_, max)| **max == 0) {
         return Err(ServerError::Settings(format!(
-            "the limit `{limit}` is zero, which allows nothing: raise it"
+            "the limit `{limit}` is zero, which would reject everything: raise it"
         )));
     }
     // The engine must reach its limit before the links do, because it keeps room for other servers.

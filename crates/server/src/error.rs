@@ -35,7 +35,8 @@ pub enum ServerError {
     Panicked(String),
     /// The server stopped, but is still a cluster member because no leader removed it in time.
     #[error(
-        "this server has stopped, but is still a member, because no leader removed it in time; the leader replaces and removes it when it has been gone for a while"
+        "this server has stopped but is still a member, because no leader removed it in time; the leader \
+         will replace and remove it after it has been gone for a while"
     )]
     StillMember,
     /// The server was shut down.

@@ -25,7 +25,7 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             client,
             operator_session,
             operator,
-            "an operator has revoked a grant"
+            "an operator has revoked a grant (a lock, permit, leadership or shard)"
         ),
         Intervention::Ignored { path, token, .. } => warn!(
             server,
@@ -36,7 +36,8 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             token = token.0,
             session,
             client,
-            "a holder has kept a revoked grant; its session ends after its timeout"
+            "a client didn't release a revoked lock, permit, leadership or shard, so its session will end \
+             after its timeout"
         ),
         Intervention::Overdue { path, token, .. } => warn!(
             server,
@@ -47,7 +48,7 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             token = token.0,
             session,
             client,
-            "a holder has missed the deadline of a hand-over; its grant is revoked"
+            "a client missed the deadline for a handoff, so what it held was revoked"
         ),
         Intervention::Ended { .. } => warn!(
             server,
@@ -58,7 +59,8 @@ pub(crate) fn log(server: u64, term: u64, report: &InterventionReport) {
             client,
             operator_session,
             operator,
-            "an operator has ended a session; it keeps its grants until its timeout has passed"
+            "an operator has ended a session; the session keeps its locks and anything else it holds until \
+             its timeout has passed"
         ),
         other => {
             warn!(

@@ -20,8 +20,8 @@ const PERIOD: Duration = Duration::from_secs(10);
 const FIRST_REMINDER: Duration = Duration::from_secs(5);
 const REMINDER: Duration = Duration::from_secs(30);
 /// The reason of a denial that concerns no path.
-const NO_RULE: &str =
-    "no rule names this client, or its request is unknown: an operator adds rules with `atomix permit add`";
+const NO_RULE: &str = "no access rule mentions this client, or the server doesn't recognize its request. To \
+    give the client access, run `atomix permit add`";
 
 #[derive(Default)]
 pub(crate) struct NoticeLog {
@@ -109,7 +109,8 @@ fn log(server: u64, term: u64, notice: &Notice) {
             warn!(
                 server,
                 term,
-                "a resource has panicked at the leader but not here, so its copies may differ; run `atomix doctor`"
+                "a resource panicked on the leader but not on this server, so their copies of it may \
+                 differ; run `atomix doctor`"
             )
         }
         Notice::Refused { link, detail } => debug!(server, term, %link, detail, "a connection was refused"),
@@ -123,22 +124,31 @@ fn log(server: u64, term: u64, notice: &Notice) {
         Notice::Intervention(report) => crate::interventions::log(server, term, report),
         Notice::Audit(record) => crate::audit::log(server, record),
         Notice::UpgradeHeld(Some(time)) => {
-            info!(server, term, "upgrades are held for {time:?}: until then, nothing new is switched on")
+            info!(
+                server,
+                term,
+                "upgrades are held for {time:?}: new features stay disabled until then, so \
+                you can still roll back"
+            )
         }
         Notice::UpgradeHeld(None) => {
             info!(
                 server,
-                term, "upgrades are held: nothing new is switched on before `atomix upgrade finish`"
+                term,
+                "upgrades are held: new features stay disabled until you run `atomix upgrade finish`, \
+                    so you can still roll back"
             )
         }
         Notice::HoldEnded => {
-            info!(server, term, "the hold of the upgrade has ended; nothing was switched on")
+            info!(server, term, "the upgrade is no longer held; there were no new features to enable")
         }
         Notice::UpgradeFinished(levels) => {
             let switched_on = brief(levels.join(", "));
             info!(
                 server,
-                term, switched_on, "the upgrade is finished: all servers need this release from now on"
+                term,
+                switched_on,
+                "the upgrade is finished: from now on, every server must run this release or a newer one"
             )
         }
         Notice::SnapshotInstalled(index) => info!(server, term, index = index.0, "snapshot installed"),
@@ -154,26 +164,34 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
             info!(server = server.0, %cluster, "this server is a member of the cluster")
         }
         Notice::OtherCluster(problem) => warn!(server, term, "{problem}"),
-        Notice::OneCluster => info!(server, term, "the seeds name only this cluster again"),
-        Notice::NewIdentity => info!("this directory is a copy without data, so it takes a new identity"),
+        Notice::OneCluster => info!(server, term, "the seeds no longer lead to another cluster"),
+        Notice::NewIdentity => info!(
+            "this data directory is a copy of another server's but contains no \
+            data, so this server is taking a new identity"
+        ),
         Notice::Joiner { cluster, asks: true } => {
             info!(%cluster, "joining the cluster; this server has no vote yet")
         }
         Notice::Joiner { cluster, asks: false } => {
-            warn!(%cluster, "the listed servers form a cluster in which this data directory is no member, so this server has no vote; to add it to that cluster, start it with `--join`");
+            warn!(%cluster, "this server has no vote, because the listed servers already form a cluster \
+                that doesn't include this data directory; to join that cluster, start this server with \
+                `--join`");
         }
         Notice::PromotionNotRequested => {
             warn!(
                 server,
                 term,
-                "this server has a lower role than its options request; an operator may have demoted it, so it does not request a promotion: promote it if needed"
+                "this server has a lower role than its settings ask for. An operator may have demoted it, \
+                 so it won't request a promotion. If it should have the higher role, run `atomix member \
+                 promote`"
             );
         }
         Notice::Configuration { index, members, joint } => {
             info!(server, term, index = index.0, members, joint, "configuration committed");
         }
         Notice::Moved { server: member, address } => {
-            info!(server, term, member = member.0, address = %brief(address), "a member has a new address; the leader adds it to the configuration")
+            info!(server, term, member = member.0, address = %brief(address), "a member has a new \
+                address, which the leader is recording in the member list")
         }
         Notice::AddressKept(reason) => warn!(server, term, "{reason}"),
         Notice::Joining { address, index } => {
@@ -190,7 +208,9 @@ fn log_membership(server: u64, term: u64, notice: &Notice) {
         Notice::BootstrapDiffers => {
             warn!(
                 server,
-                term, "the servers listed at the start differ from the current configuration, which applies"
+                term,
+                "the servers listed at startup differ from the cluster's current members, so this \
+                    server uses the current members"
             )
         }
         other => log_roles(server, term, other),
@@ -227,22 +247,27 @@ fn log_roles(server: u64, term: u64, notice: &Notice) {
             info!(server, term, leader = leader.0, "this server has a leader again, after {time:.0?}")
         }
         Notice::OutageEnded { time, leader: None } => {
-            info!(server, term, "this server reaches another member again, after {time:.0?}")
+            info!(server, term, "this server can reach another member again after {time:.0?}")
         }
         Notice::StopTakesMajority => warn!(
             server,
             term,
-            "this stop takes the majority away: the cluster serves again when enough of its voters have restarted"
+            "stopping this server leaves the cluster without a majority, so it will be unavailable until \
+             enough voters have restarted"
         ),
         Notice::KeepsVote { cause, is_needed } => log_kept_vote(server, term, *cause, *is_needed),
         Notice::AwaitsSuccessor(time) => warn!(
             server,
             term,
-            "this is the last voter, and its disk does not last: the data is lost unless another server takes over within {time:.0?}"
+            "this server is the last voter and has an ephemeral disk, so the cluster's data will be lost \
+             unless another server takes over within {time:.0?}"
         ),
         Notice::Leaving { has_left: true, .. } => info!(server, term, "this server has left the cluster"),
         Notice::Leaving { is_last: true, .. } => {
-            info!(server, term, "this server stays a member, because no other one can take its vote")
+            info!(
+                server,
+                term, "this server remains a member, because no other server can take over its vote"
+            )
         }
         // The end of the server reports this.
         Notice::Leaving { .. } => {}
@@ -287,8 +312,8 @@ fn log_call(server: u64, term: u64, call: &SlowCall, hangs: bool) {
             operation,
             session,
             client,
-            "a resource has not returned for {duration:.1?}, so this server gives up the lead and is not ready: \
-             fix its code, and restart the server"
+            "a resource has not returned for {duration:.1?}, so this server is not ready and can't be the \
+             leader. Fix the resource's code, then restart the server"
         );
     } else {
         let verb = if age.is_some() { "has taken" } else { "has been running for" };
@@ -299,7 +324,7 @@ fn log_call(server: u64, term: u64, call: &SlowCall, hangs: bool) {
             operation,
             session,
             client,
-            "a slow call of a resource {verb} {duration:.1?}, and other requests wait for it"
+            "a slow call into a resource's code {verb} {duration:.1?}, which delays other requests"
         );
     }
 }
@@ -311,12 +336,12 @@ fn log_difference(server: u64, term: u64, notice: &Notice) {
             let sides = sides_of(split);
             let index = index.0;
             let copies = if *is_upgrade {
-                "servers have different copies of this resource since an upgrade, probably from a change \
-                 that is not behind `cx.revision()`"
+                "servers have had different copies of this resource since an upgrade, probably because of a \
+                 code change that isn't guarded by `cx.revision()`"
             } else {
                 "servers have different copies of this resource"
             };
-            let outcome = if *stopped { ", so the resource stops" } else { "" };
+            let outcome = if *stopped { ", so the resource was stopped" } else { "" };
             error!(server, term, path, index, sides, "{copies}{outcome}; run `atomix doctor`");
         }
         Notice::CopyDiffers { path, split } => {
@@ -333,8 +358,8 @@ fn log_difference(server: u64, term: u64, notice: &Notice) {
             path,
             index = index.0,
             follower = follower.0,
-            "a follower with another executable gives other replies, events or timers for this resource; \
-             roll the upgrade back, and put the change behind `cx.revision()`"
+            "a follower that runs a different executable produced different responses, events or timers for \
+             this resource; roll back the upgrade, and guard the code change with `cx.revision()`"
         ),
         _ => {}
     }
@@ -361,7 +386,7 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 term,
                 damage,
                 until,
-                "part of the log is corrupt; this server does not vote until a leader has sent the lost entries again"
+                "part of the log is corrupt; this server won't vote until the leader resends the lost entries"
             );
         }
         Notice::Corrupt { damage, repair_until: None } => {
@@ -374,14 +399,17 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
             server,
             term,
             damage,
-            "stored data is corrupt; this server has it in memory, and replaces the files by a snapshot: check the disk"
+            "stored data is corrupt; this server still has the data in memory and is replacing the files \
+             with a snapshot. Check the disk"
         ),
         Notice::FilesCorrupt { damage, repeats } => error!(
             server,
             term,
             damage,
             repeats,
-            "stored data is corrupt again soon after a repair; this server repairs it at growing intervals. Keep it running while another voter is down or the cluster has no leader, and otherwise replace the disk"
+            "stored data is corrupt again soon after a repair; this server will keep repairing it, with \
+             longer pauses in between. Keep it running while another voter is down or the cluster has no \
+             leader, and otherwise replace the disk"
         ),
         Notice::FilesReplaced => info!(server, term, "the corrupt files are replaced"),
         Notice::Forgetful { server: follower, address } => {
@@ -390,7 +418,10 @@ fn log_disk(server: u64, term: u64, notice: &Notice) {
                 term,
                 follower = follower.0,
                 address = %brief(address),
-                "a member lacks entries that it had acknowledged, although no file is corrupt there; don't empty it while another voter is down or the cluster has no leader. Otherwise, if its data directory was replaced by an older copy, move that aside and start it with an empty directory and its seeds, or `--join` for fixed roles"
+                "a member is missing log entries that it had acknowledged, but it reports no corrupt files. \
+                 Don't empty its data directory while another voter is down or the cluster has no leader. \
+                 Otherwise, if the directory was replaced by an older copy, move it aside and start the \
+                 member with an empty directory and its seeds, or `--join` for fixed roles"
             );
         }
         Notice::Full(true) => {
@@ -421,7 +452,8 @@ fn log_disk_change(server: u64, term: u64, change: DiskChange) {
             server,
             term,
             waited_ms = waited.as_millis(),
-            "the disk hangs, so this server can neither store entries nor vote: check the device, and keep the other servers running"
+            "the disk hangs, so this server can't store log entries or vote: check the device, and keep the \
+             other servers running"
         ),
         DiskChange::Responds(waited) => {
             info!(server, term, waited_ms = waited.as_millis(), "the disk responds again")
@@ -430,7 +462,8 @@ fn log_disk_change(server: u64, term: u64, change: DiskChange) {
             server,
             term,
             write_ms = write.as_millis(),
-            "the disk is slow, and delays each commit that needs it: look for throttling and for other programs that use the device"
+            "the disk is slow, which delays every write that has to wait for it: check for throttling and \
+             for other programs that use the device"
         ),
         DiskChange::Fast => info!(server, term, "the disk is no longer slow"),
     }

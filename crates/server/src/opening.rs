@@ -65,7 +65,8 @@ fn open(
     );
     let found = found.map_err(ServerError::Storage)?;
     if found.hard_state == SEAL {
-        let finding = "before this start, a leader lacked entries that are committed here";
+        let finding = "before this server restarted, it found that a leader was missing entries that are \
+            committed here";
         return Err(ServerError::MustStop(StopReason::Contradicted(finding.into())));
     }
     let writer = storage.snapshot_writer().map_err(ServerError::Storage)?;

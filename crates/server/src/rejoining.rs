@@ -38,13 +38,15 @@ impl Driver {
             return Err(ServerError::MustStop(atomix_engine::StopReason::MustJoinAgain));
         };
         warn!(
-            "the leader has removed this member, which was gone or had left; it sets its data aside, and joins again"
+            "the leader has removed this member, because it was unreachable or had left; this server is \
+             moving its data aside and joining again"
         );
         writer.join().await;
         reader.join().await;
         let (opening, opened) = Opening::new(machine, rejoining.options.raft.log_memory_bytes);
         storage.give(Job::SetAside(opening));
-        let ended = || StorageError::Failed("the storage has ended while its data was set aside".into());
+        let ended =
+            || StorageError::Failed("the storage stopped while its data was being moved aside".into());
         let opened = match opened.await.unwrap_or_else(|_| Err(ServerError::Storage(ended()))) {
             Ok(opened) => opened,
             Err(error) => {

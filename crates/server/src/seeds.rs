@@ -37,7 +37,7 @@ impl Seeds {
         for (seed, known) in &mut self.found {
             match timeout_at(end, self.transport.resolve(seed.as_str())).await {
                 Ok(Ok(found)) if !found.is_empty() => *known = of_one_family(found, self.prefers_ipv6),
-                failed => debug!(%seed, ?failed, "a seed has no address"),
+                failed => debug!(%seed, ?failed, "a seed doesn't resolve to any address"),
             }
         }
         self.found.values().flatten().cloned().collect()

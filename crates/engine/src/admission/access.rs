@@ -18,10 +18,12 @@ use crate::reports::audit;
 
 /// Warning of a server that other machines can reach without TLS and without rules.
 // Other versions match on "warning: " and take the remedy from after the last ": ", so keep both.
-const OPEN: &str = "warning: no TLS and no rules, so every process that reaches this server can read, change and remove everything: set up TLS, or listen on loopback";
+const OPEN: &str = "warning: no TLS and no rules are set up, so any process that can reach this server can \
+    read, change and delete all data: set up TLS, or listen only on loopback";
 /// The same with rules.
 // Other versions match on "warning: " and take the remedy from after the last ": ", so keep both.
-const UNENCRYPTED: &str = "warning: no TLS, so tokens travel in the clear, and every process that reaches this server can act as a server: set up TLS";
+const UNENCRYPTED: &str = "warning: no TLS is set up, so tokens travel in the clear, and any process that \
+    can reach this server can pose as a cluster member: set up TLS";
 
 /// Returns what a request needs before the server looks at it. Commands, queries and attachments need a
 /// second decision, which depends on their resources.
@@ -185,7 +187,7 @@ pub(crate) fn certificate_mismatch(
     let is_unassigned =
         server.zip(node.configuration()).is_some_and(|(server, ours)| server.0 >= ours.next_server_id);
     if is_unassigned && origin.has_role() && node.is_current() {
-        return Some("the configuration has given that server id to no server yet".into());
+        return Some("the certificate has a server ID that the cluster hasn't assigned yet".into());
     }
     let address = record.map(|record| &record.peer_address);
     if role == Role::Client || origin.fits(server, address) {
@@ -240,7 +242,11 @@ pub(crate) fn admits_joiner(node: &mut Node, id: LinkId, joining: &NewMember) ->
 pub(crate) fn on_token(node: &mut Node, id: LinkId, token: AccessToken) {
     let Some(link) = node.links.link(id) else { return };
     if link.origin.token.is_some() || token.expose().len() > AccessToken::LONGEST {
-        return node.refuse(id, RefusalReason::WrongRole, "the token is too long, or there are two");
+        return node.refuse(
+            id,
+            RefusalReason::WrongRole,
+            "the token is too long, or more than one token was sent",
+        );
     }
     let name = node.access().and_then(|access| access.client_of(&token)).map(Into::into);
     if let Some(link) = node.links.link_mut(id) {
@@ -256,7 +262,8 @@ pub(crate) fn deny(node: &mut Node, id: LinkId, denial: Denial) {
     let Some(link) = node.links.link(id) else { return };
     let is_greeting = matches!(link.stage, LinkStage::Greeting);
     let is_sure = matches!(denial, Denial::Limit(_)) || node.is_current();
-    let detail = format!("{denial}{}", if is_sure { "" } else { "; this server may have old rules" });
+    let detail =
+        format!("{denial}{}", if is_sure { "" } else { "; this server's access rules may be out of date" });
     if is_sure && let Some(denial) = legacy::denial(node, id, denial) {
         node.respond(id, ClientResponse::Denied(denial));
         node.close(id);

@@ -100,7 +100,9 @@ pub(crate) fn obstacle(node: &Node) -> Option<String> {
     if let Some(voter) = missing_lasting_voter(node) {
         let Member { id, peer_address, .. } = voter;
         return Some(format!(
-            "the voter at {peer_address} does not answer, and lasting disks need its vote for their majority: this new server is ready when that voter is back or replaced; if it has stopped for good, run `atomix member remove {id}`"
+            "the voter at {peer_address} is not responding, and the voters with persistent disks need its \
+             vote to keep their majority. This new server will be ready once that voter is back or \
+             replaced. If it has stopped for good, run `atomix member remove {id}`"
         ));
     }
 
@@ -113,7 +115,9 @@ pub(crate) fn obstacle(node: &Node) -> Option<String> {
         {
             let address = &voter.peer_address;
             return Some(format!(
-                "the voter at {address} stops or does not answer: this new server is ready when that voter is back or removed, or its vote has moved, which `replace-after` delays"
+                "the voter at {address} is stopping or not responding. This new server will be ready once \
+                 that voter is back, removed or replaced. The leader waits for `replace-after` before it \
+                 replaces an unresponsive voter"
             ));
         }
     }
@@ -128,6 +132,9 @@ pub(crate) fn obstacle(node: &Node) -> Option<String> {
     let candidates = latest.members.iter().filter(is_candidate).count();
     let voters = voters.len();
     policy::grows(voters, candidates, wanted).then(|| {
-        format!("the cluster has {voters} of {wanted} voters: this new server is ready when the leader has added more")
+        format!(
+            "the cluster has {voters} of {wanted} voters. This new server will be ready once the leader \
+            has added more"
+        )
     })
 }

@@ -20,8 +20,8 @@ use crate::node::links::LinkStage;
 use crate::output::{Output, StopReason};
 
 /// The refusal of all handshakes while the question is open.
-pub(super) const ASKING: &str =
-    "this server has a new address, and first checks that no twin runs at the former one";
+pub(super) const ASKING: &str = "this server has a new address, and is checking that no server with the same \
+    identity is still running at the old one";
 /// An election timeout that outlasts the question.
 const NEVER: Duration = Duration::from_hours(100 * 365 * 24);
 

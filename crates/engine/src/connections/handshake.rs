@@ -20,7 +20,8 @@ use crate::node::links::{CONTEST, ClientLink, LinkStage, PROBE_EVERY, PeerLink};
 use crate::output::{Notice, StopReason};
 
 /// Follows a refusal that would stop this server if there were more evidence.
-const UNCONFIRMED: &str = "this server goes on until its own members confirm that, because the address may lead to a copy of its cluster";
+const UNCONFIRMED: &str = "this server keeps running until its own cluster's members confirm this, because \
+    the address may lead to a copy of its cluster";
 
 impl Connections {
     // Implements I5 of protocol.md.
@@ -230,10 +231,10 @@ impl Connections {
         self.contests.remove(&token);
         if same_directory {
             node.stats.duplicate_refused += 1;
-            let detail = "another live process uses this server id";
+            let detail = "another running process is using this server ID";
             node.refuse(newer, RefusalReason::DuplicateIdentity, detail);
         } else {
-            let detail = "a server with another data directory uses this server id";
+            let detail = "a server with a different data directory is using this server ID";
             node.refuse(newer, RefusalReason::NotAMember, detail);
         }
     }
@@ -373,7 +374,7 @@ pub(crate) fn on_kinds(node: &mut Node, id: LinkId, from: ServerId, kinds: Vec<(
     let is_full = node.levels.others.len() >= MEMBERS && node.record(from).is_none();
     let long = kinds.len() > KINDS || kinds.iter().any(|(kind, _)| kind.len() > PATH_BYTES);
     if is_full || long {
-        return node.reject(id, "too many levels of resource kinds, or too long names".into());
+        return node.reject(id, "too many resource type versions, or their names are too long".into());
     }
     // The server may have restarted with a fixed role. A profile would have come before its levels.
     if node.links.link(id).is_some_and(|link| !link.has_profile) {

@@ -56,7 +56,7 @@ pub(super) fn classify(node: &Node, hello: &Hello, dialed: Option<&Address>) -> 
         return Err((RefusalReason::UnknownGroup, format!("unknown group {}", hello.group)));
     }
     if hello.role == Role::Server || (dialed.is_some() && hello.role != Role::Peer) {
-        return Err((RefusalReason::WrongRole, "that role does not belong on this connection".into()));
+        return Err((RefusalReason::WrongRole, "this connection doesn't accept that type of peer".into()));
     }
     let ours = node.configuration().map(|configuration| configuration.cluster);
     let common = match (ours, hello.cluster) {
@@ -133,9 +133,10 @@ fn membership_of(node: &Node, hello: &Hello, dialed: Option<&Address>) -> Result
     }
     let is_reached = node.peers.reaches(server);
     match dialed.filter(|address| node.peers.expects_member(address)) {
-        Some(address) if *address != member.peer_address && is_reached => {
-            refused(format!("server {server} answers at {address}, and should at {}", member.peer_address))
-        }
+        Some(address) if *address != member.peer_address && is_reached => refused(format!(
+            "server {server} responds at {address}, but is expected at {}",
+            member.peer_address
+        )),
         _ => Ok(Remote::Member(server)),
     }
 }
@@ -170,7 +171,7 @@ fn belongs_to_another(node: &Node, record: &Member, incarnation: Incarnation) ->
 }
 
 pub(crate) fn refuse_id(node: &mut Node, id: LinkId) {
-    node.refuse(id, RefusalReason::NotAMember, "that server id is another data directory's");
+    node.refuse(id, RefusalReason::NotAMember, "that server ID belongs to a different data directory");
 }
 
 /// Checks a link again after a change of the configuration. A server accepted without a record may now turn
@@ -181,7 +182,7 @@ pub(crate) fn check_link(node: &mut Node, id: LinkId) {
     if shows_anothers_id(node, id) {
         refuse_id(node, id);
     } else if is_elsewhere(node, id) {
-        node.refuse(id, RefusalReason::NotAMember, "that server should answer elsewhere");
+        node.refuse(id, RefusalReason::NotAMember, "that server is expected at a different address");
     } else if let Some(peer) = node.links.peer(id)
         && let Some(detail) =
             access::certificate_mismatch(node, id, Role::Peer, Some(peer.server), peer.incarnation)

@@ -75,7 +75,8 @@ pub(super) fn on_nameplate(
         return None;
     };
     let problem = format!(
-        "{address} belongs to another cluster, named `{}` and not `{}`: correct the address, or the setting `cluster-name`",
+        "{address} belongs to another cluster, named `{}` and not `{}`: correct the address or the \
+         `cluster-name` setting",
         theirs.name.as_deref().unwrap_or_default(),
         node.options.cluster_name.as_deref().unwrap_or_default()
     );
@@ -100,7 +101,8 @@ pub(super) fn refuse_unnamed(node: &mut Node, forming: &mut Forming, id: LinkId,
     }
     if let Some(address) = &link.dialed {
         let problem = format!(
-            "{address} has no cluster name: if it belongs to `{name}`, restart it with that `cluster-name` and its data directory, or let this server join without a name first"
+            "{address} has no cluster name: if it belongs to `{name}`, restart it with that `cluster-name` \
+             and its existing data directory, or let this server join without a name first"
         );
         report(node, id, problem);
     }

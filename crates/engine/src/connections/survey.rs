@@ -171,9 +171,9 @@ fn judge(node: &mut Node, own: ClusterId) {
         if has_lasted && !is_mutual { Status::OUTNUMBERED } else { "the seeds name another cluster" };
     let notice = (!survey.foreign.is_empty()).then(|| {
         let remedy = if survey.plates().all(|plate| plate.cluster == Some(own)) {
-            "only the names differ, so correct the setting `cluster-name`, or the seeds"
+            "only the cluster names differ, so correct the `cluster-name` setting or the seeds"
         } else {
-            "correct the seeds, or stop the cluster that should not run"
+            "correct the seeds, or stop the cluster that shouldn't be running"
         };
         format!("{finding}: {}. This server's cluster is {own}: {remedy}", clusters_in_words(survey))
     });

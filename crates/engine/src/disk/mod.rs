@@ -50,13 +50,14 @@ pub(crate) fn report_corruption(node: &mut Node) {
     }
     if sole && let Some(until) = until {
         let reach = match until {
-            REACH_UNKNOWN => "nobody knows how much".to_owned(),
-            until => format!("up to {until}"),
+            REACH_UNKNOWN => "the number of entries is unknown".to_owned(),
+            until => format!("up to entry {until}"),
         };
         node.stop(StopReason::Damaged(format!(
-                "the log is corrupt{}: what came behind entry {last} may be lost, {reach}, and no other server has it",
-                describe_corruption(node),
-            )));
+            "the log is corrupt{}: the entries after entry {last} may be lost ({reach}), and no other \
+                 server has them",
+            describe_corruption(node),
+        )));
     }
 }
 
@@ -77,7 +78,7 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
     if let Some(until) = raft.repair_until() {
         let through = raft.durable_index().min(until);
         let goal = match until {
-            REACH_UNKNOWN => ", and has to be as far as a leader's log reaches".to_owned(),
+            REACH_UNKNOWN => ", and the repair must reach the end of the leader's log".to_owned(),
             until => format!(" of {until}"),
         };
         // The status has the description of the corruption in a field of its own.
@@ -85,15 +86,16 @@ pub(crate) fn notice(node: &Node) -> Option<String> {
     }
     if !node.disk.full && node.leads() && raft.lacks_room(node.now) {
         return Some(
-            "the disks of too many members are full: no commands are taken, until disk space is freed".into(),
+            "too many members have full disks, so the cluster rejects writes until you free disk space"
+                .into(),
         );
     }
     if !node.disk.full {
         return None;
     }
     let waits =
-        if node.leads() { "no commands are taken" } else { "this server will not lead if another can" };
-    Some(format!("the disk is full but for what is kept in reserve: {waits}, until disk space is freed"))
+        if node.leads() { "the cluster rejects writes" } else { "this server avoids becoming the leader" };
+    Some(format!("the disk is full except for its reserved space, so {waits} until you free disk space"))
 }
 
 /// A write of consensus is durable. It may have completed the repair of a corrupt log.

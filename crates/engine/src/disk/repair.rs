@@ -199,16 +199,20 @@ impl Repair {
         let progress = match self.stage {
             Stage::Idle => return None,
             _ if self.lacks_snapshot => {
-                "the snapshot that replaces them can't be written: free some space, but never by deleting files in the data directory".into()
+                "the snapshot that would replace them can't be written: free some space, but never by \
+                 deleting files in the data directory"
+                    .into()
             }
             _ if self.in_a_row >= UNRELIABLE => {
                 format!(
-                    "the server has begun {} repairs in a row: check the disk and its free space",
+                    "the server has started {} repairs in a row: check the disk and its free space",
                     self.in_a_row
                 )
             }
-            Stage::Uncovered { .. } => "a snapshot replaces them once their entries are committed".into(),
-            _ => "a snapshot replaces them".into(),
+            Stage::Uncovered { .. } => {
+                "the server will replace them with a snapshot once their entries are committed".into()
+            }
+            _ => "the server is replacing them with a snapshot".into(),
         };
         Some(format!("{}, so do not restart this server: {progress}", Status::FILES_DAMAGED))
     }

@@ -25,8 +25,9 @@ impl Engine {
             let Some(raft) = &mut self.node.raft else { return };
             if let Some(index) = raft.unreadable_from() {
                 return self.node.stop(StopReason::Restore(format!(
-                    "the log from entry {index} on has become unreadable since this server started; check the disk, \
-                     and restart the server, which then reports the corruption and its remedy"
+                    "the log became unreadable from entry {index} on while this server was running. Check \
+                     the disk and restart the server, which will then report the corruption and how to fix \
+                     it"
                 )));
             }
             let outputs = raft.drain(self.node.now);

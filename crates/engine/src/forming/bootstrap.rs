@@ -64,7 +64,8 @@ impl Forming {
                     _ => NonMember {
                         configuration,
                         notice: format!(
-                            "no vote: the configuration in this data directory does not name the directory; {REJOIN}"
+                            "no vote: this data directory is not a member of the cluster configuration that \
+                             it contains; {REJOIN}"
                         ),
                         was_removed: false,
                     },

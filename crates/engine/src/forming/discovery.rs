@@ -158,26 +158,33 @@ fn founders<'a>(node: &'a Node, forming: &Forming) -> Result<Vec<(Address, Incar
 /// Returns why this empty server is in no cluster yet.
 pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
     match founders(node, forming) {
-        Ok(_) => "this server forms the cluster".into(),
-        Err(Obstacle::NoSeeds) => "the seeds have no address yet".into(),
+        Ok(_) => "this server is forming the cluster".into(),
+        Err(Obstacle::NoSeeds) => "the seeds don't resolve to any address yet".into(),
         Err(Obstacle::ExpectsCluster(address)) => format!(
-            "{address} knows that the cluster exists, but none of its members answers at the seeds, and a new cluster would lack its data"
+            "{address} knows that the cluster exists, but none of its members responds at the seed \
+             addresses. This server won't form a new cluster, which would lack its data. Start the existing \
+             members, or correct the seeds"
         ),
         Err(Obstacle::Called(cluster)) => format!(
-            "a member of cluster {cluster} has dialled this server, and a new cluster would lack its data: let the seeds name a member. If that is another service, give each its own `cluster-name`, and restart this server"
+            "a member of cluster {cluster} contacted this server, so it won't form a new cluster, which \
+             would lack its data. Add a member of that cluster to the seeds. If that cluster is unrelated, \
+             give each cluster its own `cluster-name` and restart this server"
         ),
         Err(Obstacle::Missing(missing)) => {
             let is_seed = |address: &&str| node.options.join.iter().any(|seed| seed.as_str() == *address);
             let remedy = if missing.iter().all(is_seed) {
-                "take it out of the seeds of all servers"
+                "remove it from the seeds of every server"
             } else {
-                "restart all waiting servers, in any order, once the seeds of none name it: they remember it, because it may have formed a cluster"
+                "remove it from the seeds of every server, and then restart all waiting servers in any \
+                 order. Until then they keep waiting for it, because it may have formed a cluster"
             };
             let (shown, others) = missing.split_at(missing.len().min(MAX_NAMED));
             let others =
                 if others.is_empty() { String::new() } else { format!(" and {} more", others.len()) };
             format!(
-                "a new cluster needs the answer of each known server, because any may have data: missing {}{others}. If one runs, check the network and the certificates. If one is gone for good, {remedy}",
+                "a new cluster can't form until every known server responds, because any of them may have \
+                 data: missing {}{others}. If a missing server is running, check the network and the \
+                 certificates. If it is gone for good, {remedy}",
                 shown.join(", ")
             )
         }
@@ -185,7 +192,7 @@ pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
             format!("a new cluster needs {voters} servers, and {found} have started")
         }
         Err(Obstacle::Founder(address)) => {
-            format!("all known servers are empty, and {address} forms the cluster")
+            format!("all known servers are empty, and {address} is forming the cluster")
         }
     }
 }

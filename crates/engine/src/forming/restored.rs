@@ -76,7 +76,10 @@ impl Forming {
         }
         if let Some(shared) = node.options.shared_addresses.first() {
             return Some(format!(
-                "this restored server does not lead, because {shared} stands for several servers, and any of them may be restored too; list each server by its own address. Don't list only this server in --bootstrap unless the original cluster is lost for good, because clients would then have two clusters"
+                "this restored server does not lead, because {shared} resolves to several servers, and any \
+                 of them may have been restored too; list each server by its own address. Don't list only \
+                 this server in --bootstrap unless the original cluster is lost for good, because clients \
+                 would then have two clusters"
             ));
         }
         let missing: Vec<&Address> = node.peers.not_connected(&node.options).collect();
@@ -91,12 +94,15 @@ impl Forming {
             let missing =
                 if missing.is_empty() { format!("{} more", lacking_servers(node)) } else { missing };
             return Some(format!(
-                "this restored server leads when all seeds have shown that they are empty, and there are as many servers as voters; missing: {missing}. {AFTER_RESTORE}"
+                "this restored server won't become the leader until all seeds have confirmed that they are \
+                 empty and there are enough servers for all voters; missing: {missing}. {AFTER_RESTORE}"
             ));
         }
         let missing: Vec<&str> = missing.into_iter().map(Address::as_str).collect();
         Some(format!(
-            "this restored server leads when all listed servers have shown that they are empty; missing: {}. {AFTER_RESTORE}. In that case you can also list only this server in --bootstrap",
+            "this restored server won't become the leader until all listed servers have confirmed that they \
+             are empty; missing: {}. {AFTER_RESTORE}. In that case you can also list only this server in \
+             --bootstrap",
             missing.join(", ")
         ))
     }

@@ -125,7 +125,8 @@ impl Leader {
                 } else {
                     // The hold stays for the release that only some members have.
                     self.raise(node, &comparison)?;
-                    "begun: some members lack the release or do not answer, so the hold stays"
+                    "begun: some members aren't running the new release or aren't responding, so the \
+                     upgrade is still held"
                 };
                 audit::report(node, link, "upgrade-finish", comparison.pending.join(", "), result.into());
             }

@@ -8,7 +8,7 @@ use thiserror::Error;
 #[non_exhaustive]
 pub enum StopReason {
     /// Another running process is using this server's identity.
-    #[error("another live process uses the identity of this data directory: {0}")]
+    #[error("another running process is using this data directory's identity: {0}")]
     DuplicateIdentity(String),
     /// The data directory belongs to a different cluster than the servers that are listed in the settings.
     #[error("the data directory belongs to another cluster: {0}")]

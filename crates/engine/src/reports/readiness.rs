@@ -86,8 +86,8 @@ pub(crate) fn behind(node: &Node) -> Option<String> {
         Some(LogPosition { own, leaders_commit, .. }) if own < leaders_commit => {
             format!("this server has entry {own} of {leaders_commit}")
         }
-        None if raft.is_installing() => "this server copies the leader's snapshot".into(),
-        _ => "this server waits for the first commit of the leader's term".into(),
+        None if raft.is_installing() => "this server is copying the leader's snapshot".into(),
+        _ => "this server is waiting for the leader to commit its first entry".into(),
     };
     Some(format!("{}: {what}", Status::CATCHING_UP))
 }

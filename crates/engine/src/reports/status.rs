@@ -145,14 +145,16 @@ fn role_in_words(node: &Node) -> &'static str {
 fn notice_in_words(node: &Node, forming: &Forming) -> String {
     match (&node.membership, &node.raft) {
         _ if forming.leader_of_full_list(node).is_some() => format!(
-            "the cluster has the maximum of {} members: this server joins when a member is removed, and its program is a client meanwhile",
+            "the cluster already has the maximum of {} members. This server will join when a member is \
+             removed, and until then its application works as a client",
             limits::MEMBERS
         ),
         (Membership::Empty { .. }, _) if let Some((address, refused)) = node.peers.refusals().next() => {
             format!("no vote: {address} refuses this server: {refused}")
         }
         (Membership::Empty { outside_of: Some(cluster) }, _) if node.options.autopilot.is_some() => format!(
-            "{NO_VOTE_YET}: cluster {cluster} was asked to add this server, which needs a leader, and so a majority of its voters"
+            "{NO_VOTE_YET}: cluster {cluster} was asked to add this server. It can only do so while it has \
+             a leader, which requires a majority of its voters"
         ),
         (Membership::Empty { outside_of: Some(cluster) }, _) if node.joins() => {
             format!("{NO_VOTE_YET}: cluster {cluster} was asked to add this server")
@@ -162,14 +164,19 @@ fn notice_in_words(node: &Node, forming: &Forming) -> String {
         }
         (Membership::Empty { outside_of: None }, _) if node.joins() => {
             let asked: Vec<&str> = node.options.join.iter().map(Address::as_str).collect();
-            format!("{NO_VOTE_YET}: no cluster to join has answered at {}", asked.join(", "))
+            format!(
+                "{NO_VOTE_YET}: this server is trying to join a cluster, but none has responded at {}",
+                asked.join(", ")
+            )
         }
         (Membership::Empty { outside_of: Some(cluster) }, _) => format!(
             "no vote: the listed servers belong to cluster {cluster}, which does not know this data directory; to join it as a new member, start this server with --join"
         ),
         (Membership::Empty { outside_of: None }, _) => what_forming_waits_for(node),
         (Membership::Fresh, _) => "no vote: the data directory is being set up".into(),
-        (Membership::Adopting(_), _) => format!("{NO_VOTE_YET}: the first configuration is being written"),
+        (Membership::Adopting(_), _) => {
+            format!("{NO_VOTE_YET}: the first configuration is being written to disk")
+        }
         (Membership::NonMember(non_member), _) => non_member.notice.clone(),
         (Membership::Failed(failed), _) => failed.status.notice.clone(),
         (Membership::Member { .. }, _) => {
@@ -213,17 +220,21 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
         _ if !heard => forming.why_restored_waits(node).or_else(|| Some(why_no_leader(node, reserve))),
         // A standby that was ready stays so while it takes a vote.
         _ if !node.roster.arrival.has_been_ready() && readiness::is_being_promoted(node) => {
-            Some(format!("{NO_VOTE_YET}: the change that promotes this server has not ended"))
+            Some(format!("{NO_VOTE_YET}: this server's promotion to voter is still in progress"))
         }
         // A deployment must not go on to replace the voters by servers that would never get their votes.
         Some(own) if is_newcomer_from_seeds && own.kind != MemberKind::Voter && node.has_fixed_leader() => {
             Some(format!(
-                "{NO_VOTE_YET}: the leader has a fixed role, and moves no votes: first restart the present voters with seeds and their directories, or promote this server"
+                "{NO_VOTE_YET}: the leader has a fixed role, so it doesn't promote servers automatically. \
+                 Restart the current voters with seeds and their existing data directories, or promote this \
+                 server yourself"
             ))
         }
-        _ if node.options.autopilot.is_some() && readiness::replaces_voter(node) => {
-            Some(format!("{NO_VOTE_YET}: a lost data directory at this address still has the vote"))
-        }
+        _ if node.options.autopilot.is_some() && readiness::replaces_voter(node) => Some(format!(
+            "{NO_VOTE_YET}: the member list has another voter at this server's address, \
+                usually because a data directory was replaced or servers changed addresses. The leader \
+                normally corrects this automatically. If it doesn't, check `atomix member list`"
+        )),
         Some(own) if joining::lacks_wanted_role(node) => Some(why_lower_role(node, forming, own)),
         _ => arrival::obstacle(node).map(|obstacle| format!("{NO_VOTE_YET}: {obstacle}")),
     }
@@ -232,7 +243,10 @@ fn notice_of_role(node: &Node, forming: &Forming) -> Option<String> {
 pub(super) fn why_no_leader(node: &Node, reserve: bool) -> String {
     let strangers: Vec<&str> = node.peers.foreign().map(|address| address.as_str()).collect();
     if let Some(former) = former_address::recorded(node).filter(|_| former_address::is_asking(node)) {
-        format!("no leader is known; this server first asks {former}, its former address, for a twin")
+        format!(
+            "no leader is known; this server's address changed, so it is first checking that no server \
+            with the same identity is still running at its former address, {former}"
+        )
     } else if let Some((address, refused)) = node.peers.refusals().next() {
         format!("no leader is known; {address} refuses this server: {refused}")
     } else if !strangers.is_empty() {
@@ -250,16 +264,17 @@ fn why_not_elected(node: &Node) -> String {
     let Some(raft) = &node.raft else { return "no leader is known".into() };
     let reached = |server| server == raft.server() || node.peers.reaches(server);
     if !raft.is_majority(reached) {
-        return "no leader is known: a majority of the members must be reachable".into();
+        return "no leader is known: a majority of the voters must be reachable".into();
     }
     let refused = raft.refused_by().filter(|server| reached(*server));
     let refused = refused.filter_map(|server| Some(node.record(server)?.peer_address.as_str()));
     let refused = refused.collect::<Vec<_>>().join(", ");
     if refused.is_empty() {
-        "no leader is known, though a majority of the members is reached: none is elected yet".into()
+        "no leader is known yet, although a majority of the voters is reachable".into()
     } else {
         format!(
-            "no leader is known; no vote for this server from {refused}: the log there is more up to date, or was corrupted and has no vote until it is repaired"
+            "no leader is known; no vote for this server from {refused}: the log there is either more up to \
+             date than this server's, or corrupted and has no vote until it is repaired"
         )
     }
 }
@@ -268,22 +283,22 @@ fn why_not_elected(node: &Node) -> String {
 fn why_lower_role(node: &Node, forming: &Forming, own: &Member) -> String {
     if !forming.is_joining() && node.options.kind == MemberKind::Voter && readiness::replaces_voter(node) {
         return format!(
-            "{NO_VOTE_YET}: a lost data directory at this address still has the vote; an operator may promote this server, and remove that one"
+            "{NO_VOTE_YET}: the member list has another voter at this server's address, usually because a \
+             data directory was replaced. If that voter is gone for good, promote this server and remove \
+             that voter (see `atomix member list`)"
         );
     }
     if !forming.is_joining() {
-        return "no vote: an operator may have taken it, so this server does not ask for it again; an operator may promote it".into();
+        return "no vote: an operator may have demoted this server, so it does not ask to be promoted again. \
+            If it should have a higher role, run `atomix member promote`".into();
     }
     // An older record at the same address does not count, since this server takes its place.
     let others = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
     let others = others.filter(|m| m.kind == MemberKind::Voter && m.peer_address != own.peer_address);
     if node.options.kind == MemberKind::Voter && others.count() >= limits::VOTERS {
-        return format!(
-            "{NO_VOTE_YET}: the cluster has {} voters already, and may not have more",
-            limits::VOTERS
-        );
+        return format!("{NO_VOTE_YET}: the cluster already has the maximum of {} voters", limits::VOTERS);
     }
-    format!("{NO_VOTE_YET}: this server has joined, and still copies the log")
+    format!("{NO_VOTE_YET}: this server has joined and is still copying the log")
 }
 
 fn what_forming_waits_for(node: &Node) -> String {
@@ -293,7 +308,7 @@ fn what_forming_waits_for(node: &Node) -> String {
     }
     if !list.contains(&node.options.address) {
         return format!(
-            "no vote: the list of servers lacks this one's own address, {}",
+            "no vote: the list of servers doesn't include this server's own address, {}",
             node.options.address
         );
     }
@@ -304,10 +319,14 @@ fn what_forming_waits_for(node: &Node) -> String {
         .collect();
     if missing.is_empty() {
         return format!(
-            "{NO_VOTE_YET}: all listed servers have answered; the one with the lowest address forms the cluster"
+            "{NO_VOTE_YET}: all listed servers have answered, and the one with the lowest address will form \
+             the cluster"
         );
     }
-    format!("{NO_VOTE_YET}: a new cluster needs every listed server; missing: {}", missing.join(", "))
+    format!(
+        "{NO_VOTE_YET}: a new cluster needs every listed server to respond; missing: {}",
+        missing.join(", ")
+    )
 }
 
 /// Returns whether a server votes. During a change, a vote in the old or in the new configuration counts.

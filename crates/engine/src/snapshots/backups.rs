@@ -85,7 +85,7 @@ impl Snapshots {
         asked: BackupRequest,
     ) {
         if node.raft.is_none() {
-            return node.refuse_and_close(link, "this server has no state: name another member");
+            return node.refuse_and_close(link, "this server has no copy of the data: use another member");
         }
         // A server that is cut off, or has just started, may not know the rule that forbids this backup.
         let is_current = node.is_current();

@@ -107,7 +107,7 @@ fn d4_the_only_voter_stops_for_nobody_can_repair_it() {
         };
         assert!(
             why.starts_with(&format!(
-                "{what} what came behind entry 1 may be lost, up to {last}, and no other server has it"
+                "{what} the entries after entry 1 may be lost (up to entry {last}), and no other server has it"
             )),
             "{why}"
         );
@@ -116,7 +116,7 @@ fn d4_the_only_voter_stops_for_nobody_can_repair_it() {
     world.servers[0].disk.repair_until = Some(REACH_UNKNOWN);
     world.start(0);
     let Some(StopReason::Damaged(why)) = world.servers[0].stopped.clone() else { panic!("it runs") };
-    assert!(why.contains("may be lost, nobody knows how much, and no other"), "{why}");
+    assert!(why.contains("may be lost (the number of entries is unknown), and no other"), "{why}");
 }
 
 /// A log segment is missing together with its mark, so the number of lost entries is unknown. The notice
@@ -128,7 +128,7 @@ fn d4_the_notice_describes_a_loss_of_unknown_length() {
     world.start(server);
     let status = world.status(server);
     assert_eq!(status.abstains_until, Some(REACH_UNKNOWN));
-    let notice = "no vote: part of the log was corrupted; repaired through 2, and has to be as far as a leader's log reaches";
+    let notice = "no vote: part of the log was corrupted; repaired through 2, and the repair must reach the end of the leader's log";
     assert!(status.notice.starts_with(notice), "{}", status.notice);
     world.until("its vote", |world| world.status(server).votes);
     let through = world.servers[server].notices.iter().find_map(|notice| match notice {
@@ -162,7 +162,7 @@ fn d4_the_notice_names_the_servers_without_a_vote() {
     assert_eq!(world.leader(), None, "{}", world.describe());
     for damaged in [server, leader] {
         let notice = world.status(damaged).notice;
-        assert!(notice.contains("a majority of the members is reached"), "{notice}");
+        assert!(notice.contains("a majority of the voters is reachable"), "{notice}");
     }
     // A server that is not connected is not named as one that refused. Without two servers, the majority is
     // missing.

@@ -74,7 +74,7 @@ fn d5_a_leader_with_room_takes_no_commands_that_nobody_else_has_room_for() {
     assert_eq!(world.write(client, "b"), FULL);
     assert_eq!(world.read(client, Consistency::Linearizable), "a");
     let status = world.status(leader);
-    assert!(!status.full && status.notice.contains("no commands are taken"), "{}", status.notice);
+    assert!(!status.full && status.notice.contains("the cluster rejects writes"), "{}", status.notice);
     fill(&mut world, &[(leader + 2) % 3], true);
     world.run(Duration::from_millis(200));
     assert_eq!((world.write(client, "c"), world.leader()), ("2".into(), Some(leader)));
@@ -94,7 +94,7 @@ fn d5_where_none_has_room_commands_are_refused_and_reads_are_not() {
     assert_eq!(world.read(client, Consistency::Linearizable), "a");
     assert_eq!(world.engine(leader).stats().full_refused, 5);
     let notice = world.status(leader).notice;
-    assert!(notice.contains("no commands are taken"), "{notice}");
+    assert!(notice.contains("the cluster rejects writes"), "{notice}");
     assert_eq!(world.status(leader).last_index.since(before), 5, "a skip for each, and nothing else");
     // The cluster recovers without an operator.
     empty_two(&mut world, leader);

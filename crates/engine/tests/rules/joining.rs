@@ -178,7 +178,7 @@ fn r7_a_server_that_may_have_had_a_vote_does_not_ask_for_one() {
     assert!(world.servers[fourth].notices.contains(&Notice::PromotionNotRequested));
     world.run(Duration::from_secs(5));
     assert_eq!(kind(&world, fourth, 4), Some(MemberKind::Learner));
-    assert!(world.status(fourth).notice.contains("an operator may promote it"));
+    assert!(world.status(fourth).notice.contains("atomix member promote"));
 }
 
 #[test]

@@ -101,7 +101,7 @@ fn announce_end(report: &Report, reason: &ServerError) {
     match reason {
         ServerError::ShutDown => info!(address = %address, "shut down"),
         reason => {
-            error!(address = %address, %reason, "the server has stopped: remove the cause, then restart it")
+            error!(address = %address, %reason, "the server has stopped: fix the cause, then restart it")
         }
     }
 }

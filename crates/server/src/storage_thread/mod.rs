@@ -188,7 +188,7 @@ impl StorageLoop {
                 }
                 if !opening.run(&mut *self.storage) {
                     return Err(StorageError::Failed(
-                        "the storage does not open after its data was set aside".into(),
+                        "the storage couldn't be reopened after its data was moved aside".into(),
                     ));
                 }
             }

@@ -29,7 +29,7 @@ impl Step {
         match kind {
             Some(Voter) => "becomes a voter",
             Some(Learner) => "becomes a standby",
-            Some(Reserve) => "becomes a member without a copy",
+            Some(Reserve) => "becomes a reserve member",
             Some(MemberKind::Leaving) | None => "is removed",
         }
     }
@@ -74,18 +74,16 @@ impl fmt::Display for Reason {
         f.write_str(match self {
             Reason::Stops => "it stops",
             Reason::Leaves => "it leaves",
-            Reason::Superseded => "another data directory answers at its address",
+            Reason::Superseded => "a server with a different data directory now responds at its address",
             Reason::Gone(time) => return write!(f, "it has not answered for {time:.0?}"),
-            Reason::BlocksLeave => {
-                "it leaves, and the majority must not depend on a voter that does not answer"
-            }
+            Reason::BlocksLeave => "it is leaving, and the majority must not depend on an unresponsive voter",
             Reason::FullDisk => "its disk is full",
-            Reason::CrashLoop => "it crashes again and again",
-            Reason::ListIsFull => "it does not answer, and the list of members is full",
+            Reason::CrashLoop => "it keeps crashing",
+            Reason::ListIsFull => "it is not responding, and the member list is full",
             Reason::TooFewVoters => "the cluster has too few voters",
             Reason::TooManyVoters => "the cluster has too many voters",
-            Reason::Zones => "that spreads the voters over the zones",
-            Reason::LastingDisk => "members with lasting disks get the votes first",
+            Reason::Zones => "this spreads the voters more evenly across zones",
+            Reason::LastingDisk => "members with persistent disks are preferred as voters",
             Reason::NeedsStandby => "the cluster needs a standby",
             Reason::EnoughStandbys => "the cluster has enough standbys",
         })
