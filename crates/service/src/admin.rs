@@ -39,7 +39,8 @@ impl Admin {
         let listener = bind_flag("--admin", address)?;
         Health::record().map_err(|error| {
             ServiceError::System(format!(
-                "can't record metrics: {error}; a program with its own recorder can't use --admin"
+                "can't record metrics: {error}; an application that installs its own metrics recorder can't \
+                 use --admin"
             ))
         })?;
         let mut limits = ConnectionLimits::default();

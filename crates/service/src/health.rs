@@ -94,7 +94,7 @@ impl Health {
             }
             "/metrics" => match METRICS.get() {
                 Some(metrics) => (StatusCode::OK, metrics.render() + &queue_gauges()),
-                None => (StatusCode::NOT_FOUND, "this program has its own recorder of metrics\n".into()),
+                None => (StatusCode::NOT_FOUND, "this application uses its own metrics recorder\n".into()),
             },
             "/live" => (StatusCode::OK, "live\n".into()),
             "/ready" => match self.why_not_ready() {
@@ -112,15 +112,15 @@ impl Health {
 
     fn why_not_ready(&self) -> Option<String> {
         let servers = match self.servers.get() {
-            None => return Some("the server recovers its data".into()),
+            None => return Some("the server is recovering its data".into()),
             Some(Servers::Fixed(servers)) => servers,
             Some(Servers::Controlled(controls)) => &controls.statuses(),
         };
         let reason = |server: &watch::Receiver<Status>| obstacle(&server.borrow());
         let Some(mut reasons) = servers.iter().map(reason).collect::<Option<Vec<_>>>() else {
-            return self.is_stopping.borrow().then(|| "the server stops".into());
+            return self.is_stopping.borrow().then(|| "the server is stopping".into());
         };
-        Some(reasons.pop().unwrap_or_else(|| "no server runs".into()))
+        Some(reasons.pop().unwrap_or_else(|| "no server is running".into()))
     }
 }
 
@@ -165,7 +165,7 @@ mod tests {
         let health = Health::new();
         assert_eq!(health.answer(&Method::GET, "/live").status(), 200);
         let ready = health.answer(&Method::GET, "/ready");
-        assert!(ready.status() == 503 && ready.body().contains("recovers"), "{ready:?}");
+        assert!(ready.status() == 503 && ready.body().contains("is recovering"), "{ready:?}");
     }
 
     #[test]
@@ -195,6 +195,6 @@ mod tests {
 
         let health = Health::new();
         health.watch_controlled(Controls::new(cluster));
-        assert_eq!(health.answer(&Method::GET, "/ready").body(), "not ready: no server runs\n");
+        assert_eq!(health.answer(&Method::GET, "/ready").body(), "not ready: no server is running\n");
     }
 }

@@ -115,7 +115,8 @@ pub fn check_exposure(listener: &TcpListener, api: &str, requires_auth: bool) ->
         return Ok(());
     }
     let problem = format!(
-        "this server serves {api} at {address} for a cluster without TLS, so every process that reaches it can read, change and remove everything: set up TLS, or listen on loopback"
+        "this server serves {api} at {address} for a cluster without TLS, so any process that can reach it \
+         can read, change and delete all data: set up TLS, or listen only on loopback"
     );
     if requires_auth {
         return Err(invalid!("authentication is required, but {problem}"));
@@ -187,7 +188,10 @@ async fn answer(State(site): State<&'static Site>, request: Request) -> Response
     }
     match api {
         Some((_, router)) => router.clone().call(request).await.into_response(),
-        None => unavailable(&request, "this server recovers its data: retry, or use another one"),
+        None => unavailable(
+            &request,
+            "this server is still recovering its data: try again later, or use another server",
+        ),
     }
 }
 

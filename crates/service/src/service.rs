@@ -134,7 +134,8 @@ impl Service {
         let overdue = async {
             stopping.await;
             sleep(drain).await;
-            warn!(target: LOG_TARGET, "the program's requests have not ended in {drain:?}: the server stops all the same");
+            warn!(target: LOG_TARGET, "the application's requests didn't finish within {drain:?}, so \
+                the server is stopping anyway");
         };
         let served = tokio::select! {
             served = server.into_future() => served,
@@ -178,7 +179,8 @@ impl Service {
         let failure = timeout(Duration::ZERO, self.replica.failed()).await.ok();
         let longest = SHUTDOWN.saturating_add(self.replica.longest_hand_over());
         let ended = timeout(longest, end(self.replica)).await.unwrap_or_else(|_| {
-            warn!(target: LOG_TARGET, "the server did not stop in {} s: it ends without a hand-over", longest.as_secs());
+            warn!(target: LOG_TARGET, "the server did not stop in {} s, so it is exiting without \
+                handing off its responsibilities", longest.as_secs());
             failure.map_or(Ok(()), Err)
         });
         Ok(ended?)

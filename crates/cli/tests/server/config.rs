@@ -93,7 +93,7 @@ async fn a_variable_without_effect_is_named_before_the_failure_that_it_causes() 
     assert_eq!(*listen, serde_json::json!({ "setting": "listen", "source": "a:1", "value": "127.0.0.1:1" }));
     shell.export("ATOMIX_PRIORITY", "1");
     let forming = shell.run("config check a --bootstrap 127.0.0.1:1").await;
-    forming.check(0, &["ATOMIX_PRIORITY has no effect beside --bootstrap"]);
+    forming.check(0, &["ATOMIX_PRIORITY has no effect together with --bootstrap"]);
     shell.export("ATOMIX_PRIORITY", "");
     shell.export("ATOMIX_LOG", "");
     shell.export("RUST_LOG", "debug");

@@ -102,7 +102,8 @@ pub fn follow_links(path: &Path) -> io::Result<PathBuf> {
         if replacing::is_planted(&path, &path.symlink_metadata()?) {
             let link = path.display();
             return Err(io::Error::other(format!(
-                "{link} is another user's symbolic link in a directory that all users can write; name its target"
+                "{link} is another user's symbolic link in a world-writable directory; use the path of its \
+                 target instead"
             )));
         }
         path = path.with_file_name(next);

@@ -57,7 +57,8 @@ impl Process {
 pub(super) fn find(path: &Path, need: Need, process: &Process) -> Found {
     let path = follow_links(path).ok()?;
     if let Some(closed) = closed_ancestor(&path, process, LINKS) {
-        let remedy = format!("use another place, or let all users pass with `chmod a+x {}`", word(&closed));
+        let remedy =
+            format!("use another location, or give all users access with `chmod a+x {}`", word(&closed));
         return process.report(&closed, "", ENTER, &remedy);
     }
     let own = user(process.user);
@@ -132,7 +133,8 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
             word(&directory.canonicalize().ok()?)
         ),
         Need::WriteDirectory => {
-            "it has other files than a server's, so choose a directory for the server alone".into()
+            "it contains files that don't belong to a server, so choose a directory for the server alone"
+                .into()
         }
         // A server could not use its directory after a change of the owner.
         _ => format!("run it as {owner}"),

@@ -29,7 +29,7 @@ pub(super) fn inherit(new: &File, path: &Path) -> io::Result<Option<String>> {
     let shown = path.display();
     if is_planted(path, &old) {
         return Ok(Some(format!(
-            "{shown} can't keep its owner {}, because all users can write in its directory: use another directory",
+            "{shown} can't keep its owner {}, because its directory is world-writable: use another directory",
             user(old.uid())
         )));
     }

@@ -131,8 +131,8 @@ impl Layers {
 
     fn missing(&self, name: &str, needed_by: &[&str]) -> ServiceError {
         let advice = match self.origin.line {
-            Some(_) => format!("give --{name} or {}, or set it in the file of --config", variable(name)),
-            None => format!("set {}, or set it in the file that ATOMIX_CONFIG names", variable(name)),
+            Some(_) => format!("pass --{name}, set {}, or add it to the --config file", variable(name)),
+            None => format!("set {}, or add it to the file in ATOMIX_CONFIG", variable(name)),
         };
         self.refuse(needed_by, &format!("`{name}` is missing: {advice}"))
     }
@@ -151,7 +151,7 @@ impl Layers {
             }
         }
         if settings.http_host.iter().any(|name| name.contains('*')) {
-            return Err(self.refuse(&["http-host"], "a host name can't have a wildcard: list each name"));
+            return Err(self.refuse(&["http-host"], "host names can't contain wildcards: list each name"));
         }
         match (&settings.http_cert, &settings.http_key) {
             (None, None) => Ok(None),
@@ -173,7 +173,8 @@ impl Layers {
             return Err(self.missing("tls-ca", of_clients));
         }
         if settings.require_auth && settings.etcd_default_client.is_some() {
-            let problem = "any caller would get the rights of this client: remove one of the two settings";
+            let problem = "every unauthenticated caller would get this client's permissions: remove one of \
+                the two settings";
             return Err(self.refuse(&["etcd-default-client", "require-auth"], problem));
         }
         // The check of the cluster's own files reports their problems.
@@ -212,9 +213,10 @@ impl Layers {
             ("etcd-retention", settings.etcd_retention == Some(Duration::ZERO)),
         ];
         match zeros.into_iter().find(|(_, is_zero)| *is_zero) {
-            Some((name, _)) => {
-                Err(self.refuse(&[name], "it is zero: raise it, or remove it for the default"))
-            }
+            Some((name, _)) => Err(self.refuse(
+                &[name],
+                "it is zero, which isn't allowed: raise it, or remove the setting to use the default",
+            )),
             None => Ok(()),
         }
     }
@@ -222,17 +224,22 @@ impl Layers {
     fn check_seeds(&self, settings: &Flags) -> Result {
         if let Some(name) = ["bootstrap", "join", "as"].into_iter().find(|name| self.given.contains_key(name))
         {
-            let problem =
-                format!("with `seeds`, the server finds its cluster and its role by itself: remove `{name}`");
+            let problem = format!(
+                "with `seeds`, the server finds its cluster and gets its role automatically: remove \
+                    `{name}`"
+            );
             return Err(self.refuse(&["seeds", name], &problem));
         }
         if parse_addresses(&settings.seeds)?.is_empty() {
-            return Err(self.refuse(&["seeds"], "no seeds are listed: name at least one server"));
+            return Err(self.refuse(&["seeds"], "no seeds are listed: list at least one server"));
         }
         let longest = settings.election_timeout.1;
         if settings.replace_after.is_some_and(|time| time < longest) {
-            let problem =
-                format!("an election would replace voters: choose at least {}ms", longest.as_millis());
+            let problem = format!(
+                "the time is so short that an election could cause voters to be replaced: choose at \
+                    least {}ms",
+                longest.as_millis()
+            );
             return Err(self.refuse(&["replace-after", "election-timeout"], &problem));
         }
         Ok(())
@@ -245,20 +252,33 @@ impl Layers {
         let listed = parse_addresses(bootstrap.iter().chain(join))?;
         let others = listed.iter().filter(|address| address.as_str() != own).count();
         let problem = match FOR_JOINING.into_iter().find(|name| self.given.contains_key(name)) {
-            _ if bootstrap.is_empty() && join.is_empty() && self.origin.line.is_none() => return Err(self.missing("seeds", &[])),
+            _ if bootstrap.is_empty() && join.is_empty() && self.origin.line.is_none() => {
+                return Err(self.missing("seeds", &[]));
+            }
             _ if bootstrap.is_empty() && join.is_empty() => {
-                "no servers are listed: set --seeds; or, for fixed roles, set --bootstrap to form a new cluster, or --join to enter an existing one".into()
+                "no servers are listed: set --seeds. For fixed roles, instead set --bootstrap to form a new \
+                 cluster or --join to join an existing one"
+                    .into()
             }
             _ if bootstrap.is_empty() && others > 0 => return Ok(()),
-            _ if bootstrap.is_empty() => "the list of servers to join names only this server, or none: name a member of the cluster".into(),
+            _ if bootstrap.is_empty() => "the list of servers to join contains no server other than this \
+                one: add a member of the cluster"
+                .into(),
             Some(name) => {
-                let problem = format!("`bootstrap` forms a new cluster, and `{name}` is for an existing one: remove one of them");
+                let problem = format!(
+                    "`bootstrap` forms a new cluster, and `{name}` is for an existing one: remove one of them"
+                );
                 return Err(self.refuse(&["bootstrap", name], &problem));
             }
             None if others == listed.len() => {
-                format!("the list of servers that form the cluster lacks this one: add {own}, or set `advertise` to its listed address")
+                format!(
+                    "the list of servers that form the cluster doesn't include this server: add {own}, \
+                    or set `advertise` to its listed address"
+                )
             }
-            None if listed.len() > VOTERS => format!("the list names {} servers: at most {VOTERS} can form a cluster", listed.len()),
+            None if listed.len() > VOTERS => {
+                format!("the list has {} servers, but at most {VOTERS} can form a cluster", listed.len())
+            }
             None => return Ok(()),
         };
         Err(self.refuse(&["bootstrap", "join"], &problem))
@@ -271,8 +291,9 @@ impl Layers {
             ("reader-session-timeout", settings.reader_session_timeout),
         ] {
             if timeout.is_some_and(|timeout| timeout < SESSION_TIMEOUT_MIN) {
-                let problem =
-                    format!("no session can be that short: choose at least {SESSION_TIMEOUT_MIN:?}");
+                let problem = format!(
+                    "that is below the minimum session timeout: choose at least {SESSION_TIMEOUT_MIN:?}"
+                );
                 return Err(self.refuse(&[name], &problem));
             }
         }

@@ -29,7 +29,9 @@ pub(super) fn read(path: &Path) -> Result<Vec<LayerValue>> {
         let value = value.get_ref();
         if value.is_table() {
             let advice = "write each setting at the top, such as tls-ca = \"ca.pem\"";
-            return Err(invalid!("{source}: `{key}` is a section, and this file has none: {advice}"));
+            return Err(invalid!(
+                "{source}: `{key}` is a section, but this file doesn't support sections: {advice}"
+            ));
         }
         let setting = find(key).map_err(|problem| invalid!("{source}: {problem}"))?;
         if let Some(earlier) = layer.iter().find(|given| given.setting.name() == setting.name()) {
@@ -69,7 +71,7 @@ fn as_text(setting: Setting, value: &DeValue<'_>, file: &Path) -> Result<OsStrin
             Err("has an unreadable character: save the file as UTF-8".into())
         }
         (DeValue::String(text), _) if setting.is_path() && text.starts_with("~/") => {
-            Err("begins with `~`, which only a shell expands: write the whole path".into())
+            Err("begins with `~`, which only a shell expands: write the full path".into())
         }
         (DeValue::String(text), _) if setting.is_path() && !text.is_empty() => {
             Ok(file.parent().unwrap_or(file).join(&**text).into())

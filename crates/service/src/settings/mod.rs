@@ -66,7 +66,8 @@ impl Settings {
 
     fn read(file: Option<PathBuf>) -> Result<Self, ServiceError> {
         variables::warnings(Reader::Server).into_iter().for_each(warn);
-        let lacks_etcd = Some("this program does not serve etcd's API from its settings: remove the setting");
+        let lacks_etcd =
+            Some("this application doesn't start the etcd API from its settings: remove the setting");
         let layers = Layers::read(Origin { file, line: None, lacks_etcd })?;
         variables::void(&layers).into_iter().for_each(warn);
         warn_of_command_line_settings(&layers);
@@ -81,12 +82,13 @@ fn warn_of_command_line_settings(layers: &Layers) {
     for name in ["log", "log-format"] {
         if let Some((source, _)) = layers.find(name) {
             warn(format!(
-                "{source}: `{name}` has no effect, because this program has its own log: configure its subscriber of `tracing`"
+                "{source}: `{name}` has no effect, because this application sets up its own logging: \
+                 configure its `tracing` subscriber instead"
             ));
         }
     }
     for (name, advice) in [
-        ("cluster", "it finds its cluster by ATOMIX_SEEDS and ATOMIX_CLUSTER_NAME"),
+        ("cluster", "it finds its cluster through ATOMIX_SEEDS and ATOMIX_CLUSTER_NAME"),
         ("label", "call `ReplicaBuilder::label`"),
     ] {
         if sources::from_environment(name).is_some() {

@@ -68,5 +68,7 @@ pub fn token(file: Option<&Path>) -> Result<Option<AccessToken>> {
         }
         _ => return Ok(Some(token)),
     };
-    Err(invalid!("{place} {problem}: put the standard output of `atomix permit token add` into it"))
+    Err(invalid!(
+        "{place} {problem}: it should contain only the standard output of `atomix permit token add`"
+    ))
 }

@@ -22,7 +22,7 @@ pub fn kind(kinds: &'static [MemberKind]) -> impl TypedValueParser<Value = Membe
     let names = PossibleValuesParser::new(kinds.iter().map(|kind| kind_in_words(*kind)));
     names.try_map(|name| {
         let kind = kinds.iter().copied().find(|kind| kind_in_words(*kind) == name);
-        kind.ok_or("not the kind of a member")
+        kind.ok_or("not a valid member kind")
     })
 }
 
@@ -31,7 +31,7 @@ pub fn address(text: &str) -> Result<String, String> {
     match &parse_addresses([text]).map_err(|error| error.to_string())?[..] {
         [address] => Ok(address.to_string()),
         [] => Err("it is not an address such as 127.0.0.1:8701".into()),
-        [_, ..] => Err(format!("`{text}` names several addresses: name one")),
+        [_, ..] => Err(format!("`{text}` contains several addresses: specify only one")),
     }
 }
 
@@ -90,14 +90,16 @@ pub fn size(text: &str) -> Result<u64, String> {
 pub fn limit(text: &str, is_size: bool) -> Result<u64, String> {
     let no_number = |_| format!("`{text}` is not a whole number such as 1000");
     let max = if is_size { size(text)? } else { text.parse().map_err(no_number)? };
-    if max == 0 { Err("a limit of zero allows nothing: raise it".into()) } else { Ok(max) }
+    if max == 0 { Err("a limit of zero would reject everything: raise it".into()) } else { Ok(max) }
 }
 
 /// Parses an address for the etcd gateway. A URL is rejected with a hint, because etcd's own flags take URLs.
 pub fn etcd_address(text: &str) -> Result<String, String> {
     if text.contains("://") {
         return Err(
-            "it is a URL: write an address such as 127.0.0.1:2379; --tls-cert decides about HTTPS".into()
+            "it is a URL: write an address such as 127.0.0.1:2379; --tls-cert determines whether HTTPS is \
+             used"
+                .into(),
         );
     }
     address(text)

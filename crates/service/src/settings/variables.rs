@@ -125,7 +125,8 @@ pub fn void(layers: &Layers) -> Vec<String> {
     if let Some(bootstrap) = source("bootstrap").filter(|_| !is_set("ATOMIX_JOIN")) {
         for name in ["ATOMIX_AS", "ATOMIX_PRIORITY"].into_iter().filter(|name| is_set(name)) {
             warnings.push(format!(
-                "{name} has no effect beside {bootstrap}, because it is for servers that join: use `atomix member` instead"
+                "{name} has no effect together with {bootstrap}, because it is for servers that join: use \
+                 `atomix member` instead"
             ));
         }
     }
@@ -135,7 +136,7 @@ pub fn void(layers: &Layers) -> Vec<String> {
         ));
     }
     if is_set("ATOMIX_TOKEN") && source("token-file") == Some("ATOMIX_TOKEN_FILE") {
-        warnings.push("ATOMIX_TOKEN has no effect beside ATOMIX_TOKEN_FILE: remove one of them".into());
+        warnings.push("ATOMIX_TOKEN has no effect when ATOMIX_TOKEN_FILE is set: remove one of them".into());
     }
     warnings
 }

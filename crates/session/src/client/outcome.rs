@@ -38,7 +38,8 @@ pub enum NotDone {
     ///
     /// If that limit is zero, the client also returns this error when the server is busy.
     #[error(
-        "too many calls wait at this client, or the server is busy; make fewer calls at once, or raise `waiting_bytes`"
+        "too many calls are waiting in this client, or the server is busy; make fewer concurrent calls, or \
+         raise `waiting_bytes`"
     )]
     Busy,
     /// The servers' disks are full. Until space is available again, the servers only accept commands that
@@ -53,11 +54,12 @@ pub enum NotDone {
     Forbidden,
     /// The server couldn't decode the command.
     #[error(
-        "the server could not decode the command: it is malformed, nested too deep, or has too many empty items"
+        "the server could not decode the command: it is malformed, is nested too deeply, or has too many \
+         empty items"
     )]
     Malformed,
     /// The call uses a resource type or an operation that not all servers are known to support.
-    #[error("not all servers know that kind of resource or that operation: see `atomix upgrade status`")]
+    #[error("some servers don't support that resource type or operation: see `atomix upgrade status`")]
     UnknownKind,
     /// The session ended before the command was sent, and retrying won't help.
     ///
@@ -71,7 +73,7 @@ pub enum NotDone {
     TimedOut,
     /// The session ended before the command was sent, and the client is opening a new session. A retry may
     /// succeed.
-    #[error("the session has ended, and the client is opening the next one")]
+    #[error("the session has ended, and the client is opening a new one")]
     Recovering,
     /// The client has too many bytes in flight, as limited by [`Limit::BytesInFlight`]. A retry may succeed.
     #[error("{}", Denial::Limit(Limit::BytesInFlight))]
@@ -87,7 +89,10 @@ pub enum NotDone {
     TooManyHandles,
     /// The server closes the connection every time it receives this query or sends the response. The query or
     /// its response may be too large.
-    #[error("the server closes the connection at this query; the query or its answer may be too large")]
+    #[error(
+        "the server closes the connection whenever it receives this query; the query or its response \
+        may be too large"
+    )]
     AnswerLost,
     /// The cluster's state reached its quota, which is either [`Limit::StateBytes`] or
     /// [`Limit::StateMemory`].

@@ -248,17 +248,20 @@ pub enum SessionEnd {
     #[error("the session has expired")]
     Expired,
     /// A newer session with the same client ID replaced this session.
-    #[error("a later session of the same client took over")]
+    #[error("a newer session of the same client replaced this one")]
     TakenOver,
     /// All servers were restored from a backup that is older than the state that this session had already
     /// seen.
-    #[error("the cluster was restored from an older copy; later changes are undone")]
+    #[error("the cluster was restored from an older copy, so more recent changes were lost")]
     Restored,
     /// The client's access token was removed, or the client lost permission to read a resource that the
     /// session had open.
     ///
     /// The cluster keeps the session's locks until the session timeout passes.
-    #[error("the client has lost its token, or the right to read a resource that it had open")]
+    #[error(
+        "the client's token is no longer valid, or the client lost the right to read a resource that it \
+        had open"
+    )]
     Denied,
     /// Most of the cluster's addresses now belong to a different cluster, because the servers lost their data
     /// or a new cluster was created from a backup.
@@ -266,7 +269,7 @@ pub enum SessionEnd {
     /// Even a client with session recovery doesn't switch to the new cluster, because the new cluster's state
     /// isn't a continuation of what your application has seen. To use the new cluster, you must connect
     /// again.
-    #[error("another cluster runs at the servers' addresses; connect anew to use it")]
+    #[error("a different cluster is now running at the servers' addresses; connect again to use it")]
     ClusterReplaced,
     /// An operator ended the session.
     ///
@@ -278,7 +281,8 @@ pub enum SessionEnd {
     ///
     /// The cluster keeps the session's locks until the session timeout passes.
     #[error(
-        "the cluster has ended the session, because the client kept a grant that an operator had revoked"
+        "the cluster has ended the session, because the client didn't release a lock, permit, leadership or \
+         shard that an operator had revoked"
     )]
     RevocationIgnored,
 }

@@ -20,7 +20,7 @@ pub(super) const GIVE_UP_LATE: u8 = 30;
 
 /// Reason of the unknown outcome. The lost reply may have been a refusal.
 const REPLY_LOST: &str =
-    "the server closes the connection at each reply to this command; the reply may be too large";
+    "the server closes the connection every time it responds to this command; the reply may be too large";
 
 /// Closings of the main link while commands were in flight.
 #[derive(Debug, Default)]

@@ -176,7 +176,7 @@ impl Core {
                 Ok(Outcome { index: header.index, body })
             }
             ReplyOutcome::ReplyGone => {
-                Err(SessionError::Unknown("it was done, but its reply is no longer kept".into()))
+                Err(SessionError::Unknown("it was done, but the servers no longer have its reply".into()))
             }
             ReplyOutcome::Skipped => Err(self.window.skipped(header.sequence)),
         };

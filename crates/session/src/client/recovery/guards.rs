@@ -118,7 +118,7 @@ impl fmt::Display for BlockingGuards {
         let clients: Vec<_> = locked(&BLOCKING_RECOVERY).iter().filter_map(Weak::upgrade).collect();
         // The last one to be held up has most likely caused the error.
         for names in clients.iter().rev().filter_map(|guards| guards.names()).take(MAX_NAMED) {
-            write!(f, "; a client of this process recovers only after the program has dropped {names}")?;
+            write!(f, "; a client in this process can't recover until the application drops {names}")?;
         }
         Ok(())
     }
