@@ -125,7 +125,10 @@ fn a_binary_that_lacks_a_committed_query_refuses_it() {
 
 // Rule: M2
 #[test]
-#[should_panic(expected = "index 2: operation 4 of a test/desk of level 5, but this binary knows level 3")]
+#[should_panic(
+    expected = "log entry 2 uses operation 4 of a test/desk, for which the cluster has enabled 5 \
+                operations, but this binary supports only 3"
+)]
 fn a_binary_that_lacks_a_committed_operation_stops() {
     let mut replica = Replica::new(3, 5);
     replica.open();
@@ -133,7 +136,8 @@ fn a_binary_that_lacks_a_committed_operation_stops() {
 }
 
 #[test]
-#[should_panic(expected = "index 1: a client opens a test/desk of level 5, but this binary lacks the kind")]
+#[should_panic(expected = "log entry 1 opens a resource of type test/desk (level 5), but this binary \
+                doesn't include")]
 fn a_binary_that_lacks_a_committed_kind_stops() {
     Replica::new(0, 5).open();
 }

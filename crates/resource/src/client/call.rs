@@ -23,7 +23,7 @@ use crate::wire::fencing as wire;
 /// Returns the error of a reply that does not decode.
 fn unreadable(error: EncodingError) -> ResourceError {
     if error.is_beyond_limit() {
-        ResourceError::Done(format!("done, but the reply can't be read: {error}"))
+        ResourceError::Done(format!("done, but the reply can't be decoded: {error}"))
     } else {
         ResourceError::Undecodable
     }

@@ -200,10 +200,15 @@ fn inner_outcome(verdict: &Verdict, index: Index, body: Bytes) -> Result<Outcome
         Verdict::Recorded | Verdict::NotRecorded => return Ok(Outcome { index, body }),
         Verdict::Replayed(index, _) => return Ok(Outcome { index, body }),
         Verdict::Deleted => return Err(ResourceError::Deleted),
-        Verdict::Noted(_) => "an earlier request with this key has ended without a write".into(),
-        Verdict::Applied | Verdict::Reused => "the key belongs to another request".into(),
+        Verdict::Noted(_) => {
+            "an earlier request with this idempotency key finished without writing anything".into()
+        }
+        Verdict::Applied | Verdict::Reused => {
+            "this idempotency key was already used for a different request".into()
+        }
         Verdict::Full => format!(
-            "the receipts of the last {} minutes have {} MiB; retry later",
+            "the idempotency records from the last {} minutes have reached their limit of {} MiB; retry \
+             later",
             KEPT_FOR.as_secs() / 60,
             MOST_BYTES >> 20
         ),

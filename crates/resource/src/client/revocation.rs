@@ -234,8 +234,8 @@ pub fn revoke(
             OrderReply::OtherHolder => Ok(Revoked::OtherHolder),
             OrderReply::SeveralHolders => Ok(Revoked::SeveralHolders),
             OrderReply::NotRevocable(kind) => Err(ResourceError::Declined(format!(
-                "{} is of the kind `{}`, which has no lock, permit or leadership to revoke; to take \
-                 anything else away, end the session of its client",
+                "{} is a resource of type `{}`, which has no lock, permit or leadership to revoke; to \
+                 release anything else that a client holds, end that client's session",
                 brief(path),
                 brief(kind)
             ))),
@@ -274,7 +274,7 @@ pub fn end_session(
             })),
             OrderReply::NotOpen => Ok(None),
             OrderReply::OwnSession => {
-                Err(ResourceError::Declined(format!("session {session} is that of this client")))
+                Err(ResourceError::Declined(format!("session {session} is this client's own session")))
             }
             _ => Err(ResourceError::Undecodable),
         }

@@ -67,7 +67,9 @@ impl Serialize for Any {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if !serializer.is_human_readable() && !matches!(self, Any::Text(_)) {
             // A map of the first release: the value would be read as some text.
-            return Err(ser::Error::custom("a map of the first release can only hold text here"));
+            return Err(ser::Error::custom(
+                "a map that was created by Atomix 0.1.0 only accepts a string here",
+            ));
         }
         match self {
             Any::Null => serializer.serialize_none(),

@@ -72,7 +72,10 @@ impl Encoder {
         if again != bytes
             && (again.len() > bytes.len() || has_more(&decode_value(&again)?, &decode_value(&bytes)?))
         {
-            return Err(EncodingError::new("something else would be read back than was written"));
+            return Err(EncodingError::new(
+                "the value would change when it is decoded again; check that its `Serialize` and \
+                 `Deserialize` implementations match",
+            ));
         }
         Ok(bytes)
     }
@@ -104,7 +107,10 @@ impl Encoder {
         }
         let read: T = decode_key(&bytes).map_err(EncodingError::on_reading_back)?;
         if Self::UNLIMITED.key(&read)? != bytes {
-            return Err(EncodingError::new("the same key would be written differently the next time"));
+            return Err(EncodingError::new(
+                "the key would be encoded differently after it is decoded again; use a key type that always \
+                 serializes the same way",
+            ));
         }
         Ok(bytes)
     }

@@ -97,7 +97,7 @@ impl Write for Key {
 
 fn float(out: &mut Vec<u8>, value: f64) -> Result<(), EncodingError> {
     if value.is_nan() {
-        return Err(EncodingError::new("NaN can't be in a key: it is not equal to itself"));
+        return Err(EncodingError::new("a key can't contain NaN, because NaN is not equal to itself"));
     }
     // The sum of both zeros is the positive one.
     let bits = (value + 0.0).to_bits();

@@ -143,28 +143,34 @@ impl Display for ResourceError {
             Self::NotDone(reason) => write!(f, "{NOT_DONE}{reason}"),
             Self::Unknown(reason) => write!(f, "{UNKNOWN}{reason}"),
             Self::Unconfirmed(reason) => {
-                write!(f, "done, but it is unknown whether all clients have heard of it: {reason}")
+                write!(f, "done, but some clients may not have been notified: {reason}")
             }
             Self::Unencodable => write!(f, "not done: the value can't be encoded"),
-            Self::Undecodable => write!(f, "done, but the reply does not decode as the expected type"),
+            Self::Undecodable => write!(f, "done, but the reply can't be decoded as the expected type"),
             Self::ReplyTooLarge { bytes, most } => write!(
                 f,
                 "done, but the reply is too large: it has {bytes} bytes, and the limit is {most}; ask for less at once"
             ),
             Self::Refused(reason) => write!(f, "not done: {reason}"),
-            Self::Lagged => write!(f, "events are missing: they arrived faster than this client took them"),
+            Self::Lagged => {
+                write!(f, "events are missing because they arrived faster than this client read them")
+            }
             Self::WrongKind { path, wanted, found } => {
                 write!(f, "{path} is {}, not {}", one(found), one(wanted))
             }
             Self::UnknownKind(kind) => write!(
                 f,
-                "not all servers of the cluster know a kind of resource named {}, or their upgrade is not finished: see `atomix upgrade status`",
+                "the resource type {} isn't available, because not all servers support it or an upgrade \
+                 isn't finished; see `atomix upgrade status`",
                 kind_name(kind)
             ),
             Self::BadPath(path) => write!(f, "not a path: {}", why_invalid(path)),
             Self::BadConfiguration(path) => write!(f, "the configuration of {path} is invalid"),
             Self::NotConfigured(path) => {
-                write!(f, "there is nothing at {path} yet: open it with its configuration")
+                write!(
+                    f,
+                    "there is nothing at {path} yet; to create the resource, open it with a configuration"
+                )
             }
             Self::OtherConfiguration { path, wanted, found } => {
                 write!(f, "{path} was created with the configuration {found}, not {wanted}")
@@ -176,8 +182,9 @@ impl Display for ResourceError {
             Self::NotUnderstood { kind, operation } => {
                 write!(
                     f,
-                    "the cluster does not understand operation {operation} of a {kind}: a server has another version, \
-                     or an upgrade is held; see `atomix upgrade status`"
+                    "the cluster does not understand operation {operation} of a {kind}, because a server \
+                     runs a different version than this client or an upgrade is on hold; see `atomix \
+                     upgrade status`"
                 )
             }
             Self::PartlyDone(reason) => write!(f, "{PARTLY_DONE}{reason}"),

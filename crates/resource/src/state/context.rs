@@ -245,7 +245,12 @@ impl Context<'_> {
         to: impl IntoIterator<Item = Caller>,
         event: &E,
     ) -> Instances {
-        const { assert!(size_of::<E>() > 0, "an event without content would be read as the end of the stream") }
+        const {
+            assert!(
+                size_of::<E>() > 0,
+                "an event must not be empty, because clients would mistake it for the end of the stream"
+            )
+        }
         let to = instances(to);
         if to.is_empty() {
             return to;

@@ -51,7 +51,7 @@ fn kinds_are_reported_with_their_highest_operation() {
 }
 
 #[test]
-#[should_panic(expected = "two kinds of resources are named \"desk\"")]
+#[should_panic(expected = "two resource types are named \"desk\"")]
 fn registering_a_kind_twice_panics() {
     let _ = registry().with::<Desk>();
 }

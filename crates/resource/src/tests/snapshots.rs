@@ -114,7 +114,8 @@ fn a_snapshot_of_an_unknown_kind_or_version_is_refused() {
     let error = fewer.restore(snapshot).unwrap_err();
     assert_eq!(
         error.0,
-        "/nothing is a nothing, which this binary does not know; start this server with a program that has the kind"
+        "/nothing is a nothing, which this binary does not know; start this server with a binary that \
+         registers this resource type"
     );
     assert!(Nothing::restore(7, &Bytes::new()).is_ok());
     assert_eq!(

@@ -51,24 +51,24 @@ pub enum Refusal {
     #[error("held by another client")]
     Held,
     /// The request timed out while it was waiting.
-    #[error("the timeout has passed")]
+    #[error("timed out while waiting")]
     TimedOut,
     /// Too many requests are already waiting. The limit is [`LOCK_WAITERS`](crate::limits::LOCK_WAITERS).
-    #[error("too many requests wait")]
+    #[error("too many requests are already waiting")]
     QueueFull,
     /// The resource is being deleted.
     #[error("the resource was deleted")]
     Deleted,
     /// The request asks for more than the resource's total capacity, such as more permits than a semaphore
     /// has.
-    #[error("it wants more than there is in all")]
+    #[error("the request asks for more than the resource's total capacity")]
     TooMany,
     /// The round at a barrier can't complete, because another party left it.
-    #[error("another party has left")]
+    #[error("another party left the barrier")]
     Broken,
     /// The resource revoked the grant that this request had received. See
     /// [`Granting::REVOKES_SINGLE_GRANTS`](crate::grant::Granting).
-    #[error("the grant was taken back")]
+    #[error("the lock or permit was revoked")]
     Revoked,
 }
 

@@ -37,9 +37,9 @@ pub(crate) fn why_invalid(path: &str) -> String {
     let limit = limits::PATH_BYTES;
     let problem = match path.len() {
         length if length > KEPT_PATH_BYTES => {
-            return format!("it has more than {KEPT_PATH_BYTES} bytes, and {limit} are allowed");
+            return format!("it is more than {KEPT_PATH_BYTES} bytes long, and the limit is {limit}");
         }
-        length if length > limit => return format!("it has {length} bytes, and {limit} are allowed"),
+        length if length > limit => return format!("it is {length} bytes long, and the limit is {limit}"),
         _ if path.is_empty() || path == "/" => "has no name, but a path needs at least one, as in \"/jobs\"",
         _ if path.contains("//") => "contains \"//\", but the name between two slashes can't be empty",
         _ if path.ends_with('/') => "ends with \"/\", but a path must end with a name",
@@ -76,8 +76,8 @@ mod tests {
             assert!(is_valid_path(path), "{path:?}");
         }
         let invalid = [
-            (too_long.as_str(), "it has 513 bytes, and 512 are allowed"),
-            (far_too_long.as_str(), "it has more than 1024 bytes"),
+            (too_long.as_str(), "it is 513 bytes long, and the limit is 512"),
+            (far_too_long.as_str(), "it is more than 1024 bytes long"),
             ("", "has no name"),
             ("/", "has no name"),
             ("a", "doesn't start with"),

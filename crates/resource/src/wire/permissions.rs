@@ -82,22 +82,35 @@ pub enum PermissionRefusal {
     /// The client name is invalid. A name consists of 1 to 128 letters, digits or the characters `-_.@`, and
     /// starts with a letter or a digit.
     #[error(
-        "the name of a client has 1 to 128 letters, digits or `-_.@`, and begins with a letter or a digit"
+        "a client name must consist of 1 to 128 letters, digits or the characters `-_.@`, and start with a \
+         letter or a digit"
     )]
     BadName,
     /// The prefix is invalid. A prefix is either `/` or a path such as `/jobs`, and can't contain `*`.
-    #[error("a prefix is `/` or a path such as `/jobs`, without `*`: it covers all paths below it")]
+    #[error(
+        "a prefix must be `/` or a path such as `/jobs`; leave out `*`, because a prefix already covers all \
+         paths below it"
+    )]
     BadPrefix,
     /// The change would leave no client with the `manage` permission at `/`, so nobody could change the rules
     /// afterward.
-    #[error("no client could change the rules afterwards: first give a client the right `manage` at `/`")]
+    #[error(
+        "no client could change the rules anymore after this change; first give a client the `manage` \
+         permission at `/`"
+    )]
     NoManager,
     /// The change would exceed the limit on the number of ACL rules or access tokens.
-    #[error("a cluster has at most 4,096 rules and 4,096 tokens: remove some")]
+    #[error(
+        "a cluster can have at most 4,096 rules and 4,096 tokens; remove the ones that no client needs \
+         anymore"
+    )]
     TooMany,
     /// The access token can't be added. It is too short or too long, already belongs to another client, or
     /// was meant for the anonymous client.
-    #[error("a token has 16 to 256 bytes, and belongs to one client, which is not `anonymous`")]
+    #[error(
+        "a token must be 16 to 256 bytes long, and can belong to only one client, which can't be \
+         `anonymous`"
+    )]
     BadToken,
 }
 

@@ -30,7 +30,7 @@ operations! {
 
 /// The error for an addition whose result doesn't fit in an `i64`. The counter is left unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error, Serialize, Deserialize)]
-#[error("the sum does not fit into 64 bits")]
+#[error("the result would overflow the 64-bit counter")]
 pub struct Overflow;
 
 impl HasEffect for Overflow {

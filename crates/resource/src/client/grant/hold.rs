@@ -63,7 +63,7 @@ struct Grant {
 /// The work's future was dropped. The work may never have started, may be partly done, or may have finished
 /// just as the grant was lost, so the effect of this error is *unknown*.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
-#[error("what was held is lost")]
+#[error("the lock, permit, leadership or shard that this work relied on was lost")]
 pub struct Lost;
 
 /// The reason why a lock, permit or other grant was lost.
@@ -71,18 +71,18 @@ pub struct Lost;
 #[non_exhaustive]
 pub enum Loss {
     /// An operator revoked the grant. You must drop the guard soon, or the cluster will end your session.
-    #[error("an operator has revoked it")]
+    #[error("an operator revoked it")]
     Revoked,
     /// The resource withdrew the grant, for example because the resource is being deleted or because a client
     /// evicted the elected leader.
-    #[error("the resource has taken it back")]
+    #[error("the resource took it back")]
     Withdrawn,
     /// The session that held the grant ended.
     #[error("{0}")]
     SessionEnded(SessionEnd),
     /// The cluster didn't confirm the session in time, so the client can no longer rely on the grant. The
     /// session itself may still be open.
-    #[error("the cluster has not confirmed the session in time")]
+    #[error("the cluster didn't confirm the session in time")]
     Lapsed,
 }
 

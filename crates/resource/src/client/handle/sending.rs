@@ -183,7 +183,11 @@ pub(crate) async fn delivered(
         let query = session.query(Delivered { index }.encode(), Consistency::Linearizable);
         match query.of(client.clone()).await {
             Ok(outcome) if outcome.body == Delivered::answer() => return Ok(()),
-            Ok(_) => return Err(ResourceError::Unconfirmed("a server has an earlier version".into())),
+            Ok(_) => {
+                return Err(ResourceError::Unconfirmed(
+                    "a server runs an older version of Atomix that can't confirm delivery".into(),
+                ));
+            }
             // A client that does not answer may take longer than a query may.
             Err(SessionError::NotDone(NotDone::TimedOut)) => {}
             Err(SessionError::NotDone(NotDone::Busy)) => backoff.pause(session).await,

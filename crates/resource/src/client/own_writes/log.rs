@@ -80,7 +80,7 @@ impl fmt::Display for SeenRead {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.part {
             Some(part) => write!(f, "the result of {part}"),
-            None => write!(f, "the value that `update` has read at {}", self.place.path.escape_debug()),
+            None => write!(f, "the value that `update` read at {}", self.place.path.escape_debug()),
         }
     }
 }
@@ -271,11 +271,12 @@ impl ClosureLog {
 
 fn own_conflict(read: &SeenRead, has: &str) -> ResourceError {
     let (whole, remedy) = match read.part {
-        Some(_) => ("transaction", "make the write a part of the transaction with `within`"),
+        Some(_) => ("transaction", "add the write to the transaction with `within`"),
         None => ("update", "return the new value from the closure"),
     };
     ResourceError::PartlyDone(format!(
-        "the closure's own write outside its {whole} {has} changed {read}; that write stays, the {whole} has \
-         written nothing, and the closure is not run again; {remedy}, or move the write out of the closure"
+        "the closure made a write outside its {whole} that {has} changed {read}. That write was kept, but \
+         the {whole} wrote nothing and won't be retried. To fix this, {remedy}, or move the write out of \
+         the closure"
     ))
 }

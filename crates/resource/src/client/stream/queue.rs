@@ -59,7 +59,7 @@ enum Overflow<T> {
 /// # Panics
 /// Panics if `capacity` is zero.
 pub fn stream<T>(capacity: usize) -> (Feed<T>, EventStream<T>) {
-    assert!(capacity > 0, "a stream needs room for one event");
+    assert!(capacity > 0, "a stream's capacity must be at least 1");
     let queue = Queue {
         events: VecDeque::new(),
         bytes: 0,

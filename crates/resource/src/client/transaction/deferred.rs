@@ -49,7 +49,8 @@ impl<T> Deferred<T> {
             let reason = "an effect has its result only after the commit of its transaction has succeeded";
             return Err(ResourceError::Declined(reason.into()).into());
         };
-        let unreadable = |error| ResourceError::Done(format!("done, but the result can't be read: {error}"));
+        let unreadable =
+            |error| ResourceError::Done(format!("done, but the result can't be decoded: {error}"));
         Ok((self.decode)(reply).map_err(unreadable)?)
     }
 

@@ -12,7 +12,8 @@ use crate::error::ResourceError;
 use crate::wire::transaction::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode_decision};
 
 /// The reason why a cluster refuses all transactions.
-const EARLIER_SERVERS: &str = "not done: the cluster has no transactions yet; upgrade all servers, or finish a held upgrade: see `atomix upgrade status`";
+const EARLIER_SERVERS: &str = "not done: the cluster doesn't support transactions yet; upgrade all servers, \
+                               or finish the upgrade if it is on hold (see `atomix upgrade status`)";
 
 /// Returns the index and the decision in the outcome of a request. `parts` include the `effects`.
 pub(super) fn decision_in<'a>(
@@ -64,20 +65,26 @@ pub(super) fn decision_in<'a>(
 /// Returns the error for a cause that any part can have.
 pub(super) fn error_of_cause(part: Option<&Part>, cause: &Cause) -> TransactionError {
     let Some(part) = part.cloned() else {
-        return ResourceError::Declined("not done: the servers have refused an unknown part".into()).into();
+        return ResourceError::Declined(
+            "not done: the servers rejected a part of the transaction, but the client can't tell which one"
+                .into(),
+        )
+        .into();
     };
     let reason = match cause {
         Cause::Unmet | Cause::Reply(_) => return TransactionError::Unmet(part),
         Cause::NotAllowed => "this operation can't be part of a transaction".into(),
-        Cause::ReadTooMuch => format!("a transaction reads at most {} MiB; split it", READ_BYTES >> 20),
+        Cause::ReadTooMuch => format!(
+            "a transaction can read at most {} MiB; split it into smaller transactions",
+            READ_BYTES >> 20
+        ),
         Cause::ResultsTooLarge => {
-            format!(
-                "the results of one request have at most {} MiB; ask for less at once",
-                RESULT_BYTES >> 20
-            )
+            format!("one request can return at most {} MiB; ask for less at once", RESULT_BYTES >> 20)
         }
         Cause::EventsTooLarge => {
-            "its events are more than a client can get at once; split the transaction".into()
+            "the transaction would produce more events than a client can receive at once; split it into \
+             smaller transactions"
+                .into()
         }
     };
     TransactionError::declined(part, reason)

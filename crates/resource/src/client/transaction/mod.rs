@@ -146,8 +146,8 @@ impl Transaction {
     pub fn commit(self) -> impl Future<Output = Result<Index, TransactionError>> + Send + use<> {
         let mut shared = self.draft.lock();
         let submitted = if shared.runner.is_some() {
-            let reason =
-                "not done: `Transaction::run` commits by itself when its closure returns; remove `commit`";
+            let reason = "not done: `Transaction::run` commits automatically when its closure returns; \
+                          remove the call to `commit`";
             let error = shared.fail(ResourceError::Declined(reason.into()).into());
             Err(error)
         } else {

@@ -95,11 +95,11 @@ fn threats(
 /// nothing before.
 fn refusal(effect: &Part, read: &str, has_written: bool) -> TransactionError {
     let reason = format!(
-        "this transaction is nested in a closure, and would cause a conflict there by changing {read}; \
-         add its parts to the closure's transaction with `within`, or commit it outside the closure"
+        "this transaction is nested in a closure, and would make that closure conflict by changing {read}; \
+         add its operations to the closure's transaction with `within`, or commit it outside the closure"
     );
     if has_written {
-        let text = format!("the closure's earlier writes stay, but {effect} was refused: {reason}");
+        let text = format!("the closure's earlier writes were kept, but {effect} was refused: {reason}");
         ResourceError::PartlyDone(text).into()
     } else {
         TransactionError::declined(effect.clone(), reason)

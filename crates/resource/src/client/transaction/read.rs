@@ -42,7 +42,7 @@ impl<T> Future for Read<T> {
         let key = self.key.as_ref().map_err(Clone::clone)?;
         let reply = ready!(self.draft.lock().poll_reply(key, cx))?;
         let unreadable = |error| {
-            TransactionError::declined(self.part.clone(), format!("its reply can't be read: {error}"))
+            TransactionError::declined(self.part.clone(), format!("its reply can't be decoded: {error}"))
         };
         Poll::Ready((self.decode)(&reply).map_err(unreadable))
     }

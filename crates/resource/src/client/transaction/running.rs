@@ -155,9 +155,9 @@ impl<'a> Attempts<'a> {
 fn last_conflict(conflict: TransactionError, log: &ClosureLog) -> TransactionError {
     let Some(part) = conflict.part().filter(|_| log.has_written()) else { return conflict };
     let text = format!(
-        "the transaction has written nothing, because the result of {part} kept changing; but each run of \
-         its closure may have repeated its writes outside the transaction; make them a part of the \
-         transaction with `within`, or move them out of the closure"
+        "the transaction wrote nothing, because the result of {part} kept changing. However, its closure \
+         also writes outside the transaction, and each retry may have repeated those writes. Add them to \
+         the transaction with `within`, or move them out of the closure"
     );
     ResourceError::PartlyDone(text).into()
 }

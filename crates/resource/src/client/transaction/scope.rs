@@ -30,10 +30,11 @@ use crate::wire::transaction::{Condition, Expectation};
 
 /// The error of a read that would miss an effect.
 const READ_AFTER_EFFECT: &str =
-    "this read can't see the transaction's earlier effects on the resource; read first, and then write";
+    "this read can't see the transaction's earlier writes to the same resource; read first, and then write";
 /// The error of a second command that is not repeatable.
-const SECOND_COMMAND: &str = "the transaction has a command for this resource already, and both would have the \
-    same index and caller; if this command uses neither as an id, mark it as repeatable";
+const SECOND_COMMAND: &str = "the transaction already has a command for this resource, and the two commands \
+                              would get the same log index and caller; if this command uses neither value \
+                              as an ID, mark it as `repeatable`";
 
 /// The number of an operation, and its encoded arguments.
 type Encoded = (u16, Result<Bytes, EncodingError>);
@@ -191,7 +192,11 @@ impl<R: Resource> Scope<'_, R> {
     /// Use this method instead of [`Scope::fail`] if your method has to return a [`Deferred`].
     pub fn fail_effect<T: 'static>(&self, label: impl Into<Label>, error: ResourceError) -> Deferred<T> {
         self.fail(label, error);
-        Deferred::new(|_| Err(EncodingError::new("the effect has failed")))
+        Deferred::new(|_| {
+            Err(EncodingError::new(
+                "the operation has no result because it couldn't be added to the transaction",
+            ))
+        })
     }
 
     fn encode<O: Operation>(&self, operation: &O) -> Encoded {
@@ -311,8 +316,9 @@ impl<R: Resource> Scope<'_, R> {
         E: DeserializeOwned + 'static,
     {
         let decode: Decode<Result<T, E>> = CodecOf::<R>::decode;
-        let result =
-            Deferred::new(move |reply| decode(reply)?.map_err(|_| EncodingError::new("it is an error")));
+        let result = Deferred::new(move |reply| {
+            decode(reply)?.map_err(|_| EncodingError::new("the operation returned an error"))
+        });
         let explain =
             move |reply: &[u8]| decode(reply).ok().and_then(Result::err).map_or_else(unreadable, explain);
         self.add_effect(label.into(), self.encode(command), None, (oks::<R>(1), Box::new(explain)), &result);
@@ -507,7 +513,7 @@ fn error_in<E: DeserializeOwned + Display>(reply: &[u8]) -> String {
 }
 
 fn unreadable() -> String {
-    "its reason can't be read".into()
+    "the reason can't be decoded".into()
 }
 
 /// Formats an error as JSON. Pass this function to [`Scope::try_effect`] if the error type doesn't implement

@@ -117,7 +117,9 @@ impl Registry {
         let known = found.map_or(0, |kind| kind.level);
         assert!(
             number <= known,
-            "index {index}: operation {number} of a {kind} of level {level}, but this binary knows level {known}"
+            "log entry {index} uses operation {number} of a {kind}, for which the cluster has enabled \
+             {level} operations, but this binary supports only {known}; start this server with a newer \
+             release"
         );
         found
     }

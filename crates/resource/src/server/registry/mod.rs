@@ -95,9 +95,13 @@ impl Registry {
     /// Panics if `R::KIND` is empty, or if a resource type with the same name is already registered.
     #[must_use]
     pub fn with<R: Resource>(mut self) -> Self {
-        assert!(!R::KIND.is_empty(), "a kind of resource needs a name");
+        assert!(!R::KIND.is_empty(), "a resource type needs a name, but its `KIND` is empty");
         let earlier = self.kinds.insert(R::KIND, Kind::of::<R>());
-        assert!(earlier.is_none(), "two kinds of resources are named {:?}", R::KIND);
+        assert!(
+            earlier.is_none(),
+            "two resource types are named {:?}; register each type only once, and give each a unique `KIND`",
+            R::KIND
+        );
         self
     }
 
@@ -116,7 +120,8 @@ impl Registry {
         }
         let Some(kind) = self.kinds.get(open.kind.as_str()) else {
             panic!(
-                "index {}: a client opens a {} of level {level}, but this binary lacks the kind",
+                "log entry {} opens a resource of type {} (level {level}), but this binary doesn't include \
+                 that type; start this server with a binary that registers it",
                 cx.index(),
                 open.kind
             );

@@ -207,7 +207,8 @@ impl State {
             let ResourceHeader { id, path, kind } = body.take_header("a resource")?;
             let Some(kind) = kinds.get(kind.as_str()) else {
                 return Err(RestoreError(format!(
-                    "{path} is a {kind}, which this binary does not know; start this server with a program that has the kind"
+                    "{path} is a {kind}, which this binary does not know; start this server with a binary \
+                     that registers this resource type"
                 )));
             };
             let found = Found { id, path, kind, version, length: body.len() };

@@ -41,7 +41,7 @@ async fn m7_effects_on_all_kinds_happen_together_or_not_at_all() -> Result {
     let (commit, subscribers, _) = attempt(10, i64::MAX);
     assert_eq!(
         refusal(commit.await),
-        "not done: part 9 (`add` at /long) was refused: the sum does not fit into 64 bits"
+        "not done: part 9 (`add` at /long) was refused: the result would overflow the 64-bit counter"
     );
     assert!(subscribers.get().is_err());
     assert_eq!((map.entries().await?, value.get().await?), (vec![(0, 0)], None));

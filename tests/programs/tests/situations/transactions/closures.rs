@@ -177,7 +177,7 @@ async fn an_error_of_the_closure_abandons_its_effects() -> Result {
         let _ = txn.commit().await;
         Ok(())
     });
-    assert!(refusal(run.await).contains("commits by itself"));
+    assert!(refusal(run.await).contains("commits automatically"));
     assert!(map.is_empty().await?);
     Ok(())
 }

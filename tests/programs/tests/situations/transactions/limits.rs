@@ -41,7 +41,9 @@ async fn too_many_bytes_name_the_part_that_exceeds_them() -> Result {
     }
     let txn = Transaction::new();
     let items = [(); 4].map(|()| queue.within(&txn).pop());
-    assert!(refusal(txn.commit().await).starts_with("not done: part 4 (`pop` at /queue): the results"));
+    assert!(
+        refusal(txn.commit().await).starts_with("not done: part 4 (`pop` at /queue): one request can return")
+    );
     assert!(!items[0].is_ready());
     // Results that the program has dropped don't count.
     let txn = Transaction::new();
@@ -60,7 +62,8 @@ async fn conditions_read_at_most_their_limit() -> Result {
     (0..19).for_each(|_| _ = map.within(&txn).require_version(&1, version));
     map.within(&txn).remove(&1);
     assert!(
-        refusal(txn.commit().await).contains("part 19 (`require_version` of 1 at /map): a transaction reads")
+        refusal(txn.commit().await)
+            .contains("part 19 (`require_version` of 1 at /map): a transaction can read")
     );
     Ok(())
 }
@@ -82,7 +85,10 @@ async fn events_that_would_end_a_session_refuse_the_transaction() -> Result {
     let txn = Transaction::new();
     (0..4).for_each(|key| _ = map.within(&txn).remove(&key));
     tasks.within(&txn).submit(&large());
-    assert!(refusal(txn.commit().await).starts_with("not done: part 5 (`submit` at /tasks): its events"));
+    assert!(
+        refusal(txn.commit().await)
+            .starts_with("not done: part 5 (`submit` at /tasks): the transaction would produce more events")
+    );
     tasks.submit("small").await?;
     assert_eq!((taken.await?.as_str(), map.len().await?), ("small", 4));
     Ok(())

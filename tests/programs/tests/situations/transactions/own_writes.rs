@@ -50,7 +50,7 @@ async fn after_read(map: &Numbers, body: impl AsyncFn() -> Outcome) -> (Outcome,
 #[track_caller]
 fn assert_own_conflict<T: Debug>((result, runs): (Outcome<T>, u32)) {
     let error = result.expect_err("the closure has caused a conflict");
-    assert!(error.is_unknown() && error.to_string().contains("the closure's own write"), "{error}");
+    assert!(error.is_unknown() && error.to_string().contains("the closure made a write"), "{error}");
     assert_eq!(runs, 1);
 }
 
@@ -71,9 +71,9 @@ async fn m8_a_nested_transaction_that_would_cause_a_conflict_is_refused() -> Res
     });
     assert_eq!(
         refusal(outer.await),
-        "not done: part 2 (`put` of \"a\" at /map): this transaction is nested in a closure, and would cause \
-         a conflict there by changing the result of part 1 (`get` of \"a\" at /map); add its parts to the \
-         closure's transaction with `within`, or commit it outside the closure"
+        "not done: part 2 (`put` of \"a\" at /map): this transaction is nested in a closure, and would make \
+         that closure conflict by changing the result of part 1 (`get` of \"a\" at /map); add its \
+         operations to the closure's transaction with `within`, or commit it outside the closure"
     );
     let by_hand = async || {
         let txn = Transaction::new();
@@ -101,7 +101,7 @@ async fn a_refusal_after_an_earlier_write_is_partly_done() -> Result {
     })
     .await;
     let error = result.expect_err("the second one is refused");
-    assert!(error.is_unknown() && error.to_string().contains("earlier writes stay"), "{error}");
+    assert!(error.is_unknown() && error.to_string().contains("earlier writes were kept"), "{error}");
     assert_eq!((runs, map.entries().await?), (1, vec![("b".into(), 1)]));
     Ok(())
 }
@@ -113,9 +113,9 @@ async fn m8_a_closure_does_not_run_again_for_its_own_write() -> Result {
     let (result, runs) = after_read(&own, async || Ok(own.put("a", &1).await.map(drop)?)).await;
     assert_eq!(
         result.as_ref().expect_err("a conflict").to_string(),
-        "partly done: the closure's own write outside its transaction has changed the result of part 1 \
-         (`get` of \"a\" at /map); that write stays, the transaction has written nothing, and the closure \
-         is not run again; make the write a part of the transaction with `within`, or move the write out \
+        "partly done: the closure made a write outside its transaction that has changed the result of \
+         part 1 (`get` of \"a\" at /map). That write was kept, but the transaction wrote nothing and won't \
+         be retried. To fix this, add the write to the transaction with `within`, or move the write out \
          of the closure"
     );
     assert_own_conflict((result, runs));
@@ -153,7 +153,7 @@ async fn a_closure_may_stage_one_conflict_through_another_client() -> Result {
 
     let (result, runs) = after_read(&own, async || Ok(raise(&other, "a").await?)).await;
     let error = result.expect_err("the second nested transaction is refused");
-    assert!(error.is_unknown() && error.to_string().contains("earlier writes stay"), "{error}");
+    assert!(error.is_unknown() && error.to_string().contains("earlier writes were kept"), "{error}");
     assert_eq!((runs, own.get("a").await?), (2, Some(2)));
 
     let (result, runs) = after_read(&own, async || Ok(other.put("a", &3).await.map(drop)?)).await;
@@ -402,7 +402,7 @@ async fn endless_conflicts_after_outside_writes_are_partly_done() -> Result {
     };
     let (result, runs) = rival.beside(after_read(&map, body), async || map.put("a", &1).await).await;
     let error = result.expect_err("the conflicts never end");
-    assert!(error.is_unknown() && error.to_string().contains("may have repeated its writes"), "{error}");
+    assert!(error.is_unknown() && error.to_string().contains("may have repeated those writes"), "{error}");
     assert_eq!(map.get("b").await?, Some(runs.into()));
     Ok(())
 }
