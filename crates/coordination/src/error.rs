@@ -12,19 +12,19 @@ use crate::election::DATA_BYTES;
 pub enum LockError {
     /// The request was rejected because too many requests are already waiting. The limit is
     /// [`LOCK_WAITERS`](atomix_resource::limits::LOCK_WAITERS).
-    #[error("not done: too many requests wait")]
+    #[error("not done: too many requests are already waiting")]
     QueueFull,
     /// The resource was deleted, or is being deleted.
     #[error("not done: the resource was deleted")]
     Deleted,
     /// The request asked for more permits than the semaphore has in total.
-    #[error("not done: the semaphore has fewer permits in all: ask for fewer")]
+    #[error("not done: the semaphore has fewer permits in total than the request asks for")]
     TooMany,
     /// The barrier's current round failed because another party left before all parties arrived.
-    #[error("another party has left the barrier: all parties must arrive again")]
+    #[error("another party left the barrier, so all parties must arrive again")]
     Broken,
     /// The data attached to an election candidate is larger than [`DATA_BYTES`] when encoded.
-    #[error("not done: the data of a candidate may have {DATA_BYTES} bytes")]
+    #[error("not done: a candidate's data can be at most {DATA_BYTES} bytes")]
     DataTooLarge,
     /// A general failure that any resource can report, such as a lost session. Use `is_not_done()` and
     /// `is_unknown()` to find out whether the operation may have taken effect.

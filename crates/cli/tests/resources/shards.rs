@@ -59,7 +59,7 @@ async fn commands_follow_their_shards() {
     assert_eq!(shell.json("shards owner /s any-key --json").await["member"], "a");
 
     let mut standby = member(&shell, "--member a");
-    standby.says("another process has this name").await;
+    standby.says("another process is using this member name").await;
     shell.out("shards remove /s a").await;
     for member in [first, standby] {
         member.ended().await.check(1, &["removed this member"]);

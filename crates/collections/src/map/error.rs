@@ -40,8 +40,8 @@ pub enum MapError {
     /// Use [`DistributedMap::copy_from`](super::DistributedMap::copy_from) to migrate the entries to a new
     /// map.
     #[error(
-        "not done: {0} has the form of an earlier version, which has no ranges and no time to live; copy its entries to a new map \
-         with `copy_from`"
+        "not done: {0} uses the map format of Atomix 0.1.0, which doesn't support ranges or TTLs; copy its \
+         entries to a new map with `copy_from`"
     )]
     EarlierMap(String),
     /// The operation failed for a reason that isn't specific to maps, such as a lost session. Use
@@ -58,7 +58,7 @@ pub enum MapError {
 /// The error message truncates long keys and values. Use [`key`](Self::key) and [`value`](Self::value) to get
 /// them in full.
 #[derive(Clone, PartialEq, Eq, Error)]
-#[error("the entry {} of version {version} can't be read: {reason}; it holds {}", brief(key), brief(value))]
+#[error("the entry {} (version {version}) can't be read: {reason}; it holds {}", brief(key), brief(value))]
 pub struct Unreadable {
     key: String,
     value: String,
@@ -144,7 +144,7 @@ impl MapError {
             }
             // Maps of the first release can't show the entry, and report this variant. It means *done*.
             (MapError::Resource(ResourceError::Undecodable), Effect::NotDone) => ResourceError::Declined(
-                "not done: the present value does not decode as the expected type".into(),
+                "not done: the current value can't be decoded as the expected type".into(),
             )
             .into(),
             (error, _) => error,
@@ -196,7 +196,7 @@ pub enum WatchEnd {
     /// The stream closed because your application fell too far behind in reading changes.
     ///
     /// To catch up, start a new watch and call [`current_first`](super::MapStream::current_first) on it.
-    #[error("lagged behind: changes are missing")]
+    #[error("changes are missing because the watch wasn't read fast enough")]
     Lagged,
     /// The stream closed because the client's session ended.
     #[error("the session has ended")]
@@ -210,7 +210,7 @@ pub enum WatchEnd {
     Unreadable(Unreadable),
     /// The stream closed because a change couldn't be decoded. This only happens with maps that were created
     /// by Atomix 0.1.0.
-    #[error("a change does not decode as the expected types")]
+    #[error("a change can't be decoded as the expected key and value types")]
     Undecodable,
     /// The stream closed because it couldn't read the existing entries that you requested with
     /// [`current_first`](super::MapStream::current_first).

@@ -45,7 +45,7 @@ impl fmt::Display for QueueError {
         match self {
             // Released Python clients match on this text, so never reword it.
             Self::Full => write!(f, "not done: the queue is full"),
-            Self::TooManyWait => write!(f, "not done: too many clients wait for items"),
+            Self::TooManyWait => write!(f, "not done: too many clients are already waiting for items"),
             Self::Unreadable { value, reason } => {
                 write!(f, "an item can't be read: {reason}; it holds {}", brief(value))
             }

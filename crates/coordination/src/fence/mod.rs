@@ -62,17 +62,17 @@ pub enum FenceError {
         greatest: Token,
     },
     /// Another `Fence` already has this file open.
-    #[error("the fence in {0} is in use")]
+    #[error("the fence file {0} is in use by another `Fence`")]
     InUse(PathBuf),
     /// The file is corrupt, or is not a fence file. The file was left unchanged.
-    #[error("{0} is not the file of a fence, or was corrupted")]
+    #[error("{0} is not a fence file, or is corrupt")]
     #[doc(alias = "Corrupt")]
     Damaged(PathBuf),
     /// The fence's file can't be read or written.
     ///
     /// After a failed write, the fence can't tell which token is on disk. It therefore rejects all tokens
     /// until you open it again.
-    #[error("the fence in {path} can't be used: {reason}")]
+    #[error("the fence file {path} can't be used: {reason}")]
     Unusable {
         /// The path of the file.
         path: PathBuf,

@@ -17,16 +17,16 @@ pub enum GroupError {
     #[error("not done: {0}")]
     NotJoined(JoinRefusal),
     /// This client is not a member of the group.
-    #[error("not done: this client is no member")]
+    #[error("not done: this client is not a member of the group")]
     NoMember,
     /// The task was rejected. It didn't run and won't run later.
     #[error("not done: {0}")]
     NotRun(TaskRefusal),
     /// The task produced no result, because the member went away before it responded or the handler panicked.
-    #[error("the member has gone{}", if *.may_have_run {
-        ", or its handler has panicked; the task may have run"
+    #[error("the member went away{}", if *.may_have_run {
+        ", or its handler panicked; the task may have run"
     } else {
-        "; the task has not run"
+        "; the task did not run"
     })]
     Lost {
         /// Whether the member may have started running the task.
@@ -36,7 +36,7 @@ pub enum GroupError {
     #[error("done, but the output can't be sent: {0}")]
     NoOutput(String),
     /// This client is already serving the group's tasks through another call to `serve`.
-    #[error("not done: this client serves tasks of the group already")]
+    #[error("not done: this client is already serving the group's tasks")]
     IsServing,
     /// A general failure that any resource can report, such as a lost session. Use `is_not_done()` and
     /// `is_unknown()` to find out whether the operation may have taken effect.

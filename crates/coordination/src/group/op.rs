@@ -96,16 +96,16 @@ pub enum Leaving {
 #[non_exhaustive]
 pub enum JoinRefusal {
     /// The client is already a member under a different ID, which this variant contains.
-    #[error("this client is already the member {0}: leave first, or join through another client")]
+    #[error("this client is already a member as {0}; leave the group first, or join through another client")]
     IsMember(String),
     /// The client tried to rejoin after recovering, but another client had taken over its ID.
-    #[error("another client has joined with the same id since")]
+    #[error("this client can't rejoin because another client took over its member ID")]
     Moved,
     /// The ID is empty or longer than 256 bytes.
-    #[error("the id of a member has 1 to 256 bytes")]
+    #[error("a member ID must be 1 to 256 bytes long")]
     BadId,
     /// The members' combined size, including their data, would exceed the group's limit of 1 MiB.
-    #[error("the group is full: its members may have 1 MiB in all")]
+    #[error("the group is full: its members and their data can take up at most 1 MiB in total")]
     Full,
 }
 
@@ -168,10 +168,10 @@ pub enum TaskRefusal {
     #[error("the member is dead")]
     Dead,
     /// The member isn't serving tasks with this name.
-    #[error("the member serves no such task")]
+    #[error("the member doesn't serve tasks with this name")]
     NotServed,
     /// Too many tasks are already waiting in the group.
-    #[error("too many tasks wait for the member")]
+    #[error("too many tasks are already waiting in the group")]
     Busy,
     /// The member couldn't decode the task. The string gives the reason.
     #[error("the member can't read the task: {}", atomix_resource::text::brief(.0))]

@@ -205,7 +205,8 @@ impl LostGuards {
             tracing::warn!(
                 path = &*self.path,
                 %taken_at,
-                "another task still keeps a lost guard; a new request may wait until that task drops it"
+                "another task is still holding a guard that was lost; a new request may have to wait until \
+                 that task drops it"
             );
         }
     }

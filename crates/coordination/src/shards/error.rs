@@ -14,7 +14,7 @@ pub enum ShardsError {
     #[error("not done: {0}")]
     Refused(ShardsRefusal),
     /// Another client removed this member. The member's handlers have stopped.
-    #[error("another client has removed this member")]
+    #[error("another client removed this member")]
     Removed,
     /// A general failure that any resource can report, such as a lost session. Use `is_not_done()` and
     /// `is_unknown()` to find out whether the operation may have taken effect.

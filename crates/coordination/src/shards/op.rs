@@ -99,16 +99,19 @@ pub enum ShardsRefusal {
     #[error("the number of shards must be from 1 to {MOST_SHARDS}")]
     BadCount,
     /// The layout has more than [`MOST_SHARDS`] names, or their combined length exceeds [`LAYOUT_BYTES`].
-    #[error("there may be {MOST_SHARDS} names of shards, with {LAYOUT_BYTES} bytes in all")]
+    #[error(
+        "there can be at most {MOST_SHARDS} shard names, with a combined length of at most {LAYOUT_BYTES} \
+         bytes"
+    )]
     TooManyNames,
     /// A name is empty, is longer than [`NAME_BYTES`], or contains a control character.
-    #[error("a name must have from 1 to {NAME_BYTES} bytes, and no control character")]
+    #[error("a name must be 1 to {NAME_BYTES} bytes long and can't contain control characters")]
     BadName,
     /// The member's encoded data is larger than [`DATA_BYTES`].
-    #[error("the data of a member may have {DATA_BYTES} bytes")]
+    #[error("a member's data can be at most {DATA_BYTES} bytes")]
     DataTooLarge,
     /// There are already [`MOST_MEMBERS`] members, or twice that many processes.
-    #[error("there may be {MOST_MEMBERS} members, and twice as many processes")]
+    #[error("the shards already have the maximum of {MOST_MEMBERS} members, or twice that many processes")]
     TooManyMembers,
     /// The shards are being deleted.
     #[error("the resource was deleted")]

@@ -12,7 +12,7 @@ pub enum BusError {
     #[error("not done: the bus is not open")]
     NotOpen,
     /// The bus was already opened through this handle or one of its clones. The string is the bus's address.
-    #[error("not done: the bus is open already, at {0}")]
+    #[error("not done: the bus is already open at {0}")]
     IsOpen(String),
     /// The bus can't listen on the given address, for example because another process is using it.
     #[error("not done: {0}")]
@@ -28,11 +28,11 @@ pub enum BusError {
     ///
     /// Either every consumer's queue remained full until the request timed out, or this client has too many
     /// bytes of unfinished requests. See [the limits](crate::bus#limits).
-    #[error("not done: the consumer is busy, and too many bytes of requests wait for it")]
+    #[error("not done: the consumer is busy, and too many requests are already waiting")]
     Busy,
     /// The message wasn't sent because it is larger than 2 MiB. The number is how many bytes it had reached
     /// when encoding stopped, so the full message may be larger.
-    #[error("not done: the message has at least {0} bytes; the limit is 2 MiB")]
+    #[error("not done: the message is at least {0} bytes long, but the limit is 2 MiB")]
     TooLarge(usize),
     /// The message couldn't be encoded, or the consumer couldn't decode it because it expects a different
     /// type. The request wasn't handled.
@@ -40,13 +40,13 @@ pub enum BusError {
     Unreadable(String),
     /// The consumer received the request but dropped it without responding. The request may have been
     /// handled.
-    #[error("the consumer has not answered")]
+    #[error("the consumer received the request but dropped it without responding")]
     Unanswered,
     /// The request was handled, but the response couldn't be decoded as the expected type.
-    #[error("done, but the answer can't be read: {0}")]
+    #[error("done, but the response can't be decoded: {0}")]
     UnreadableAnswer(EncodingError),
     /// The request was sent, but no response arrived before the timeout. The request may have been handled.
-    #[error("unknown whether it was done: no answer in time")]
+    #[error("unknown whether it was done: the consumer didn't respond in time")]
     TimedOut,
     /// The connection to the consumer was lost after the request was sent. The request may have been handled.
     #[error("unknown whether it was done: the connection was lost")]

@@ -101,7 +101,7 @@ where
 
 /// The error of a map of the first release if its encoding can't hold a value.
 const UNREADABLE: &str =
-    "this map has the encoding of an earlier version, which can't hold the value; use a new map";
+    "this map uses the encoding of Atomix 0.1.0, which can't represent the value; use a new map";
 
 fn read_postcard<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, EncodingError> {
     decode_postcard(bytes).map_err(|_| EncodingError::new(UNREADABLE))

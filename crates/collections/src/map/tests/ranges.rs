@@ -214,10 +214,7 @@ fn a_map_of_the_first_release_names_the_remedy_and_moves() {
         ready(old.watch_range(..)).unwrap_err(),
     ];
     for error in refused {
-        assert!(
-            error.is_not_done() && error.to_string().contains("/map has the form of an earlier"),
-            "{error}"
-        );
+        assert!(error.is_not_done() && error.to_string().contains("/map uses the map format of"), "{error}");
         assert!(error.to_string().contains("`copy_from`"), "{error}");
     }
     assert_eq!(ready(old.update("1", |_| Some(2))), Ok(Some(2)), "this needs no new operation");

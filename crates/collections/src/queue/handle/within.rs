@@ -105,7 +105,9 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
             Ok(task) => self.scope.try_effect(method, &Add { tasks: vec![task] }, explain),
             Err(error) => self.scope.fail_effect(method, error),
         };
-        all.and_then(|mut all| all.pop().ok_or_else(|| EncodingError::new("it names no task")))
+        all.and_then(|mut all| {
+            all.pop().ok_or_else(|| EncodingError::new("the reply doesn't contain a task ID"))
+        })
     }
 }
 

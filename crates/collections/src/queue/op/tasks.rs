@@ -53,17 +53,23 @@ pub enum Rejected {
     #[error("not done: the queue is full")]
     Full,
     /// The command contains more than [`BATCH_TASKS`] tasks.
-    #[error("not done: one command adds at most {BATCH_TASKS} tasks")]
+    #[error("not done: one command can add at most {BATCH_TASKS} tasks")]
     TooManyTasks,
     /// A key, a group name, or a schedule's name or description is longer than [`NAME_BYTES`].
-    #[error("not done: a key, a group, or the name or text of a schedule, has more than {NAME_BYTES} bytes")]
+    #[error(
+        "not done: a task's key or group, or a schedule's name or description, is longer than {NAME_BYTES} \
+         bytes"
+    )]
     NameTooLong,
     /// The queue already has the maximum number of schedules, which is [`SCHEDULES`].
-    #[error("not done: the queue has {SCHEDULES} schedules; remove those that no program runs any more")]
+    #[error(
+        "not done: the queue already has the maximum of {SCHEDULES} schedules; remove any that no \
+         application uses anymore"
+    )]
     TooManySchedules,
     /// A task's headers are larger than [`HEADER_BYTES`].
     #[error(
-        "not done: the headers of a task have more than {HEADER_BYTES} bytes; put large data into the task"
+        "not done: a task's headers are larger than {HEADER_BYTES} bytes; put large data in the task itself"
     )]
     HeadersTooLarge,
 }

@@ -148,7 +148,10 @@ fn a_worker_gets_the_headers_and_the_group_and_an_earlier_one_ignores_them() {
 
     let error =
         ready(tasks.submit_with(&1, TaskOptions::new().header("h", "x".repeat(HEADER_BYTES)))).unwrap_err();
-    assert!(error.is_not_done() && error.to_string().contains("put large data into the task"), "{error}");
+    assert!(
+        error.is_not_done() && error.to_string().contains("put large data in the task itself"),
+        "{error}"
+    );
 }
 
 #[test]

@@ -380,7 +380,8 @@ fn many_tasks_take_several_commands_and_tell_how_far_they_came() {
     let error = ready(tasks.submit_all(vec![7; 2_000])).unwrap_err();
     assert_eq!(
         error.to_string(),
-        "partly done: the first 1000 of 2000 tasks were submitted, and later ones may be: not done: the queue is full"
+        "partly done: the first 1000 of 2000 tasks were submitted, and some of the rest may have been: \
+         not done: the queue is full"
     );
     assert_eq!(ready(tasks.submit_all(vec![7; 501])), Err(QueueError::Full));
     assert!(

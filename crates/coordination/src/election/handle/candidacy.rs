@@ -150,7 +150,8 @@ assert!(leadership.epoch() > first);
             tracing::info!(
                 path = self.election.handle().path(),
                 asked_at = %self.location,
-                "the program still holds its last leadership; the next one waits until it drops that"
+                "the application still holds its previous `Leadership`, and can't lead again until it drops \
+                 that guard"
             );
         }
     }

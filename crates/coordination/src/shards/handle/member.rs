@@ -137,7 +137,12 @@ impl ShardMember {
                 Err(ShardsError::Resource(error)) => error,
                 ended => return ended,
             };
-            tracing::info!(path = self.handle.path(), member = self.name, %error, "the member is interrupted");
+            tracing::info!(
+                path = self.handle.path(),
+                member = self.name,
+                %error,
+                "an error interrupted this member's work on its shards"
+            );
             match unless(stop.as_mut(), self.handle.wait_to_retry(&error, &mut backoff)).await {
                 Some(true) => {}
                 Some(false) => return Err(error.into()),
@@ -218,7 +223,8 @@ impl ShardMember {
                     tracing::warn!(
                         path = self.handle.path(),
                         member = self.name,
-                        "another process has this name; this one waits until that one leaves or its session ends"
+                        "another process is using this member name; waiting until it leaves or its session \
+                         ends"
                     );
                 }
                 self.work(&mut membership, stop, handler).await?

@@ -120,9 +120,9 @@ impl Tenure {
             (self.backoff * 2).clamp(FIRST_BACKOFF, MAX_BACKOFF)
         };
         match (result, guard.loss()) {
-            (_, Some(loss)) => tracing::warn!(path, %shard, %loss, "the shard is lost"),
+            (_, Some(loss)) => tracing::warn!(path, %shard, %loss, "this member lost a shard"),
             (Some(Err(error)), _) => {
-                tracing::warn!(path, %shard, %error, ?backoff, "the handler has failed");
+                tracing::warn!(path, %shard, %error, ?backoff, "a shard's handler failed");
                 // Another member would find no room either.
                 if !is_shortage(&*error) {
                     let mut error = error.to_string();
@@ -130,8 +130,10 @@ impl Tenure {
                     self.requests.handle().command_detached(&Fail { claim: held.hold.request(), error });
                 }
             }
-            (Some(Ok(())), _) => tracing::debug!(path, %shard, ?backoff, "the handler has returned"),
-            (None, _) => tracing::info!(path, %shard, "the handler did not stop in time, and was dropped"),
+            (Some(Ok(())), _) => tracing::debug!(path, %shard, ?backoff, "a shard's handler returned"),
+            (None, _) => {
+                tracing::info!(path, %shard, "a shard's handler did not stop in time, so it was canceled")
+            }
         }
         held.end_guards();
         // A task that blocks its thread must not keep the member from joining in its next session.

@@ -43,7 +43,11 @@ impl BusInner {
             .handle
             .in_open_session(move |present| opened.with_place(|show| present.command_delivered(show)));
         async move {
-            let too_long = || BusError::Unreadable("the names of a client have more than 64 KiB".into());
+            let too_long = || {
+                BusError::Unreadable(
+                    "this client's consumer names exceed the limit of 64 KiB in total".into(),
+                )
+            };
             shown.await?.1.then_some(()).ok_or_else(too_long)?;
             // Just after a recovery, this client may not follow the places yet.
             if !view.is_confirmed() {

@@ -150,7 +150,9 @@ impl DistributedMessageBus {
     pub async fn open_advertising(&self, listen: &str, advertise: &str) -> Result<String, BusError> {
         match self.0.transport.addresses(&[advertise.into()]).as_deref() {
             Ok([advertise]) if !advertise.is_empty() => self.listen(listen, Some(advertise)).await,
-            Ok(_) => Err(BusError::CannotListen(format!("`{}` is not one address", brief(advertise)))),
+            Ok(_) => {
+                Err(BusError::CannotListen(format!("`{}` must be exactly one address", brief(advertise))))
+            }
             Err(error) => Err(BusError::CannotListen(error.to_string())),
         }
     }
@@ -168,8 +170,8 @@ impl DistributedMessageBus {
         }
         if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
             let reason = format!(
-                "other clients can't reach this one at {address}: name an address of this machine, \
-                 or advertise one with `open_advertising`"
+                "other clients can't reach this one at {address}; listen on a specific address of this \
+                 machine, or advertise one with `open_advertising`"
             );
             return Err(BusError::CannotListen(reason));
         }

@@ -17,7 +17,8 @@ const HOUR_MS: i64 = 3_600_000;
 pub enum ScheduleError {
     /// The cron expression is malformed, or no date matches it.
     #[error(
-        "{:?} is no cron expression: {}; write minute, hour, day, month and weekday, such as \"30 2 * * MON-FRI\"",
+        "{:?} is not a valid cron expression: {}; write the minute, hour, day, month and weekday, such as \
+         \"30 2 * * MON-FRI\"",
         brief(expression),
         brief(reason)
     )]
@@ -201,7 +202,7 @@ mod tests {
         for expression in ["", "* * *", "61 * * * *", "0 0 30 2 *", "*/0 * * * *", "@reboot", "é é é é é"]
         {
             let error = Cron::parse(expression, "UTC").unwrap_err().to_string();
-            assert!(error.contains("write minute, hour"), "{error}");
+            assert!(error.contains("write the minute, hour"), "{error}");
         }
         for zone in ["", "Berlin", "Etc/Unknown", "../etc/passwd"] {
             assert_eq!(Cron::parse("@daily", zone).unwrap_err(), ScheduleError::TimeZone(zone.into()));

@@ -288,14 +288,19 @@ pub(super) async fn run(
                 tracing::warn!(
                     queue = handle.path(),
                     schedule = name,
-                    "a tick waits, because the queue is full"
+                    "a scheduled task is delayed because the queue is full; retrying"
                 );
                 backoff.pause(&**handle.session()).await;
             }
             Ok(Err(rejected)) => return Err(rejected.into()),
             // A second command for a tick adds nothing, so an unknown outcome does no harm.
             Err(error) if handle.wait_to_retry(&error, &mut backoff).await => {
-                tracing::warn!(queue = handle.path(), schedule = name, %error, "a tick waits");
+                tracing::warn!(
+                    queue = handle.path(),
+                    schedule = name,
+                    %error,
+                    "couldn't submit a scheduled task; retrying"
+                );
             }
             Err(error) => return Err(error.into()),
         }

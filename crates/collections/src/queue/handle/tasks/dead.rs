@@ -130,7 +130,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
                 let later = handle.command(&command(next));
                 let (_, progress) = later.await.map_err(|error| {
                     ResourceError::PartlyDone(format!(
-                        "{tasks} dead tasks were handled, and further ones may be: {error}"
+                        "{tasks} dead tasks were handled, and more may have been: {error}"
                     ))
                 })?;
                 tasks += progress.tasks;

@@ -40,7 +40,13 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
         return Err(ResourceError::OtherConfiguration { path, wanted, found });
     }
     // An instance of the former release must be able to restart in the middle of a deployment.
-    tracing::warn!(queue = path, wanted, found, "the queue keeps the settings that `configure` has set");
+    tracing::warn!(
+        queue = path,
+        wanted,
+        found,
+        "the queue keeps the settings that were set with `configure`, and ignores the ones that this client \
+         asked for"
+    );
     Ok(())
 }
 

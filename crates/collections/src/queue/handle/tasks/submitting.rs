@@ -416,7 +416,8 @@ async fn results(commands: Vec<(usize, EnqueueCall)>) -> Result<Vec<Submitted>, 
     }
     let Some((first, error)) = failed else { return Ok(submitted) };
     let is_whole_story = submitted.is_empty() && error.is_not_done() != is_any_unknown;
-    let progress = (!is_whole_story)
-        .then(|| format!("the first {first} of {position} tasks were submitted, and later ones may be"));
+    let progress = (!is_whole_story).then(|| {
+        format!("the first {first} of {position} tasks were submitted, and some of the rest may have been")
+    });
     Err(Interruption { error, progress })
 }

@@ -166,7 +166,7 @@ impl TaskClaim {
                 queue,
                 task,
                 attempt = self.attempt.number(),
-                "the worker has lost a task, and has cancelled its handler"
+                "the worker no longer holds this task, so it canceled the task's handler"
             );
             return None;
         };
@@ -223,7 +223,7 @@ impl TaskClaim {
         let attempt = self.attempt.number();
         if !matches!(retry, Retry::Postponed(_)) {
             // A reader of a JSON log may round the number.
-            tracing::warn!(queue, task, attempt, error = text, task_text = %task, "a worker has not done its task");
+            tracing::warn!(queue, task, attempt, error = text, task_text = %task, "a task attempt failed");
         }
         if exhausted.is_some() && !self.is_single_attempt() {
             let delay = self.shortage.note_failure(self.attempt.id(), self.hold.session().now());

@@ -233,10 +233,12 @@ impl<T: Serialize + DeserializeOwned> Worker<T> {
         let cause = match running.failed_report {
             Some(error) => error.to_string(),
             None if running.reports.is_empty() => return Ok(()),
-            None => "the cluster has not answered in time".into(),
+            None => "the cluster didn't respond in time".into(),
         };
-        Err(ResourceError::Unknown(format!("the worker has stopped, but a last result may be lost: {cause}"))
-            .into())
+        Err(ResourceError::Unknown(format!(
+            "the worker stopped, but the results of its last tasks may not have been recorded: {cause}"
+        ))
+        .into())
     }
 
     /// Returns a future that ends when a stop, which begins with the call, waits for no more reports.
