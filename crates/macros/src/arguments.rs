@@ -32,7 +32,8 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Arguments> {
             .iter()
             .any(|known| name == known)
         {
-            let known = "unknown argument; there are `kind`, `handle`, `event`, `revision`, `right`, `readers` and `frees`";
+            let known = "unknown argument; expected `kind`, `handle`, `event`, `revision`, `right`, \
+                         `readers` or `frees`";
             return Err(Error::new(name.span(), known));
         }
         input
@@ -75,13 +76,14 @@ pub(crate) fn parse(input: ParseStream<'_>) -> Result<Arguments> {
 }
 
 fn parse_kind(input: ParseStream<'_>) -> Result<LitStr> {
-    let kind: LitStr = input
-        .parse()
-        .map_err(|error| Error::new(error.span(), "the kind is text, such as \"theatre/hall\""))?;
+    let kind: LitStr = input.parse().map_err(|error| {
+        Error::new(error.span(), "`kind` must be a string literal, such as \"theatre/hall\"")
+    })?;
     let problem = match kind.value().as_str() {
-        "" => "the kind needs a name, such as \"theatre/hall\"",
+        "" => "`kind` can't be empty; use a name such as \"theatre/hall\"",
         kind if kind.starts_with("std/") => {
-            "kinds named `std/…` belong to Atomix; begin with the name of your program, as in \"theatre/hall\""
+            "the prefix `std/` is reserved for Atomix; start `kind` with your application's name, as in \
+             \"theatre/hall\""
         }
         _ => return Ok(kind),
     };

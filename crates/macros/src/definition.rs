@@ -74,7 +74,10 @@ impl Definition {
                 Role::Create(constructor) => create.replace(constructor).is_none(),
             };
             if !is_first {
-                problems.add(Error::new_spanned(marker, "another method has this role already; keep one"));
+                problems.add(Error::new_spanned(
+                    marker,
+                    "only one method can have this attribute, and another method already has it",
+                ));
             }
         }
         if problems.0.is_none() {
@@ -98,7 +101,7 @@ impl Definition {
 }
 
 fn parse_block(block: TokenStream) -> Result<ItemImpl> {
-    let place = "put `#[resource]` on the `impl` block that has the methods of the state";
+    let place = "put `#[resource]` on the `impl` block that defines the state's methods";
     let is_impl = block.clone().into_iter().any(|token| token.to_string() == "impl");
     let block: ItemImpl = syn::parse2(block.clone())
         .map_err(|error| if is_impl { error } else { Error::new_spanned(block, place) })?;
@@ -106,7 +109,8 @@ fn parse_block(block: TokenStream) -> Result<ItemImpl> {
         return Err(Error::new_spanned(path, format!("this block implements a trait; {place}")));
     }
     if !block.generics.params.is_empty() {
-        let problem = "servers need the exact type of the state; replace the generic parameters by types";
+        let problem =
+            "a resource's state can't be generic; replace the generic parameters with concrete types";
         return Err(Error::new_spanned(&block.generics, problem));
     }
     Ok(block)
@@ -136,14 +140,14 @@ fn check_numbers(operations: &mut [Operation], state: &Type) -> Result<()> {
         let expected = before.map_or(1, |before| before.number.saturating_add(1));
         let problem = match before {
             Some(before) if before.number == operation.number => Some(format!(
-                "`{}` has number {} already; the next free number is {}",
+                "`{}` already has number {}; the next free number is {}",
                 before.name,
                 before.number,
                 last.saturating_add(1)
             )),
             _ if operation.number != expected => Some(format!(
-                "number {expected} is missing; commands and queries share one sequence without gaps. \
-                 Use {expected} here. If there was a released operation {expected}, restore it"
+                "number {expected} is missing; commands and queries share one sequence without gaps. If you \
+                 removed a released operation {expected}, restore it. Otherwise, use {expected} here"
             )),
             _ => None,
         };

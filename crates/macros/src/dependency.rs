@@ -34,7 +34,7 @@ pub(crate) fn path() -> Result<TokenStream> {
         }
         (None, _) => {
             let problem =
-                "this program does not depend on Atomix; add the crate `atomix` or `atomix-resource`";
+                "this crate doesn't depend on Atomix; add `atomix` or `atomix-resource` to its dependencies";
             Err(Error::new(Span::call_site(), problem))
         }
     }

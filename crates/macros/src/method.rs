@@ -77,7 +77,10 @@ pub(crate) fn take_marker(method: &mut ImplItemFn) -> Result<Option<Attribute>> 
     method.attrs = others;
     match markers.len() {
         0 | 1 => Ok(markers.pop()),
-        _ => Err(Error::new_spanned(&markers[1], "a method has one role; remove one of these attributes")),
+        _ => Err(Error::new_spanned(
+            &markers[1],
+            "a method can have only one of these attributes; remove the others",
+        )),
     }
 }
 
@@ -103,21 +106,30 @@ impl Role {
         if is("participants") {
             if !takes_self(signature, false) || signature.inputs.len() != 2 {
                 let form = "fn list(&self, list: &mut Participants)";
-                return Err(Error::new_spanned(signature, format!("this method needs the form `{form}`")));
+                return Err(Error::new_spanned(
+                    signature,
+                    format!("this method must have the signature `{form}`"),
+                ));
             }
             return Ok(Role::Participants(name));
         }
         if is("cluster_restored") {
             if !takes_self(signature, true) || signature.inputs.len() != 2 {
                 let form = "fn skip(&mut self, skipped: u64)";
-                return Err(Error::new_spanned(signature, format!("this method needs the form `{form}`")));
+                return Err(Error::new_spanned(
+                    signature,
+                    format!("this method must have the signature `{form}`"),
+                ));
             }
             return Ok(Role::ClusterRestored(name));
         }
         if is("held_tokens") {
             if !takes_self(signature, false) || signature.inputs.len() != 1 {
                 let form = "fn tokens(&self) -> Vec<Index>";
-                return Err(Error::new_spanned(signature, format!("this method needs the form `{form}`")));
+                return Err(Error::new_spanned(
+                    signature,
+                    format!("this method must have the signature `{form}`"),
+                ));
             }
             return Ok(Role::HeldTokens(name));
         }
@@ -128,7 +140,10 @@ impl Role {
         };
         let returns = matches!(signature.output, ReturnType::Type(..));
         if !takes_self(signature, true) || signature.inputs.len() != 3 || returns != is("session_ended") {
-            return Err(Error::new_spanned(signature, format!("this method needs the form `{form}`")));
+            return Err(Error::new_spanned(
+                signature,
+                format!("this method must have the signature `{form}`"),
+            ));
         }
         Ok(if is("timer_fired") { Role::TimerFired(name) } else { Role::SessionEnded(name) })
     }
@@ -139,16 +154,19 @@ fn check_plain(signature: &Signature) -> Result<()> {
     if let Some(token) = &signature.asyncness {
         return Err(Error::new_spanned(
             token,
-            "a state machine can't wait; remove `async`, and do I/O in the client",
+            "a resource's methods can't be async; remove `async`, and do any I/O in the client",
         ));
     }
     if let Safety::Unsafe(token) = &signature.safety {
-        return Err(Error::new_spanned(token, "clients call this method; remove `unsafe`"));
+        return Err(Error::new_spanned(
+            token,
+            "this method can't be `unsafe`, because Atomix calls it from safe code; remove `unsafe`",
+        ));
     }
     if !signature.generics.params.is_empty() {
         return Err(Error::new_spanned(
             &signature.generics,
-            "servers need the exact types; replace the generic parameters by types",
+            "this method can't be generic; replace the generic parameters with concrete types",
         ));
     }
     Ok(())
@@ -181,12 +199,13 @@ impl Operation {
         check_receiver(signature, is_command)?;
         let name = signature.ident.clone();
         if OF_THE_HANDLE.iter().any(|taken| name == taken) {
-            let problem = format!("every handle has a method `{name}` already; rename this operation");
+            let problem = format!("every handle already has a method named `{name}`; rename this operation");
             return Err(Error::new(name.span(), problem));
         }
         let mut attributes = method.attrs.clone();
         if let Some(condition) = attributes.iter().find(|attribute| attribute.path().is_ident("cfg")) {
-            let problem = "all servers need the same operations; remove this condition";
+            let problem = "an operation can't be conditional, because all servers need the same operations; \
+                           remove this `cfg`";
             return Err(Error::new_spanned(condition, problem));
         }
         attributes
@@ -245,10 +264,10 @@ fn parse_flags(marker: &Attribute, is_command: bool) -> Result<Vec<Ident>> {
         Punctuated::<Ident, Token![,]>::parse_terminated.parse2(rest.clone()).map_err(|_| unknown(&rest))?;
     for flag in &flags {
         let reason = match flag.to_string().as_str() {
-            "for_readers" => "a query needs only the right to read",
-            "frees" => "a query passes at the quota",
-            "repeatable" => "a transaction may have any number of queries",
-            "checks_first" => "a query changes nothing anyway",
+            "for_readers" => "clients with read permission can always run a query",
+            "frees" => "a query is allowed even when the quota is full",
+            "repeatable" => "a transaction can always contain any number of queries",
+            "checks_first" => "a query never changes the state",
             _ => return Err(unknown(flag)),
         };
         if !is_command {
@@ -263,17 +282,20 @@ fn parse_number(marker: &Attribute, next: u16) -> Result<(u16, Span)> {
     let written = match &marker.meta {
         Meta::List(list) if !list.tokens.is_empty() => list,
         _ => {
-            let problem = format!("the number is missing; write `#[{name}({next})]`");
+            let problem = format!("the operation number is missing; write `#[{name}({next})]`");
             return Err(Error::new_spanned(marker, problem));
         }
     };
     let span = written.tokens.clone().into_iter().next().span();
     match written_number(marker) {
-        Some(0) => Err(Error::new(span, format!("numbers begin at 1; the next free number is {next}"))),
-        Some(number) => Ok((number, span)),
-        None => {
-            Err(Error::new(span, format!("the number is an integer up to 65535, as in `#[{name}({next})]`")))
+        Some(0) => {
+            Err(Error::new(span, format!("operation numbers start at 1; the next free number is {next}")))
         }
+        Some(number) => Ok((number, span)),
+        None => Err(Error::new(
+            span,
+            format!("the operation number must be an integer from 1 to 65535, as in `#[{name}({next})]`"),
+        )),
     }
 }
 
@@ -284,11 +306,11 @@ fn check_receiver(signature: &Signature, is_command: bool) -> Result<()> {
     let problem = if !is_command && takes_self(signature, true) {
         "a query can't change the state; take `&self`, or mark the method as `#[command(…)]`"
     } else if is_command && takes_self(signature, false) {
-        "a command takes `&mut self`; if the method only reads, mark it as `#[query(…)]`"
+        "a command must take `&mut self`; if the method only reads, mark it as `#[query(…)]`"
     } else if is_command {
-        "a command takes `&mut self` first"
+        "a command must take `&mut self` as its first parameter"
     } else {
-        "a query takes `&self` first"
+        "a query must take `&self` as its first parameter"
     };
     Err(match signature.receiver() {
         Some(receiver) => Error::new_spanned(receiver, problem),
@@ -304,9 +326,12 @@ fn is_context(written: &Type, is_command: bool) -> Result<bool> {
         return Ok(false);
     };
     let (wanted, problem) = if is_command {
-        (&["CommandContext", "Context"][..], "a command gets `cx: &mut CommandContext<'_>`")
+        (
+            &["CommandContext", "Context"][..],
+            "a command's context parameter must be `cx: &mut CommandContext<'_>`",
+        )
     } else {
-        (&["QueryContext"][..], "a query gets `cx: &QueryContext`")
+        (&["QueryContext"][..], "a query's context parameter must be `cx: &QueryContext`")
     };
     if wanted.contains(&name.as_str()) {
         return Ok(true);
@@ -318,10 +343,11 @@ fn is_context(written: &Type, is_command: bool) -> Result<bool> {
 impl Argument {
     fn parse(argument: &FnArg) -> Result<Self> {
         let FnArg::Typed(argument) = argument else {
-            return Err(Error::new_spanned(argument, "`self` comes first"));
+            return Err(Error::new_spanned(argument, "`self` must be the first parameter"));
         };
         let Pat::Ident(pattern) = &*argument.pat else {
-            let problem = "clients see this argument; give it a name instead of a pattern";
+            let problem =
+                "this argument also appears in the handle's method, so it needs a name instead of a pattern";
             return Err(Error::new_spanned(&argument.pat, problem));
         };
         check_type(&argument.ty, "an argument", "take")?;
@@ -335,18 +361,20 @@ fn check_type(written: &Type, what: &str, verb: &str) -> Result<()> {
     let tokens = written.to_token_stream();
     if contains(&tokens, "&") {
         let problem = format!(
-            "{what} is sent between client and servers; {verb} an owned type, such as `String` for `&str`"
+            "{what} can't be a reference, because it is sent over the network; {verb} an owned type, such \
+             as `String` instead of `&str`"
         );
         return Err(Error::new_spanned(written, problem));
     }
     if contains(&tokens, "impl") {
         return Err(Error::new_spanned(
             written,
-            format!("{what} needs one exact type; replace `impl` by a type"),
+            format!("{what} can't use `impl Trait`; use a concrete type"),
         ));
     }
     if contains(&tokens, "Self") {
-        let problem = "`Self` would be another type at the client; write the name of the type";
+        let problem =
+            "`Self` would refer to a different type in the generated handle; write the type's name instead";
         return Err(Error::new_spanned(written, problem));
     }
     Ok(())
@@ -379,14 +407,14 @@ fn result_types(written: &Type) -> Result<Option<(Type, Type)>> {
         Some(Ok([value, refusal])) => Ok(Some((value, refusal))),
         Some(Err(_)) => Err(Error::new_spanned(
             written,
-            "the client needs the type of the refusal; write both types, as in `Result<u64, Refusal>`",
+            "the client needs to know the error type; write both types, as in `Result<u64, Refusal>`",
         )),
     }
 }
 
 impl Create {
     fn parse(signature: &Signature) -> Result<Self> {
-        let form = "a constructor has the form `fn new(configuration: Seats) -> Self`, or returns \
+        let form = "a constructor must look like `fn new(configuration: Seats) -> Self`, or return \
                     `Result<Self, BadConfiguration>`";
         let problem = || Error::new_spanned(signature, form);
         let ReturnType::Type(_, returned) = &signature.output else { return Err(problem()) };

@@ -60,9 +60,9 @@ fn mistakes_in_the_arguments() {
     for (arguments, place, text) in [
         ("handle = Hall", "", "`kind` is missing"),
         ("kind = \"a\"", "", "`handle` is missing"),
-        ("kind = \"\", handle = H", "\"\"", "needs a name"),
-        ("kind = \"std/hall\", handle = H", "\"std/hall\"", "belong to Atomix"),
-        ("kind = hall, handle = H", "hall", "is text"),
+        ("kind = \"\", handle = H", "\"\"", "can't be empty"),
+        ("kind = \"std/hall\", handle = H", "\"std/hall\"", "reserved for Atomix"),
+        ("kind = hall, handle = H", "hall", "must be a string"),
         ("kind = \"a\", handle = H, events = E", "events", "unknown argument"),
         ("kind = \"a\", handle = H, kind = \"b\"", "kind", "given twice"),
         ("kind, handle = H", ",", "needs a value"),
@@ -79,14 +79,14 @@ fn mistakes_in_the_numbers() {
     refuses(&format!("{one} #[query] fn b(&self) {{}}"), "#[query]", "write `#[query(2)]`");
     refuses(&format!("{one} #[query()] fn b(&self) {{}}"), "#[query()]", "write `#[query(2)]`");
     refuses(&format!("{one} #[query(0)] fn b(&self) {{}}"), "0", "the next free number is 2");
-    refuses(&format!("{one} #[query(70000)] fn b(&self) {{}}"), "70000", "up to 65535");
+    refuses(&format!("{one} #[query(70000)] fn b(&self) {{}}"), "70000", "from 1 to 65535");
     refuses(&format!("{one} #[query(\"b\")] fn b(&self) {{}}"), "\"b\"", "an integer");
     refuses(
         &format!("{one} #[query(1)] fn b(&self) {{}}"),
         "1",
-        "`a` has number 1 already; the next free number is 2",
+        "`a` already has number 1; the next free number is 2",
     );
-    refuses(&format!("{one} #[query(4)] fn b(&self) {{}}"), "4", "Use 2 here");
+    refuses(&format!("{one} #[query(4)] fn b(&self) {{}}"), "4", "use 2 here");
     refuses(
         &format!("{one} #[query(2, repeatable)] fn b(&self) {{}}"),
         "repeatable",
@@ -109,15 +109,15 @@ fn mistakes_in_the_numbers() {
 fn mistakes_in_the_signatures() {
     for (methods, place, text) in [
         ("#[command(1)] fn a(&self) {}", "&self", "mark it as `#[query(…)]`"),
-        ("#[command(1)] fn a(self) {}", "self", "takes `&mut self`"),
-        ("#[command(1)] fn a(seat: u32) {}", "a", "takes `&mut self`"),
+        ("#[command(1)] fn a(self) {}", "self", "must take `&mut self`"),
+        ("#[command(1)] fn a(seat: u32) {}", "a", "must take `&mut self`"),
         ("#[query(1)] fn a(&mut self) {}", "&mut self", "take `&self`"),
-        ("#[command(1)] fn a(&mut self, name: &str) {}", "&str", "`String` for `&str`"),
+        ("#[command(1)] fn a(&mut self, name: &str) {}", "&str", "`String` instead of `&str`"),
         ("#[command(1)] fn a(&mut self, name: Vec<&'static str>) {}", "Vec<&'static str>", "owned type"),
         ("#[query(1)] fn a(&self) -> &str {}", "&str", "return an owned type"),
-        ("#[command(1)] fn a(&mut self, name: impl Into<String>) {}", "impl Into<String>", "one exact type"),
-        ("#[command(1)] fn a(&mut self, other: Self) {}", "Self", "the name of the type"),
-        ("#[command(1)] fn a(&mut self, (x, y): (u8, u8)) {}", "(x, y)", "give it a name"),
+        ("#[command(1)] fn a(&mut self, name: impl Into<String>) {}", "impl Into<String>", "a concrete type"),
+        ("#[command(1)] fn a(&mut self, other: Self) {}", "Self", "the type's name"),
+        ("#[command(1)] fn a(&mut self, (x, y): (u8, u8)) {}", "(x, y)", "needs a name"),
         (
             "#[command(1)] fn a(&mut self, cx: &QueryContext) {}",
             "&QueryContext",
@@ -129,8 +129,8 @@ fn mistakes_in_the_signatures() {
         ("#[command(1)] fn a<T>(&mut self, t: T) {}", "<T>", "generic parameters"),
         ("#[command(1)] fn a(&mut self) -> Result<u8> {}", "Result<u8>", "both types"),
         ("#[command(1)] fn path(&mut self) {}", "path", "rename this operation"),
-        ("#[command(1)] #[cfg(unix)] fn a(&mut self) {}", "#[cfg(unix)]", "remove this condition"),
-        ("#[command(1)] #[query(2)] fn a(&mut self) {}", "#[query(2)]", "one role"),
+        ("#[command(1)] #[cfg(unix)] fn a(&mut self) {}", "#[cfg(unix)]", "remove this `cfg`"),
+        ("#[command(1)] #[query(2)] fn a(&mut self) {}", "#[query(2)]", "only one of these attributes"),
     ] {
         refuses(methods, place, text);
     }
@@ -150,7 +150,11 @@ fn mistakes_in_the_other_roles() {
         ("#[held_tokens] fn b(&mut self) -> V {}", "fn b(&mut self) -> V", "-> Vec<Index>"),
         ("#[create] fn b(&self) -> Self {}", "fn b(&self) -> Self", "fn new("),
         ("#[create] fn b() {}", "fn b()", "fn new("),
-        ("#[create] fn b() -> Self {} #[create] fn c() -> Self {}", "#[create]", "has this role already"),
+        (
+            "#[create] fn b() -> Self {} #[create] fn c() -> Self {}",
+            "#[create]",
+            "another method already has it",
+        ),
     ] {
         refuses(&format!("{one} {methods}"), place, text);
     }
@@ -161,7 +165,7 @@ fn mistakes_in_the_block() {
     for (block, text) in [
         ("struct Hall;", "put `#[resource]` on the `impl` block"),
         ("impl Clone for Hall {}", "implements a trait"),
-        ("impl<T> Hall<T> {}", "the exact type"),
+        ("impl<T> Hall<T> {}", "can't be generic"),
     ] {
         let found = errors(ARGUMENTS, block);
         assert!(found.len() == 1 && found[0].1.contains(text), "{block}: {found:?}");

@@ -10,8 +10,8 @@ use crate::list;
 use crate::method::Operation;
 
 /// The warning for a command whose `false` is ignored.
-const FALSE_COMMITS: &str =
-    "`false` does not refuse the transaction; add a condition, or use a command that returns a `Result`";
+const FALSE_COMMITS: &str = "the transaction commits even if this command returns `false`; to prevent that, \
+                             add a condition or use a command that returns a `Result`";
 
 impl Writer<'_> {
     /// The handle's implementation of `Within`, and the type that it returns.

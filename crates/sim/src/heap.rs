@@ -59,9 +59,9 @@ pub(crate) fn uncounted<T>(code: impl FnOnce() -> T) -> T {
 pub(crate) fn bytes_of(machine: usize) -> usize {
     assert!(
         IS_INSTALLED.load(Ordering::Relaxed),
-        "the heap is not counted: make `atomix_sim::CountedHeap` the test's `#[global_allocator]`"
+        "heap usage isn't being measured; make `atomix_sim::CountedHeap` the test's `#[global_allocator]`"
     );
-    assert!(machine < MACHINES, "only the first {MACHINES} machines have a count of their heap");
+    assert!(machine < MACHINES, "heap usage is measured only for the first {MACHINES} machines");
     BYTES[machine].load(Ordering::Relaxed)
 }
 

@@ -53,7 +53,8 @@ pub async fn atomix() -> Atomix {
 pub fn cluster(servers: usize) -> ClusterBuilder {
     assert!(
         Handle::current().runtime_flavor() == RuntimeFlavor::CurrentThread,
-        "virtual time needs a runtime with one thread: use plain `#[tokio::test]`, or `atomix::Cluster::dev` for real time"
+        "virtual time needs a single-threaded runtime; use plain `#[tokio::test]`, or use \
+         `atomix::Cluster::dev` to run in real time"
     );
     // Tokio does not tell whether its clock is paused, and panics if it is paused twice.
     let before = Instant::now();

@@ -182,7 +182,7 @@ impl World {
             kinds.iter().copied().filter(|fault| !self.victims(*fault).is_empty()).collect();
         assert!(
             !possible.is_empty(),
-            "none of the faults {kinds:?} can hit a machine: start the cluster and the programs first"
+            "none of the faults {kinds:?} applies to any machine; start the cluster and the programs first"
         );
         // A run with few kinds reaches states that a mix of all kinds would hide.
         let share = self.faults.random_range(0.15..0.7);

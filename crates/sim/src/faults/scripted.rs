@@ -40,7 +40,7 @@ impl World {
         let hits_network = matches!(fault, Fault::PauseAtCall | Fault::Isolate | Fault::Partition);
         assert!(
             hits_network || self.slots[machine].kind != Kind::Service,
-            "`{name}` is a service, which {fault:?} can't hit: isolate it instead"
+            "{fault:?} can't be applied to `{name}`, because it is a service; isolate it instead"
         );
         let has_cluster = !state().servers.is_empty();
         assert!(
@@ -52,7 +52,10 @@ impl World {
             "{fault:?} needs a service: call `instances` first"
         );
         let has_server = state().servers.contains(&machine);
-        assert!(has_server || !fault.hits_server(), "`{name}` runs no server, so {fault:?} can't hit it");
+        assert!(
+            has_server || !fault.hits_server(),
+            "{fault:?} can't be applied to `{name}`, because it doesn't run a server"
+        );
         let until = state().now + micros(time);
         let detail = self.faults.random();
         self.begin(Injection { fault, machine, until, detail, drawn_until: None });
@@ -121,7 +124,7 @@ impl World {
     /// minutes of virtual time.
     #[track_caller]
     pub fn change_leader(&mut self) -> String {
-        assert!(state().servers.len() > 1, "a change of the leader needs a cluster of several servers");
+        assert!(state().servers.len() > 1, "a leader change needs a cluster with more than one server");
         let old = self.leader();
         let machine = self.machine(&old);
         // A leader refuses until it has heard from the other servers.
@@ -133,7 +136,10 @@ impl World {
                 return new;
             }
         }
-        panic!("`{old}` does not hand over: end the faults that keep the other servers away")
+        panic!(
+            "`{old}` didn't transfer its leadership; first end any faults that make the other servers \
+             unavailable"
+        )
     }
 
     /// Cuts a machine off from the servers and runs the simulation until one of the machine's sessions
@@ -148,11 +154,16 @@ impl World {
         let is_connected = self.run_while(WAIT_TIMEOUT, |_| state().sessions_of(number).is_empty());
         assert!(
             is_connected,
-            "`{machine}` opens no session, or a feature of `tracing` removes the level DEBUG, which reports it"
+            "`{machine}` didn't open a session; if its program does connect, check that no `tracing` \
+             feature disables the DEBUG level, which the simulator uses to detect sessions"
         );
         let sessions = state().sessions_of(number);
         self.inject(machine, Fault::EndSession, WAIT_TIMEOUT);
         let has_expired = self.run_while(WAIT_TIMEOUT, |_| !state().has_expired_one_of(&sessions));
-        assert!(has_expired, "no session of `{machine}` expires: its program must keep its client");
+        assert!(
+            has_expired,
+            "none of the sessions of `{machine}` expired; make sure that its program doesn't close or drop \
+             its client"
+        );
     }
 }

@@ -180,8 +180,9 @@ impl State {
     fn resolve(&self, pid: ProcessId, address: &str) -> io::Result<(usize, u16)> {
         let invalid = |problem: String| io::Error::new(ErrorKind::InvalidInput, problem);
         let parts = address.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-        let (host, port) =
-            parts.ok_or_else(|| invalid("write a machine and a port, such as `alice:80`".into()))?;
+        let (host, port) = parts.ok_or_else(|| {
+            invalid("the address must consist of a machine name and a port, such as `alice:80`".into())
+        })?;
         if ["localhost", "127.0.0.1", "0.0.0.0", "[::1]", "[::]"].contains(&host) {
             return Ok((pid.machine, port));
         }

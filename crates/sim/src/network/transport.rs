@@ -95,7 +95,7 @@ impl FrameSender for SendHalf {
     async fn send(&mut self, frames: &mut Vec<Bytes>) -> Result<(), TransportError> {
         if let Some(length) = frames.iter().map(Bytes::len).find(|length| *length > FRAME_BYTES) {
             return Err(TransportError::BadFrame(format!(
-                "{length} bytes are above the limit of {FRAME_BYTES}"
+                "a frame of {length} bytes exceeds the limit of {FRAME_BYTES}"
             )));
         }
         while !frames.is_empty() {

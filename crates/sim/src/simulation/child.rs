@@ -25,7 +25,9 @@ const RESULT: &[u8] = b"\n\0atomix-sim result\0";
 /// Maximum bytes of a child's output in a report.
 const PRINTED_BYTES: usize = 4 << 10;
 
-pub(super) const OTHER_SIMULATIONS: &str = "a seed's process has met other simulations than its parent: the test function must take the same way each time it runs";
+pub(super) const OTHER_SIMULATIONS: &str = "the test function started different simulations when it was \
+                                            rerun for a seed; it must start the same simulations in the \
+                                            same order every time";
 
 /// What a simulation has returned to its test function.
 #[derive(Clone, Serialize, Deserialize)]
@@ -53,7 +55,7 @@ static CHILD_ARGS: LazyLock<Option<ChildArgs>> = LazyLock::new(|| {
     let child_args = io::stdin().read_to_end(&mut bytes).ok().and_then(|_| postcard::from_bytes(&bytes).ok());
     Some(
         child_args.unwrap_or_else(|| {
-            panic!("{CHILD} is the simulator's own variable: remove it from the environment")
+            panic!("{CHILD} is reserved for the simulator; remove it from the environment")
         }),
     )
 });
@@ -149,12 +151,13 @@ impl Runner {
         let last = &printed[printed.ceil_char_boundary(printed.len().saturating_sub(PRINTED_BYTES))..];
         if !printed.contains(ending::BEGUN) {
             return Err(format!(
-                "the process of a seed has not reached the simulation. It calls the test function again, so that function must start \
-                 the simulation on its own thread, and take the same way each time. The process has printed:\n{last}"
+                "the child process for a seed never reached the simulation. Each seed reruns the test \
+                 function, so that function must start the simulation on the test's own thread and follow \
+                 the same path every time. The process printed:\n{last}"
             ));
         }
         let message = format!(
-            "the process of the seed has died, with {}:\n{}",
+            "the child process for the seed died with {}:\n{}",
             output.status,
             last.replace(ending::BEGUN, "")
         );

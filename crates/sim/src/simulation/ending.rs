@@ -57,15 +57,16 @@ pub(super) fn run(
         let _timeline = tracing::dispatcher::set_default(&timeline);
         let mut world = World::new(case.clone(), settings, timeline);
         if catch_unwind(AssertUnwindSafe(|| scenario(&mut world))).is_err() {
-            fail("a panic has ended the scenario itself".into());
+            fail("the scenario itself panicked".into());
         }
         if let Some(name) = world.unknown_wall_clock() {
             fail(format!("the wall clock of `{name}` was set, but no machine has this name"));
         }
         match world.idle_program() {
-            Some(name) => {
-                fail(format!("`{name}` has never run: let time pass, for example with `run_with_faults`"))
-            }
+            Some(name) => fail(format!(
+                "`{name}` never ran; the scenario must let simulated time pass, for example with \
+                 `run_with_faults`"
+            )),
             None => stop(None),
         }
     };
@@ -83,7 +84,9 @@ struct OnExit(fn(&Run));
 impl Drop for OnExit {
     fn drop(&mut self) {
         let message =
-            "the program exits, which would end all simulated processes: return from it instead".into();
+            "the program tried to exit the process, which would stop every simulated machine; return from \
+             the program instead"
+                .into();
         if let Some(mut state) = state_after_panic() {
             (self.0)(&state.end_run(Some(Failure { message, place: None })));
         }
@@ -146,9 +149,9 @@ fn stall(state: &State, stall_timeout: Duration) -> String {
         (None, _) => "the scenario".into(),
     };
     format!(
-        "{who} {STALL} for {stall_timeout:?} of real time. Simulated time passes only while all tasks wait: await a timer or a channel \
-         instead of polling or blocking, also in `spawn_blocking`. If the code only computes for that long, raise \
-         `Simulation::patience`"
+        "{who} {STALL} for {stall_timeout:?} of real time. Simulated time advances only while all tasks are \
+         waiting, so await a timer or a channel instead of polling or blocking, even in `spawn_blocking`. \
+         If the code really needs that long to compute, raise `Simulation::patience`"
     )
 }
 
@@ -158,7 +161,10 @@ pub(super) const STALL: &str = "spins or blocks";
 fn on_panic(panic: &PanicHookInfo<'_>) {
     let mut message = panic.payload_as_str().unwrap_or("a panic without a message").to_owned();
     if message.contains("IO is disabled") {
-        message = "the program opens a real socket: connect with `Process::atomix`, `Process::dial` or a `Service` instead".into();
+        message =
+            "the program tried to open a real socket; connect with `Process::atomix`, `Process::dial` or a \
+             `Service` instead"
+                .into();
     }
     let failure = Failure {
         message,

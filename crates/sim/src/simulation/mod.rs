@@ -160,7 +160,7 @@ impl Simulation {
         match &missed.map(|mark| format!("`{mark}`")).collect::<Vec<_>>()[..] {
             [] => Ok(summary),
             missed => Err(format!(
-                "no seed reaches {}: run more seeds, or change the scenario\n{summary}",
+                "no seed reached {}; run more seeds, or change the scenario\n{summary}",
                 missed.join(", ")
             )),
         }

@@ -16,7 +16,7 @@ const FEW_FAULTS: usize = 4;
 pub(super) fn failure(run: &Run, case: &Case, drawn: u32, replay: &str) -> String {
     let faults = match case.faults.as_ref().map(Vec::len) {
         _ if drawn == 0 => String::new(),
-        Some(0) => ", also without its drawn faults".into(),
+        Some(0) => ", even without its random faults".into(),
         Some(kept) => format!(", with {kept} of its {drawn} faults"),
         None => format!(", after {drawn} faults"),
     };
@@ -50,8 +50,9 @@ pub(super) fn compare(first: &Run, second: &Run) -> Result<(), String> {
     let last: String =
         first.timeline[same.saturating_sub(3)..same].iter().map(|line| format!("{line}\n")).collect();
     Err(format!(
-        "two runs of seed {} differ, so a failure may not replay. Does the program use threads, files, its process id or addresses of \
-         memory?\nBoth runs have:\n{last}They part at or before these lines:\n{}\n{}",
+        "two runs of seed {} differ, so a failure may not be reproducible. Check whether the program \
+         depends on threads, files, its process ID or memory addresses.\nThe last lines that both runs \
+         share:\n{last}The runs diverge at or before these lines:\n{}\n{}",
         first.seed,
         next(first),
         next(second)

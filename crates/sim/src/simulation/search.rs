@@ -131,7 +131,7 @@ pub(super) fn replay(runner: &Runner, case: &Case) -> Result<Summary, String> {
     // The test harness of the child prints its first line too.
     let printed = ended.printed.replace(ending::BEGUN, "").replacen("running 1 test", "", 1);
     if !printed.trim().is_empty() {
-        println!("the run has printed:\n{}", printed.trim());
+        println!("the run printed:\n{}", printed.trim());
     }
     if let Some(failure) = &ended.run.failure {
         return Err(format!("seed {case} fails: {failure}"));

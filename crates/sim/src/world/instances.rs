@@ -123,7 +123,11 @@ impl World {
     fn instance(&self, name: &str) -> usize {
         let machine = self.machine(name);
         let is_instance = self.service.is_some() && state().servers.contains(&machine);
-        assert!(is_instance, "`{name}` is no instance: choose one of {}", self.instance_names().join(", "));
+        assert!(
+            is_instance,
+            "`{name}` is not an instance; choose one of {}",
+            self.instance_names().join(", ")
+        );
         machine
     }
 

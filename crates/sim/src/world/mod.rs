@@ -159,13 +159,13 @@ impl World {
     fn add_servers(&mut self, names: impl IntoIterator<Item: AsRef<str>>, kind: Kind, program: &Program) {
         assert!(
             state().servers.is_empty(),
-            "a world has one cluster: call `cluster`, `replicas` or `instances` once"
+            "a world can have only one cluster; call `cluster`, `replicas` or `instances` only once"
         );
         for name in names {
             let machine = self.add(name.as_ref(), kind, Some(program.clone()));
             state().servers.push(machine);
         }
-        assert!(!state().servers.is_empty(), "a cluster needs a server");
+        assert!(!state().servers.is_empty(), "a cluster needs at least one server");
     }
 
     /// Adds a machine for each name, and starts `program` on each of them.
@@ -231,8 +231,8 @@ impl World {
         self.run_while(limit, |world| world.slots[machine].running.is_some());
         match result.take() {
             Some(Ok(value)) => value,
-            Some(Err(error)) => panic!("the program `{name}` has failed: {error}"),
-            None => panic!("the program `{name}` has not ended within {limit:?}"),
+            Some(Err(error)) => panic!("the program `{name}` failed: {error}"),
+            None => panic!("the program `{name}` didn't finish within {limit:?}"),
         }
     }
 
@@ -264,7 +264,8 @@ impl World {
         let is_plain = |character: char| character.is_alphanumeric() || "-_.".contains(character);
         assert!(
             !name.is_empty() && name.chars().all(is_plain),
-            "{name:?} can't be the name of a machine, because addresses contain it: use letters, digits and `-_.`"
+            "{name:?} is not a valid machine name; the name is used in addresses, so it can contain only \
+             letters, digits and `-_.`"
         );
         assert!(state().find(name).is_none(), "two machines have the name `{name}`: rename one");
         let machine = state().add_machine(name);

@@ -172,7 +172,7 @@ impl World {
             Err(error) if !locked.journal.has_faults => {
                 locked.current = Some(locked.pid(machine));
                 drop(locked);
-                ending::fail(format!("the program returns an error before the first fault: {error}"));
+                ending::fail(format!("the program returned an error before any fault was injected: {error}"));
             }
             Err(error) => {
                 locked.say(Some(machine), Source::World, format!("ends: {error}"));

@@ -20,7 +20,7 @@ async fn an_entry_for_an_hour_expires_in_virtual_time() -> Result {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[should_panic = "needs a runtime with one thread"]
+#[should_panic = "needs a single-threaded runtime"]
 async fn a_runtime_with_several_threads_is_refused() {
     atomix_sim::atomix().await;
 }

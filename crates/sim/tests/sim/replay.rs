@@ -137,7 +137,7 @@ fn one_test_function_runs_several_simulations() {
 fn a_simulation_that_its_child_does_not_reach_says_so() {
     let thread = std::thread::Builder::new().name("no test".into());
     let text = thread.spawn(|| report(Simulation::seeds(0..1), |_| {})).unwrap().join().unwrap();
-    assert_has(&text, &["has not reached the simulation", "on its own thread"]);
+    assert_has(&text, &["never reached the simulation", "on the test's own thread"]);
     let text = std::thread::spawn(|| report(Simulation::seeds(0..1), |_| {})).join().unwrap();
     assert_has(&text, &["must start on the test's own thread"]);
 }

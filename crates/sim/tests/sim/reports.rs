@@ -73,12 +73,12 @@ fn a_test_that_shows_nothing_fails() {
         });
         world.run_for(10 * SECOND);
     });
-    assert_has(&text, &["alice     FAILED the program returns an error before the first fault"]);
+    assert_has(&text, &["alice     FAILED the program returned an error before any fault was injected"]);
     let text = report(Simulation::seeds(0..3).must_reach(["this", "that"]), |_| mark("this"));
-    assert_has(&text, &["no seed reaches `that`:"]);
+    assert_has(&text, &["no seed reached `that`;"]);
     assert_has(&report(Simulation::seeds(0..0), |_| {}), &["has no seeds"]);
     let text = report(Simulation::seeds(0..1), |world| world.processes(["alice"], async |_| Ok(())));
-    assert_has(&text, &["`alice` has never run"]);
+    assert_has(&text, &["`alice` never ran"]);
 }
 
 #[test]
@@ -89,22 +89,22 @@ fn mistakes_of_a_scenario_are_named() {
             |world| world.inject("bob", Fault::Pause, SECOND),
             "no machine has the name `bob`: choose one of server-1",
         ),
-        (|world| world.run_with(&[Fault::EndSession], SECOND), "none of the faults [EndSession] can hit"),
+        (|world| world.run_with(&[Fault::EndSession], SECOND), "none of the faults [EndSession] applies"),
         (
             |world| {
                 world.processes(["bob"], async |_| Ok(()));
                 world.inject("bob", Fault::FullDisk, SECOND);
             },
-            "`bob` runs no server",
+            "`bob`, because it doesn't run a server",
         ),
-        (|world| world.cluster(3), "a world has one cluster"),
+        (|world| world.cluster(3), "a world can have only one cluster"),
         (|world| _ = world.service("server-1", ()), "two machines have the name"),
-        (|world| _ = world.service("a:b", ()), "can't be the name of a machine"),
+        (|world| _ = world.service("a:b", ()), "is not a valid machine name"),
         (|world| world.run_until(SECOND, || false), "did not hold within 1s"),
-        (|world| _ = world.change_leader(), "needs a cluster of several servers"),
+        (|world| _ = world.change_leader(), "needs a cluster with more than one server"),
         (
             |world| world.complete("alice", SECOND, async |_| std::process::exit(3)),
-            "alice     FAILED the program exits",
+            "alice     FAILED the program tried to exit",
         ),
     ];
     for (mistake, words) in mistakes {
@@ -120,7 +120,7 @@ fn mistakes_of_a_scenario_are_named() {
             Ok(())
         });
     });
-    assert_has(&text, &["opens a real socket"]);
+    assert_has(&text, &["tried to open a real socket"]);
 }
 
 #[test]

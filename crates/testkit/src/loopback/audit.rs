@@ -53,7 +53,11 @@ impl Loopback {
     pub fn audit<R: Resource + Debug>(self) -> Self {
         let mut world = self.world.lock();
         let has_kind = world.registry().kinds().iter().any(|kind| kind.kind == R::KIND);
-        assert!(has_kind, "the registry lacks the kind `{}`", R::KIND);
+        assert!(
+            has_kind,
+            "the resource type `{}` isn't in the registry; register it before you call `audit`",
+            R::KIND
+        );
         world.audit.kinds.push(|registry| format!("{:?}", Vec::from_iter(registry.states_of::<R>())));
         drop(world);
         self
@@ -83,12 +87,13 @@ impl Loopback {
             let first = world.audit.first_sizes.get(&id).expect("`audit` comes before the first resource");
             if entries > first[0] || bytes > first[1] {
                 left.push(format!(
-                    "{path} has {entries} entries and {bytes} bytes, and began with {first:?}"
+                    "{path} has {entries} entries and {bytes} bytes, but its initial [entries, bytes] were \
+                     {first:?}"
                 ));
             }
         }
         drop(world);
-        assert!(left.is_empty(), "after the end of all sessions, this is left: {}", left.join("; "));
+        assert!(left.is_empty(), "state was left behind after all sessions ended: {}", left.join("; "));
     }
 }
 
@@ -117,8 +122,8 @@ impl World {
         for describe in self.audit.kinds.iter().chain([&(Registry::describe_indexes as fn(&_) -> _)]) {
             if let Some((running, restored)) = difference(&describe(running), &describe(&restored)) {
                 panic!(
-                    "after entry {index}, the state differs from the one that its snapshot restores\n \
-                     running: {running}\nrestored: {restored}"
+                    "after entry {index}, the running state differs from the state restored from its \
+                     snapshot\n running: {running}\nrestored: {restored}"
                 );
             }
         }
@@ -185,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    #[should_panic(expected = "this is left: /pile has")]
+    #[should_panic(expected = "left behind after all sessions ended: /pile has")]
     fn a_state_that_has_grown_is_found() {
         pile().0.assert_undone();
     }

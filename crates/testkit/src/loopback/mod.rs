@@ -153,9 +153,9 @@ impl Loopback {
     /// Panics if the previous session hasn't ended, or if the application still holds a guard from that
     /// session.
     pub fn recover(&self, client: &RecoveringSession) {
-        assert!(client.state().is_final(), "the session goes on");
+        assert!(client.state().is_final(), "the client's session must end before you call `recover`");
         let guards = *client.guards().borrow();
-        assert_eq!(guards, 0, "guards of the ended session keep the client from recovering");
+        assert_eq!(guards, 0, "the client can't recover until you drop all guards from its previous session");
         ready(client.follow(self.session()));
     }
 
@@ -259,13 +259,21 @@ impl Loopback {
     /// snapshot. Also panics if called from a [`check_upgrade`] scenario.
     pub fn snapshot_and_restore(&self, fresh: impl Into<Box<dyn StateMachine>>) -> Bytes {
         let mut world = self.world.lock();
-        assert!(world.beside.is_none(), "`check_upgrade` exchanges snapshots by itself");
+        assert!(
+            world.beside.is_none(),
+            "don't call `snapshot_and_restore` inside `check_upgrade`, which exchanges snapshots \
+             automatically"
+        );
         let snapshot = world.snapshot();
         world.machine = fresh.into();
         world.table = empty_table(&*world.machine);
         let World { table, machine, .. } = &mut *world;
         table.restore(&snapshot, &mut **machine).expect("a snapshot just taken can be read");
-        assert_eq!(world.snapshot(), snapshot, "the state is written differently once read back");
+        assert_eq!(
+            world.snapshot(),
+            snapshot,
+            "the restored state produces a different snapshot than the one it was restored from"
+        );
         // The new state machine may support more operations than the old one.
         world.table = world.table.clone().with_levels(levels(&*world.machine));
         snapshot
@@ -282,7 +290,10 @@ impl Loopback {
 pub fn ready<F: Future>(future: F) -> F::Output {
     match pin!(future).poll(&mut task::Context::from_waker(Waker::noop())) {
         Poll::Ready(output) => output,
-        Poll::Pending => panic!("the future waits for something that nobody will do"),
+        Poll::Pending => panic!(
+            "the future passed to `ready` is still pending; it is waiting for something that hasn't \
+             happened, such as a timer or another client's call"
+        ),
     }
 }
 
@@ -457,7 +468,10 @@ impl World {
         let mut at_one_time = 0;
         while let Some((deadline, expelled)) = self.next_step().filter(|(deadline, _)| *deadline <= target) {
             at_one_time = if deadline > self.now() { 0 } else { at_one_time + 1 };
-            assert!(at_one_time < MAX_ENTRIES_AT_ONE_TIME, "a timer sets itself again without end");
+            assert!(
+                at_one_time < MAX_ENTRIES_AT_ONE_TIME,
+                "a timer keeps rescheduling itself without letting time advance"
+            );
             self.set_clock(deadline.max(self.now()));
             match expelled {
                 Some(session) => self.log_expiry(session),

@@ -148,7 +148,7 @@ fn a_silent_session_ends_after_its_timeout_and_is_cleaned_up_in_slices() {
 }
 
 #[test]
-#[should_panic(expected = "is written differently")]
+#[should_panic(expected = "produces a different snapshot")]
 fn a_state_that_is_lost_in_a_snapshot_is_noticed() {
     let loopback = diary();
     ready(loopback.session().submit(Bytes::from_static(&[1]), &mut |_| ())).unwrap();
@@ -156,7 +156,7 @@ fn a_state_that_is_lost_in_a_snapshot_is_noticed() {
 }
 
 #[test]
-#[should_panic(expected = "a timer sets itself again without end")]
+#[should_panic(expected = "a timer keeps rescheduling itself")]
 fn a_timer_without_end_is_noticed() {
     let loopback = diary();
     ready(loopback.session().submit(Bytes::from_static(&[1]), &mut |_| ())).unwrap();

@@ -45,8 +45,8 @@ pub fn check_upgrade<T>(
         let later = offered.of(name);
         assert!(
             level <= later,
-            "the old release has `{name}` up to {level}, the new one only up to {later}: keep all kinds and \
-             operations, and never lower a revision"
+            "the old release supports `{name}` up to level {level}, but the new one only up to {later}; \
+             keep all resource types and operations, and never lower a revision"
         );
     }
     let unused = old.describe_own_operations().into_iter().collect();
@@ -64,7 +64,7 @@ pub fn check_upgrade<T>(
         panic!("{difference}");
     }
     if let Some(operation) = new.unused.first() {
-        panic!("the scenario never calls {operation}, so a change of it would go unnoticed");
+        panic!("the scenario never calls {operation}, so a change to that operation would go unnoticed");
     }
     {
         let mut world = loopback.world.lock();
@@ -152,9 +152,11 @@ impl NewServer {
             )
         })?;
         if written != *of_old {
-            return Err("the old release reads another state from the new one's snapshot than it has built \
-                        itself. Keep the names and the form of all old fields"
-                .into());
+            return Err(
+                "when the old release reads the new one's snapshot, it gets a different state than it built \
+                 itself. Keep the names and types of all old fields"
+                    .into(),
+            );
         }
         Ok(())
     }
