@@ -38,7 +38,7 @@ async fn a_disk_fills_is_full_fails_and_has_lost_entries() {
 
     disk.set(Condition::Filling);
     let report = report_of(&doctor, &[(Warning, Subject::FillingDisk)]).await;
-    says(&report.findings[0], &format!("{of} fills: 256.0 MiB of 10.0 GiB are left"), "delete data");
+    says(&report.findings[0], &format!("{of} is filling up: 256.0 MiB of 10.0 GiB are left"), "delete data");
 
     disk.set(Condition::Full);
     let report = report_of(&doctor, &[NO_TOLERANCE, (Critical, Subject::FillingDisk)]).await;
@@ -60,7 +60,7 @@ async fn a_disk_fills_is_full_fails_and_has_lost_entries() {
     let damage = finding(&doctor, Warning, Subject::DamagedDisk).await;
     says(&damage, "part of the log was corrupted", "keep the other servers running");
     servers.start_one(other).await;
-    says(&finding(&doctor, Advice, Subject::DamagedDisk).await, "repaired: a bad sector", "check the device");
+    says(&finding(&doctor, Advice, Subject::DamagedDisk).await, "repaired: a bad sector", "check the disk");
 }
 
 /// A disk that hangs blocks its thread, so this test runs in real time.
@@ -78,7 +78,7 @@ async fn a_member_whose_disk_hangs_lags_and_counts_as_failed() {
         &format!("the disk of {} hangs: a write has waited", servers.name(follower)),
         "volume",
     );
-    says(&report.findings[2], &format!("{} lags, by", servers.name(follower)), "check its disk");
+    says(&report.findings[2], &format!("{} lags behind", servers.name(follower)), "check its disk");
     servers.disk(follower).set(Condition::Sound);
     report_of(&doctor, &[]).await;
 }

@@ -27,8 +27,8 @@ async fn each_lost_voter_lowers_the_tolerance_until_no_server_leads() {
     assert_eq!(report.survives, Some(1));
     says(
         &report.findings[0],
-        "survives 1 more failure; not ready, of 5 voters: 127.0.0.1:8701",
-        "stop no other",
+        "survives 1 more failure; of 5 voters, these are not ready: 127.0.0.1:8701",
+        "don't stop any other",
     );
     says(&report.findings[1], "127.0.0.1:8701 (server 1) does not answer", "`atomix member remove 1`");
 
@@ -41,7 +41,11 @@ async fn each_lost_voter_lowers_the_tolerance_until_no_server_leads() {
     let report =
         report_of(&doctor, &[(Critical, Subject::NoLeader), silent, silent, silent, notice, notice]).await;
     assert_eq!(report.survives, None);
-    says(&report.findings[0], "2 of 5 voters answer, and it takes 3", "start the missing voters");
+    says(
+        &report.findings[0],
+        "2 of 5 voters are responding, and an election needs 3",
+        "start the missing voters",
+    );
     assert!(!report.findings[1].remedy.contains("member remove"), "that needs a leader");
 
     servers.stop(3).await;
@@ -78,7 +82,11 @@ async fn a_server_counts_once_by_whatever_name_and_way_it_is_reached() {
         assert!(report.servers.iter().all(|server| server.setup.is_some()));
     }
     let report = report_of(&stale, &[(Warning, Subject::Unreachable)]).await;
-    says(&report.findings[0], "gone does not answer, and is no member's address", "remove it from the list");
+    says(
+        &report.findings[0],
+        "gone does not answer, and no member of the cluster has that address",
+        "remove it from the list",
+    );
 
     servers.stop((follower + 1) % 3).await;
     for doctor in [&names, &tunnel] {
@@ -97,8 +105,8 @@ async fn a_server_with_an_empty_disk_does_not_pass_for_the_member_at_its_address
     let expected =
         [(Critical, Subject::Tolerance), (Warning, Subject::Unreachable), (Warning, Subject::Notice)];
     let report = report_of(&servers.doctor(), &expected).await;
-    says(&report.findings[1], "another data directory answers there", "`--join`");
-    says(&report.findings[2], "127.0.0.1:8703 is no member", "follow the notice");
+    says(&report.findings[1], "another data directory is running", "`--join`");
+    says(&report.findings[2], "127.0.0.1:8703 is not a member", "check its log");
 }
 
 #[tokio::test(start_paused = true)]
@@ -160,7 +168,7 @@ async fn u9_a_missing_persistent_voter_that_holds_up_new_instances_is_named() ->
     let doctor = single.doctor_over(single.cluster.transport(), ["a"]);
     b.shutdown().await?;
     let missing = finding(&doctor, Warning, Subject::Unreachable).await;
-    says(&missing, "persistent disks keep their majority", "`atomix member remove 2`");
+    says(&missing, "persistent disks remain the majority", "`atomix member remove 2`");
     assert!(missing.remedy.starts_with("don't remove it if it is coming back"), "{missing:#?}");
 
     let _ephemeral = start("d").await?;
@@ -192,7 +200,7 @@ async fn a_voter_that_any_instance_can_replace_needs_no_operator() -> Test {
     e.ready().await?;
     // Persistent disks now need this vote, but a crashed voter is replaced by any disk.
     drop(b);
-    let advises_waiting = |it: &Finding| it.remedy.contains("wait until the leader moves its vote");
+    let advises_waiting = |it: &Finding| it.remedy.contains("wait until the leader gives its vote");
     report_that(&doctor, |report| report.findings.iter().any(advises_waiting)).await;
     report_that(&doctor, |report| report.worst() < Some(Warning)).await;
     Ok(())

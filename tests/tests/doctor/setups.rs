@@ -28,7 +28,11 @@ async fn servers_differ_in_program_and_settings() {
     .await;
     let settings = (Warning, Subject::MixedSettings);
     let report = report_of(&servers.doctor(), &[(Warning, Subject::MixedVersions), settings, settings]).await;
-    says(&report.findings[0], "different programs; `test/fragile` is level 1 at 127.0.0.1:8701", "upgrade");
+    says(
+        &report.findings[0],
+        "different builds of the application; `test/fragile` is level 1 at 127.0.0.1:8701",
+        "upgrade",
+    );
     says(
         &report.findings[1],
         "`heartbeat`: 40ms at 127.0.0.1:8702; 50ms at 127.0.0.1:8701, 127.0.0.1:8703",
@@ -45,7 +49,7 @@ async fn a_server_of_an_earlier_release_is_named_and_is_not_taken_for_healthy() 
     let doctor = Doctor::new(Arc::new(route), servers.cluster.addresses()).host(servers.cluster.host());
     let report =
         report_of(&doctor, &[(Warning, Subject::MixedVersions), (Warning, Subject::NotExamined)]).await;
-    says(&report.findings[0], "an earlier release at 127.0.0.1:8702", "to one version");
+    says(&report.findings[0], "an earlier release at 127.0.0.1:8702", "to the same version");
     says(&report.findings[1], "too old", "upgrade");
 }
 
@@ -71,7 +75,7 @@ async fn a_certificate_that_ends_soon_is_a_finding_until_it_is_renewed() -> Test
     let (cluster, authority, doctor) = with_tls(365, 1).await?;
     let doctor = doctor(&authority, "operator");
     let report = report_of(&doctor, &[(Critical, Subject::Certificate)]).await;
-    says(&report.findings[0], "the chain of 127.0.0.1:8701 ends in", "`atomix cert server`");
+    says(&report.findings[0], "the chain of 127.0.0.1:8701 expires in", "`atomix cert server`");
     // Certificates that are renewed every few hours need a lower threshold.
     report_of(&doctor.clone().ending_certificate(Duration::from_secs(3_600)), &[]).await;
     cluster.running(0).replace_tls(authority.server(&[SERVER], Validity::days(90))?.files()).await?;
@@ -97,7 +101,7 @@ async fn a_missing_right_is_neither_health_nor_an_outage() -> Test {
 
     assert!(!report_of(&doctor(&authority, "operator"), &[]).await.largest_resources.is_empty());
     let report = report_of(&doctor(&authority, "shop"), &[(Warning, Subject::NotExamined)]).await;
-    says(&report.findings[0], "lacks the right `manage` at /", "`atomix permit add NAME manage /`");
+    says(&report.findings[0], "the `manage` permission at /", "`atomix permit add NAME manage /`");
     assert!(report.largest_resources.is_empty() && report.busiest_sessions.is_empty());
     assert!(report.servers[0].setup.is_none());
     assert!(matches!(doctor(&authority, "stranger").examine().await, Err(Error::Denied(_))));

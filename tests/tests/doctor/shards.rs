@@ -23,7 +23,7 @@ async fn shards_without_a_member_or_with_failing_handlers_are_named() -> Test {
     let atomix = servers.client("shop").await;
     let shards = atomix.shards::<()>("/orders", 2).await?;
     let report = report_of(&atomix.doctor(), &[(Advice, IdleShards)]).await;
-    says(&report.findings[0], "/orders has 2 shards and no running member", "start the service");
+    says(&report.findings[0], "/orders has 2 shards and no running member", "start it again");
     tokio::spawn(shards.member("a", &()).run(async |_| Err("wrong password".into())));
     sleep(15 * SECOND).await;
     let report = report_of(&atomix.doctor(), &[(Warning, IdleShards)]).await;
@@ -53,7 +53,7 @@ async fn a_long_absence_and_a_crash_loop_are_named_but_a_restart_is_not() -> Tes
     sleep(SECOND).await;
     let report = report_of(&atomix.doctor(), &[(Warning, SickInstance), (Warning, IdleShards)]).await;
     says(&report.findings[0], "at /orders, new members keep ending early", "`atomix shards status /orders`");
-    says(&report.findings[1], "because new members keep ending early: 2, 3", "read the logs");
+    says(&report.findings[1], "because new members keep ending early: 2, 3", "check their logs");
     sleep(2 * WAIT).await;
     report_of(&atomix.doctor(), &[]).await;
     Ok(())

@@ -135,7 +135,7 @@ async fn the_largest_resource_is_named_as_the_state_nears_and_reaches_its_quota(
     assert_eq!(Vec::from_iter(report.largest_resources.iter().map(|size| &size.path)), ["/b", "/a"]);
     let report =
         report_of(&doctor.clone().large_resource(100_000), &[(Warning, Subject::LargeResource)]).await;
-    says(&report.findings[0], "/b is large: 48", "remove old entries");
+    says(&report.findings[0], "/b is large: 48", "old entries, remove them");
 
     large.put(&1, &"x".repeat(350_000)).await?;
     let report = report_of(&doctor, &[(Warning, Subject::Quota)]).await;

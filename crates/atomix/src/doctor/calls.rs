@@ -51,13 +51,15 @@ fn finding(status: &Status, call: &SlowCall) -> Finding {
             Severity::Critical,
             Subject::HungResource,
             &format!("{subject} has not returned for {duration} at {server}"),
-            "that server serves no client: fix the resource's code, and restart the server; if the call is only slow, raise `resource_timeout`",
+            "that server can't serve clients until the call returns; fix the resource's code and restart \
+             the server, or raise `resource_timeout` if the call is merely slow",
         );
     }
     let problem = match age {
         Some(age) => format!("{subject} took {duration} at {server}, {} ago", time(*age)),
         None => format!("{subject} has been running for {duration} at {server}"),
     };
-    let remedy = "all other requests wait for such a call: split its work into several commands, or compute the result in a client";
+    let remedy = "a slow call delays all other requests, so split its work into several commands, or compute the \
+         result in a client";
     Finding::new(Severity::Warning, Subject::SlowCall, &problem, remedy)
 }

@@ -26,17 +26,21 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
     clients.retain(|busy| busy.requests_per_second as f64 >= max && !named.contains(&key_of(&busy.client)));
     let clients = clients.iter().map(|busy| {
         let mut remedy = String::from(
-            "stop or correct that program; to slow its writes, lower `max-client-log-bytes-per-second` and reload the servers",
+            "fix or stop that application; to throttle its writes, lower `max-client-log-bytes-per-second` \
+             and reload the servers' settings",
         );
-        if let Some(open) = evidence.sessions.iter().find(|open| key_of(&open.client) == key_of(&busy.client)) {
+        if let Some(open) = evidence.sessions.iter().find(|open| key_of(&open.client) == key_of(&busy.client))
+        {
             remedy += &format!("; `atomix session show {}` shows its busiest session", open.client.session);
         }
         Finding::new(Severity::Warning, Subject::BusyClient, &rate_of_client(busy), &remedy)
     });
     let sessions = sessions.map(|busy| {
         let id = busy.client.session;
-        let remedy =
-            format!("`atomix session show {id}` shows what it uses, and `atomix session end {id}` ends it");
+        let remedy = format!(
+            "run `atomix session show {id}` to see what it is using; if it is misbehaving, stop it with \
+                 `atomix session end {id}`"
+        );
         Finding::new(Severity::Warning, Subject::BusyClient, &rate(busy), &remedy)
     });
     add_first(sessions.chain(clients), findings);
@@ -55,8 +59,9 @@ fn waiting_last_attempt(waiter: &Participant) -> Option<Finding> {
     }
     let problem = format!("{path} has waited {} for {detail}", time(waiter.duration.time));
     let remedy = format!(
-        "check why the waiting worker's tasks fail (`atomix tasks list {0}` shows their errors), and whether the other \
-         worker hangs (`atomix holders {0}` shows what it runs); if it does, stop it and give the queue a time limit",
+        "run `atomix tasks list {0}` to see why the waiting worker's tasks fail, and `atomix holders {0}` \
+         to see what the other worker is running; if that worker is stuck, stop it and set a time limit on \
+         the queue",
         argument(path)
     );
     Some(Finding::new(Severity::Warning, Subject::LongWait, &problem, &remedy))
@@ -67,7 +72,8 @@ fn unhealthy_instance(participant: &Participant) -> Option<Finding> {
     let Participant { client, path, .. } = participant;
     if participant.kind == "shards" && trouble.starts_with("shard ") {
         let remedy = format!(
-            "repair the data of that shard, or its handler; `atomix holders {}` shows its member, whose log has more",
+            "fix that shard's data or its handler; `atomix holders {}` shows which member owns the shard, \
+             and that member's log has the details",
             argument(path)
         );
         return Some(Finding::new(
@@ -83,7 +89,7 @@ fn unhealthy_instance(participant: &Participant) -> Option<Finding> {
         _ => return None,
     };
     let problem = format!("session {} of {client} keeps failing at {path}: {trouble}", client.session);
-    let remedy = format!("read the log of that instance, and repair or stop it; {errors}");
+    let remedy = format!("check that instance's log, then fix or stop the instance; {errors}");
     Some(Finding::new(Severity::Warning, Subject::SickInstance, &problem, &remedy))
 }
 
@@ -96,7 +102,7 @@ fn rate(session: &SessionSummary) -> String {
 }
 
 fn rate_of_client(BusyClient { client, requests_per_second, .. }: &BusyClient) -> String {
-    format!("client {client} sends {requests_per_second} requests per second in all its sessions")
+    format!("client {client} sends {requests_per_second} requests per second across all its sessions")
 }
 
 /// Returns a finding if a server refuses requests for a limit right now.
@@ -111,7 +117,7 @@ fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
         later.zip(server.gauge(&counter)).is_some_and(|(later, earlier)| *later > earlier)
     };
     let address = &evidence.members().map(|(server, _)| server).find(refuses)?.address;
-    let mut problem = format!("{address} refuses requests at the limit `{limit}`");
+    let mut problem = format!("{address} is rejecting requests that exceed the limit `{limit}`");
     let is_about_load = matches!(limit, Limit::LogRate | Limit::BytesInFlight);
     // Servers before 0.1.3 know only the rates of open sessions.
     let busiest =
@@ -120,7 +126,8 @@ fn refusals(evidence: &Evidence, limit: Limit) -> Option<Finding> {
         problem += &format!("; the busiest {busiest}");
     }
     let remedy = format!(
-        "find the clients in that server's log and with `atomix session list --sort rate`; correct them, or raise `{limit}`"
+        "find the responsible clients in that server's log or with `atomix session list --sort rate`, then \
+         fix them or raise `{limit}`"
     );
     Some(Finding::new(Severity::Warning, Subject::BusyClient, &problem, &remedy))
 }
@@ -153,10 +160,16 @@ fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
     let path = argument(&waiter.path);
     let mut problem = format!("{} has {waiters}, for up to {}", waiter.path, time(waiter.duration.time));
     let remedy = if waiter.kind == "queue" {
-        format!("`atomix tasks list {path}` shows the tasks; start workers, or find the one that hangs")
+        format!(
+            "run `atomix tasks list {path}` to see the pending tasks; start more workers, or look for one \
+             that is stuck"
+        )
     } else if waiter.kind == "shards" {
         // The holders of other shards are not the cause.
-        format!("`atomix shards status {path}` shows members that hang, and names that two processes use")
+        format!(
+            "run `atomix shards status {path}`, and look for a member that is stuck or a name that two \
+             processes are using"
+        )
     } else if let Some(holder) = holders.max_by_key(|holder| holder.duration.time) {
         let id = holder.client.session;
         problem +=
@@ -168,7 +181,10 @@ fn long_wait(evidence: &Evidence, waiter: &Participant) -> Finding {
             (false, _) => format!("if the holder hangs, run `atomix session end {id}`"),
         }
     } else {
-        format!("`atomix holders {path}` shows the clients that wait; find the programs that are missing")
+        format!(
+            "run `atomix holders {path}` to see who is waiting, then check that the clients they are \
+             waiting for are running"
+        )
     };
     Finding::new(Severity::Warning, Subject::LongWait, &problem, &remedy)
 }

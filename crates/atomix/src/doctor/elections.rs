@@ -18,26 +18,28 @@ struct Cause {
 /// What followers assume if the leader has told them nothing.
 const SILENCE: Cause = Cause {
     name: "leader_silent",
-    words: "the leader stopped, or was not heard",
-    remedy: "look for crashes in the servers' logs, and check the network; if servers pause or lack CPU, raise `election-timeout`",
+    words: "the leader stopped or was unreachable",
+    remedy: "look for crashes in the servers' logs, and check the network; if servers are pausing or short of \
+         CPU, raise `election-timeout`",
 };
 
 /// The causes that a server has noticed by itself.
 const NOTICED: [Cause; 6] = [
     Cause {
         name: "no_winner",
-        words: "the election before had no winner",
+        words: "the previous election had no winner",
         remedy: "check the network between the servers, or widen the range of `election-timeout`",
     },
     Cause {
         name: "quorum_lost",
-        words: "no majority answered the leader",
-        remedy: "check the network between the servers; on a slow one, raise `election-timeout`",
+        words: "the leader lost contact with a majority of the voters",
+        remedy: "check the network between the servers; if it is slow, raise `election-timeout`",
     },
     Cause {
         name: "slow_disk",
         words: "a disk was slow or hung",
-        remedy: "the log of each server says when its disk was slow; give those servers a faster disk, or one of their own",
+        remedy: "look for warnings about a slow disk in each server's log, and give those servers a faster disk \
+             or a dedicated one",
     },
     Cause {
         name: "full_disk",
@@ -47,12 +49,14 @@ const NOTICED: [Cause; 6] = [
     Cause {
         name: "failed_disk",
         words: "the leader's disk failed",
-        remedy: "the servers' logs name the errors; repair those disks, or replace them one at a time and only while the other servers have a leader",
+        remedy: "look up the disk errors in the servers' logs; repair those disks, or replace them one at a \
+             time and only while the other servers have a leader",
     },
     Cause {
         name: "hung_resource",
-        words: "the code of a resource did not return at the leader",
-        remedy: "the servers' logs name the resource and the operation; fix that code, or raise `resource_timeout`",
+        words: "a resource's code hung on the leader",
+        remedy: "look up the resource and the operation in the servers' logs, then fix that code or raise \
+             `resource_timeout`",
     },
 ];
 

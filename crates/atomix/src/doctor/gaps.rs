@@ -42,10 +42,13 @@ impl Gaps {
     pub(super) fn findings(&self) -> impl Iterator<Item = Finding> {
         self.0.iter().map(|(cause, parts)| {
             let (cause, remedy) = match cause {
-                Cause::EarlierRelease => ("a server is too old to tell", "upgrade all servers"),
+                Cause::EarlierRelease => {
+                    ("a server is too old to report this information", "upgrade all servers")
+                }
                 Cause::Denied => (
-                    "this client lacks the right `manage` at /",
-                    "use the certificate or the token of a manager; `atomix permit add NAME manage /` makes one",
+                    "this client doesn't have the `manage` permission at /",
+                    "use a certificate or token that has this permission; an administrator can grant it \
+                     with `atomix permit add NAME manage /`",
                 ),
                 Cause::Other(error) => {
                     (error.as_str(), "fix the other findings first; if there are none, raise the timeout")

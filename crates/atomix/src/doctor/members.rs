@@ -36,12 +36,12 @@ fn outlook<'a>(evidence: &'a Evidence, server: &ServerReport) -> Option<&'a Outl
 
 fn next_change(evidence: &Evidence, server: &ServerReport) -> Option<Finding> {
     let Outlook { server: id, next, .. } = outlook(evidence, server).filter(|it| !it.next.is_empty())?;
-    let problem = format!("{} (server {id}) {next}, unless a member comes or goes", server.address);
+    let problem = format!("{} (server {id}) {next}, unless a member joins or leaves first", server.address);
     Some(Finding::new(
         Severity::Advice,
         Subject::NextChange,
         &problem,
-        "the leader makes this change by itself",
+        "no action is needed, because the leader makes this change automatically",
     ))
 }
 
@@ -53,8 +53,10 @@ fn zones(evidence: &Evidence) -> Option<Finding> {
     let all = evidence.voters().count();
     let voters_in = |zone| evidence.voters().filter(|voter| zone_of(voter) == Some(zone)).count();
     let zone = zones.iter().copied().find(|zone| zones.len() > 1 && all - voters_in(zone) <= all / 2)?;
-    let problem =
-        format!("the zone {zone} has {} of {all} voters, so the cluster stops with it", voters_in(zone));
+    let problem = format!(
+        "the zone {zone} has {} of {all} voters, so the cluster stops if that zone fails",
+        voters_in(zone)
+    );
     Some(Finding::new(
         Severity::Advice,
         Subject::Tolerance,
@@ -77,16 +79,24 @@ fn no_leader(evidence: &Evidence) -> Finding {
     let all = evidence.voters().count();
     let answering = evidence.voters().filter(|voter| voter.status.is_ok()).count();
     let mut problem = match all {
-        0 => "no server leads: no listed server is a member of a cluster".into(),
-        _ => format!("no server leads: {answering} of {all} voters answer, and it takes {}", all / 2 + 1),
+        0 => "the cluster has no leader: none of the listed servers is a member of a cluster".into(),
+        _ => format!(
+            "the cluster has no leader: {answering} of {all} voters are responding, and an election needs \
+             {}",
+            all / 2 + 1
+        ),
     };
     if evidence.newest().is_some_and(|status| status.joint) {
-        problem += "; the voters are changing, so it also takes a majority of the former ones";
+        problem += "; a membership change is in progress, so it also needs a majority of the previous voters";
     }
     let remedy = if answering > all / 2 || all == 0 {
-        "the findings about the servers say what each one waits for"
+        "see the findings about the individual servers, which say what each one is waiting for"
     } else {
-        "start the missing voters, or fix the network between them; don't restore while they can still come back, because a restore loses the writes that only they have; if they are lost for good, first copy the data directories of any servers with ephemeral disks to persistent storage, because stopping those servers may discard the only copies of the data; then make a new cluster with `atomix restore`, from the most recent data directory that is left, or else from a backup"
+        "start the missing voters, or fix the network between them; don't restore while they can still come \
+         back, because a restore loses the writes that only they have; if they are permanently lost, first \
+         copy the data directories of any servers with ephemeral disks to persistent storage, because \
+         stopping those servers may discard the only copies of the data; then create a new cluster with \
+         `atomix restore`, from the most recent remaining data directory, or from a backup if there is none"
     };
     Finding::new(Severity::Critical, Subject::NoLeader, &problem, remedy)
 }
@@ -105,7 +115,8 @@ fn shrunk(evidence: &Evidence) -> Option<Finding> {
     };
     let problem = format!("the cluster has shrunk to {all} of {former} voters, and survives {outlook}");
     let remedy = format!(
-        "start servers with the same seeds until {former} run; if the cluster is meant to be smaller, lower `voters` on all servers"
+        "start servers with the same seeds until {former} are running; if the cluster is meant to be \
+         smaller, lower `voters` on all servers"
     );
     Some(Finding::new(severity, Subject::Tolerance, &problem, &remedy))
 }
@@ -117,8 +128,8 @@ fn tolerance(evidence: &Evidence) -> Option<Finding> {
     if unready.is_empty() {
         // One server is a deliberate choice. A second one adds a way to fail, and no safety.
         let problem = "the cluster has 2 voters, and stops if either fails";
-        let remedy =
-            "start a third server with the same seeds, or for fixed roles with `atomix serve --join`";
+        let remedy = "start a third server with the same seeds, or with `atomix serve --join` if the cluster has \
+             fixed roles";
         let is_pair = all == 2 && vacant_votes(evidence).is_none();
         return is_pair.then(|| Finding::new(Severity::Warning, Subject::Tolerance, problem, remedy));
     }
@@ -129,15 +140,17 @@ fn tolerance(evidence: &Evidence) -> Option<Finding> {
             (Severity::Warning, format!("the cluster survives {}", count(more as u64, "more failure")))
         }
     };
-    let problem = format!("{outlook}; not ready, of {}: {}", count(all as u64, "voter"), unready.join(", "));
-    let remedy = "stop no other server until these are ready; the findings about them say how";
+    let problem =
+        format!("{outlook}; of {}, these are not ready: {}", count(all as u64, "voter"), unready.join(", "));
+    let remedy = "don't stop any other server until these are ready; their own findings say what to do";
     Some(Finding::new(severity, Subject::Tolerance, &problem, remedy))
 }
 
 fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Finding {
     let address = &server.address;
     let Some(id) = server.member.as_ref().map(|member| member.id) else {
-        let problem = format!("{address} does not answer, and is no member's address: {reason}");
+        let problem =
+            format!("{address} does not answer, and no member of the cluster has that address: {reason}");
         let remedy =
             "remove it from the list of servers that clients use, or fix the network connection to it";
         return Finding::new(Severity::Warning, Subject::Unreachable, &problem, remedy);
@@ -157,23 +170,26 @@ fn unreachable(evidence: &Evidence, server: &ServerReport, reason: &str) -> Find
         } else if outlook.next.is_empty() {
             (
                 Severity::Warning,
-                "start it again, or start another instance, which the leader puts in its place",
+                "start it again, or start another instance, which will replace it automatically",
             )
         } else {
             (
                 Severity::Warning,
-                "start it again, or wait until the leader moves its vote; new instances may not become ready until then",
+                "start it again, or wait until the leader gives its vote to another server; new instances \
+                 may not become ready until then",
             )
         };
         return Finding::new(severity, Subject::Unreachable, &problem, remedy);
     }
     let is_replaced = |other: &ServerReport| other.member.is_none() && other.address == *address;
     let remedy = if evidence.servers.iter().any(is_replaced) {
-        "start it with its own data directory; only if that is lost and the other servers have a leader, start it with an empty one and its seeds, or `--join` for fixed roles"
+        "start it with its own data directory; only if that is lost and the other servers have a leader, \
+         start it with an empty one and its seeds (or `--join` if the cluster has fixed roles)"
             .into()
     } else if evidence.leader().is_some() {
         format!(
-            "start it, or check the network; if it is lost for good, run `atomix member remove {id}`, and start another server with `--join`"
+            "start it, or check the network; if it is permanently lost, run `atomix member remove {id}`, \
+             and start another server with `--join`"
         )
     } else {
         // Without a leader, no member can be removed.
@@ -190,7 +206,8 @@ fn is_voter(server: &ServerReport) -> bool {
 /// knows whether that voter is coming back.
 fn held_vote(evidence: &Evidence, id: ServerId, silence: &str) -> Finding {
     let mut problem = format!(
-        "{silence}; it keeps its vote so that persistent disks keep their majority, and until it is back or replaced, new instances with ephemeral disks don't become ready"
+        "{silence}; it keeps its vote so that servers with persistent disks remain the majority, and until \
+         it is back or replaced, new instances with ephemeral disks don't become ready"
     );
     let waiting = evidence
         .members()
@@ -200,7 +217,10 @@ fn held_vote(evidence: &Evidence, id: ServerId, silence: &str) -> Finding {
         problem += &format!(" (waiting: {})", waiting.join(", "));
     }
     let remedy = format!(
-        "don't remove it if it is coming back: start it again with its data directory; if it is gone for good, start a replacement with a persistent disk, or run `atomix member remove {id}`, which lets ephemeral disks take the majority; until then, don't stop another voter unless you are stopping the whole cluster and will start it again from its persistent disks"
+        "don't remove it if it is coming back: start it again with its data directory; if it is permanently \
+         gone, start a replacement with a persistent disk, or run `atomix member remove {id}`, which lets \
+         ephemeral disks take the majority; until then, don't stop another voter unless you are stopping \
+         the whole cluster and will start it again from its persistent disks"
     );
     Finding::new(Severity::Warning, Subject::Unreachable, &problem, &remedy)
 }
@@ -232,11 +252,14 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
     let lags = status.leader.is_none() || notice.contains(Status::CATCHING_UP);
     if let Some(leader) = leader.filter(|_| follows_log && lags) {
         let behind = leader.commit_index.0.saturating_sub(status.applied_index.min(status.durable_index).0);
-        let problem = format!("{address} lags, by {behind} of the committed entries: {notice}");
-        let remedy = "a new or restarted server needs a while; otherwise check its disk, its CPU, and the network between it and the leader";
+        let problem =
+            format!("{address} lags behind the leader by {behind} of the committed log entries: {notice}");
+        let remedy = "if the server is new or just restarted, give it time to catch up; otherwise check its disk, \
+             its CPU, and its network connection to the leader";
         findings.push(Finding::new(Severity::Warning, Subject::Lag, &problem, remedy));
     } else if !notice.is_empty() && disks::findings_of(server, status).is_empty() {
-        let remedy = "follow the notice; the server's log has more";
+        let remedy = "check that server's log for details, and run `atomix doctor` again to see whether the problem \
+             persists";
         findings.push(Finding::new(
             Severity::Warning,
             Subject::Notice,
@@ -264,8 +287,9 @@ fn non_member(evidence: &Evidence, server: &ServerReport, status: &Status, notic
             "stop it, and remove it from the list of servers that clients use",
         ),
         _ => (
-            format!("is no member: {notice}"),
-            "follow the notice, or remove it from the list of servers that clients use",
+            format!("is not a member of the cluster: {notice}"),
+            "if it should be a member, check its log to see why it isn't; otherwise, remove it from the \
+             list of servers that clients use",
         ),
     };
     Finding::new(Severity::Warning, Subject::Notice, &format!("{} {what}", server.address), remedy)

@@ -39,7 +39,7 @@ pub fn memory_shortage(
         None => bytes_quota.map(|bytes| ("`max-state-bytes`", bytes)),
     };
     let max = limit / STATES;
-    let mut amounts = quota.into_iter().chain(state.map(|bytes| ("the memory of the state", bytes)));
+    let mut amounts = quota.into_iter().chain(state.map(|bytes| ("the memory used by the state", bytes)));
     let (name, bytes) = amounts.find(|(_, bytes)| *bytes > max)?;
     let problem = format!(
         "the memory limit is {}, but {name} is {}, so the server may run out of memory",
@@ -47,7 +47,7 @@ pub fn memory_shortage(
         size(bytes)
     );
     let remedy = format!(
-        "raise the limit to {}, or keep the state smaller: set `max-state-memory` to {}MiB on all servers",
+        "raise the limit to {}, or store less data and set `max-state-memory` to {}MiB on all servers",
         size(bytes.saturating_mul(STATES)),
         max >> 20
     );
@@ -65,7 +65,7 @@ mod tests {
             ([Some(256), Some(900), Some(256)], None),
             ([Some(257), None, Some(1)], Some("but `max-state-memory` is")),
             ([None, Some(300), Some(1)], Some("but `max-state-bytes` is")),
-            ([None, Some(100), Some(300)], Some("but the memory of the state is")),
+            ([None, Some(100), Some(300)], Some("but the memory used by the state is")),
         ] {
             let [memory, bytes, state] = amounts.map(|mib: Option<u64>| mib.map(|mib| mib << 20));
             match (memory_shortage(768 << 20, memory, bytes, state), named) {

@@ -10,8 +10,8 @@ const NEAR_QUOTA: u64 = 80;
 const TINY_QUOTA: u64 = 16 << 10;
 /// Each quota: its setting, its gauge, the gauge that it bounds, and that amount in words.
 const QUOTAS: [[&str; 4]; 2] = [
-    ["max-state-bytes", "state_quota_bytes", "state_bytes", "the state has"],
-    ["max-state-memory", "state_memory_quota_bytes", "state_memory_bytes", "the memory of the state is"],
+    ["max-state-bytes", "state_quota_bytes", "state_bytes", "the size of the state is"],
+    ["max-state-memory", "state_memory_quota_bytes", "state_memory_bytes", "the memory used by the state is"],
 ];
 /// Maximum number of findings of one kind. One cause often hits many resources, and would bury the other findings.
 const MAX_FINDINGS: usize = 5;
@@ -25,7 +25,8 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         let problem = format!("{}: {}", trouble.path, trouble.stop_reason.as_ref()?);
         let path = argument(&trouble.path);
         let remedy = format!(
-            "start all servers with fixed code of a higher revision, repair any copies that differ, then run `atomix resume {path}`"
+            "fix the resource's code, increase its revision and deploy it to all servers; then repair any \
+             copies that differ, and run `atomix resume {path}`"
         );
         Some(Finding::new(Severity::Critical, Subject::StoppedResource, &problem, &remedy))
     });
@@ -35,7 +36,9 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         let problem = format!("{} has {}", trouble.path, count(trouble.dead_tasks, "dead task"));
         let path = argument(&trouble.path);
         let remedy = format!(
-            "`atomix tasks list {path} --state dead` shows why; if a task still has to run, use `atomix tasks revive {path} ID`, and only otherwise `atomix tasks discard {path} ID`, which deletes it"
+            "run `atomix tasks list {path} --state dead` to see why; if a task still has to run, retry it \
+             with `atomix tasks revive {path} ID`; otherwise, delete it with `atomix tasks discard {path} \
+             ID`"
         );
         Finding::new(Severity::Warning, Subject::DeadTasks, &problem, &remedy)
     });
@@ -43,7 +46,9 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
 
     let large = evidence.sizes.iter().filter(|resource| resource.bytes >= thresholds.resource_bytes).map(|large| {
         let problem = format!("{} is large: {}, entries: {}", large.path, size(large.bytes), large.entries);
-        let remedy = "every server keeps it in memory and in each snapshot: unless you still need them, remove old entries, or give them a time to live";
+        let remedy =
+            "every server keeps it in memory and writes it to each snapshot; if you no longer need the old \
+             entries, remove them or give them a TTL";
         Finding::new(Severity::Warning, Subject::LargeResource, &problem, remedy)
     });
     add_first(large, findings);
@@ -69,8 +74,10 @@ fn quota(evidence: &Evidence, [setting, max, used, words]: &[&str; 4]) -> Option
     if percent < NEAR_QUOTA {
         return (quota < TINY_QUOTA).then(|| {
             let problem = format!("`{setting}` is only {quota} bytes, so hardly any data fits");
-            let remedy =
-                format!("raise `{setting}` on all servers; a number without a unit such as MiB counts bytes");
+            let remedy = format!(
+                "raise `{setting}` on all servers, and include a unit such as MiB, because a plain \
+                     number means bytes"
+            );
             Finding::new(Severity::Warning, Subject::Quota, &problem, &remedy)
         });
     }
@@ -98,13 +105,13 @@ fn etcd_quota(evidence: &Evidence) -> Option<Finding> {
         return None;
     }
     let (severity, effect) =
-        if is_full { (Severity::Critical, ", so puts are refused") } else { (Severity::Warning, "") };
+        if is_full { (Severity::Critical, ", so puts are rejected") } else { (Severity::Warning, "") };
     let problem = format!(
         "etcd's key space has {}, which is {percent} % of the quota at {}{effect}",
         size(bytes),
         server.address
     );
-    let remedy = "compact the history (`etcdctl compact`, or set `etcd-retention`), delete keys, or raise `etcd-quota` \
-        on all servers";
+    let remedy = "if you need all of the data, raise `etcd-quota` on all servers; otherwise compact the history \
+         (`etcdctl compact`, or set `etcd-retention`), or delete keys that you no longer need";
     Some(Finding::new(severity, Subject::Quota, &problem, remedy))
 }

@@ -20,8 +20,9 @@ pub(super) fn examine(evidence: &Evidence, thresholds: &Thresholds, findings: &m
         if let Some(values) =
             differences(evidence, |server| server.setup.as_ref()?.settings.get(name).cloned())
         {
-            let problem = format!("the servers differ in `{name}`: {values}");
-            let remedy = "give all servers the same value, and restart them one by one; until then, the behaviour changes with the leader";
+            let problem = format!("the servers differ in the setting `{name}`: {values}");
+            let remedy = "set the same value on all servers, and restart them one at a time; until then, the \
+                 cluster's behavior depends on which server is the leader";
             findings.push(Finding::new(Severity::Warning, Subject::MixedSettings, &problem, remedy));
         }
     }
@@ -53,10 +54,14 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
                 let level = server.setup.as_ref()?.levels.get(kind);
                 Some(level.map_or("unknown".into(), |level| format!("level {level}")))
             };
-            Some(format!("the servers run different programs; `{kind}` is {}", differences(evidence, level)?))
+            Some(format!(
+                "the servers run different builds of the application; `{kind}` is {}",
+                differences(evidence, level)?
+            ))
         })?
     };
-    let remedy = "bring all servers to one version, one at a time, reserves too; under a new leader, `atomix upgrade status` shows what stays off until then";
+    let remedy = "bring all servers, including reserve members, to the same version, one at a time; once the leader \
+         runs the new version, `atomix upgrade status` shows which features are still disabled";
     Some(Finding::new(Severity::Warning, Subject::MixedVersions, &problem, remedy))
 }
 
@@ -67,8 +72,12 @@ fn hold(evidence: &Evidence) -> Option<Finding> {
 
 fn hold_of_age(age: Duration) -> Finding {
     let severity = if age < FORGOTTEN { Severity::Advice } else { Severity::Warning };
-    let problem = format!("upgrades have been held for {}; what a new release adds stays off", time(age));
-    let remedy = "when a new release runs and has proved itself, run `atomix upgrade finish`; `atomix upgrade status` shows what waits";
+    let problem = format!(
+        "upgrades have been held for {}, so the features of newer versions remain disabled",
+        time(age)
+    );
+    let remedy = "once all servers run the new version and you no longer need to roll back, run `atomix upgrade \
+         finish`; `atomix upgrade status` shows what that will enable";
     Finding::new(severity, Subject::HeldUpgrade, &problem, remedy)
 }
 
@@ -96,13 +105,16 @@ fn differences(evidence: &Evidence, value: impl Fn(&ServerReport) -> Option<Stri
 fn certificate(end: u64, servers: &[&str], soon: Duration) -> Option<Finding> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).ok()?;
     let (severity, when) = match Duration::from_secs(end).checked_sub(now) {
-        None => (Severity::Critical, "has ended".into()),
-        Some(left) if left < soon / CRITICAL_PART => (Severity::Critical, format!("ends in {}", time(left))),
-        Some(left) if left < soon => (Severity::Warning, format!("ends in {}", time(left))),
+        None => (Severity::Critical, "has expired".into()),
+        Some(left) if left < soon / CRITICAL_PART => {
+            (Severity::Critical, format!("expires in {}", time(left)))
+        }
+        Some(left) if left < soon => (Severity::Warning, format!("expires in {}", time(left))),
         Some(_) => return None,
     };
     let problem = format!("a certificate in the chain of {} {when}", servers.join(", "));
-    let remedy = "renew the one that ends: the server's own (`atomix cert server`), an intermediate, or the CA; a server reads changed files without a restart";
+    let remedy = "renew it: use `atomix cert server` if it is the server's own certificate rather than an \
+         intermediate or the CA; servers load the new files without a restart";
     Some(Finding::new(severity, Subject::Certificate, &problem, remedy))
 }
 

@@ -16,7 +16,8 @@ fn idle_shards(entry: &Participant) -> Option<Finding> {
     let path = argument(&entry.path);
     let mut problem = format!("at {}, {trouble}", entry.path);
     let mut remedy = format!(
-        "`atomix shards status {path}` shows the members; read the logs of those that fail, and repair or stop them"
+        "run `atomix shards status {path}` to see which members are failing, check their logs, and fix or \
+         stop them"
     );
     if trouble.starts_with("new members") {
         return Some(Finding::new(Severity::Warning, Subject::SickInstance, &problem, &remedy));
@@ -49,7 +50,9 @@ fn without_members(evidence: &Evidence, findings: &mut Vec<Finding>) {
     let all = evidence.sizes.iter().filter(|size| size.kind == "shards" && size.entries > 0);
     let unused = all.filter(|size| !in_use.contains(&size.path)).map(|size| {
         let problem = format!("{} has {} and no running member", size.path, count(size.entries, "shard"));
-        let remedy = "keep the shards and start the service if it is only stopped; delete them only if it is gone for good";
+        let remedy =
+            "if the service is only stopped, keep the shards and start it again; delete them only if the \
+             service is permanently gone";
         Finding::new(Severity::Advice, Subject::IdleShards, &problem, remedy)
     });
     add_first(unused, findings);
