@@ -164,5 +164,5 @@ pub(crate) fn default_transport() -> Result<Arc<dyn Transport>, Error> {
 
 #[cfg(not(feature = "tcp"))]
 pub(crate) fn default_transport() -> Result<Arc<dyn Transport>, Error> {
-    Err(Error::Settings("no transport: give one, or enable the feature `tcp`".into()))
+    Err(Error::Settings("no transport configured: provide one or enable the `tcp` feature".into()))
 }

@@ -211,11 +211,16 @@ impl fmt::Display for Error {
                 write!(f, "can't listen at {}: {}", brief(address), brief(reason))
             }
             Self::Unreachable { tried, reason } => {
-                write!(f, "no server reached in time (tried {}): {}", brief(tried.join(", ")), brief(reason))
+                write!(
+                    f,
+                    "no server could handle the request (tried {}): {}",
+                    brief(tried.join(", ")),
+                    brief(reason)
+                )
             }
             Self::DifferentClusters(error) => fmt::Display::fmt(error, f),
             Self::DiskFailed(reason) => {
-                write!(f, "the disk failed, and this server serves no more: {reason}")
+                write!(f, "the disk failed, so this server no longer serves requests: {reason}")
             }
             Self::Stopped(reason) => write!(f, "the server has stopped: {reason}"),
             Self::SessionEnded => write!(f, "the session has ended"),
@@ -398,9 +403,9 @@ impl fmt::Display for DirectoryProblem {
             DirectoryProblem::Irreparable => "corrupt beyond repair",
             DirectoryProblem::Sealed => "sealed",
             DirectoryProblem::Foreign => "foreign",
-            DirectoryProblem::OtherVersion => "of another version",
-            DirectoryProblem::Unreadable => "unreadable for this program",
-            DirectoryProblem::OtherCluster => "of another cluster",
+            DirectoryProblem::OtherVersion => "written by another version",
+            DirectoryProblem::Unreadable => "unreadable by this application",
+            DirectoryProblem::OtherCluster => "part of another cluster",
         })
     }
 }

@@ -22,7 +22,7 @@ use atomix_protocol::Address;
 /// assert_eq!((&configured).into_addresses(), expected);
 /// ```
 #[diagnostic::on_unimplemented(
-    message = "`{Self}` names no servers",
+    message = "`{Self}` can't be used as a list of server addresses",
     label = "pass an address such as \"host:port\", or a list of them"
 )]
 pub trait IntoAddresses<A> {

@@ -69,7 +69,9 @@ impl Alarms {
                 // The next alarm retries.
                 table.next_step = None;
                 if !std::mem::replace(&mut table.has_warned, true) {
-                    warn!(%error, "no thread can start, so `lost()` is late while the runtime stands still");
+                    warn!(%error,
+                        "can't start a timer thread, so `lost()` may resolve late if the async runtime \
+                         stalls");
                 }
             }
         }

@@ -91,7 +91,11 @@ impl Backup {
                 self.offset += bytes.len() as u64;
                 return Ok(Some(bytes));
             }
-            Ok(Ok(_)) => "later snapshots have replaced the one that was being read, or it is corrupt".into(),
+            Ok(Ok(_)) => {
+                "the snapshot being downloaded was replaced by newer ones or is corrupt; try the backup \
+                 again"
+                    .into()
+            }
             Ok(Err(failure)) => return Err(failure.at(&self.address)),
             Err(_) => format!("no answer within {} s", self.timeout.as_secs_f32()),
         };

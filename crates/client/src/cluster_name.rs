@@ -57,12 +57,17 @@ impl Connector for WithName {
             }
             Some(None) if *accepts_unnamed => return Ok(connection),
             Some(None) => {
-                format!("its cluster has no name: correct the address, or first name the servers `{name}`")
+                format!(
+                    "its cluster has no name: correct the address, or first set the servers' cluster name \
+                     to `{name}`"
+                )
             }
             None if *accepts_unnamed => return connect_to_earlier_release(&*self.inner, address).await,
             None => match (received?, answer.first().map(Frame::decode)) {
                 (_, Some(Ok(Frame::Refusal(refusal)))) => brief(refusal.detail),
-                _ => "it has not told its cluster's name, which needs a server from 0.1.4 on".into(),
+                _ => "it didn't report its cluster's name, which requires Atomix 0.1.4 or later on the \
+                     server"
+                    .into(),
             },
         };
         Err(TransportError::Unreachable { address: address.into(), reason })

@@ -16,7 +16,7 @@ pub enum ClientError {
     #[error("{0}")]
     Settings(String),
     /// The client couldn't reach a suitable server in time.
-    #[error("no server could be reached in time (tried {}): {}", brief(list(tried)), brief(reason))]
+    #[error("no server could handle the request (tried {}): {}", brief(list(tried)), brief(reason))]
     Unreachable {
         /// The addresses that the client tried.
         tried: Vec<Address>,
@@ -34,7 +34,7 @@ pub enum ClientError {
     Denied(Denial),
     /// A leader received the request but didn't respond in time, so the request may have taken effect. The
     /// string describes the last problem that the client encountered.
-    #[error("the leader may have carried the request out, but has not answered: {}", brief(.0))]
+    #[error("the leader has not answered, so the request may or may not have taken effect: {}", brief(.0))]
     Unanswered(String),
 }
 
@@ -53,6 +53,24 @@ impl HasEffect for ClientError {
 impl HasEffect for DifferentClusters {
     fn effect(&self) -> Effect {
         Effect::NotDone
+    }
+}
+
+/// Explains a failure to reach the leader when another server did respond. Takes that server, the leader that
+/// it named, and the last connection error, which would hide the real cause if it were reported alone.
+pub(crate) fn no_leader_reason(redirect: &(Address, Option<Address>), last_error: Option<&str>) -> String {
+    let reason = match redirect {
+        (server, None) => format!(
+            "{server} responded, but it doesn't know of a leader; check that a majority of the voters are \
+             running and can reach each other"
+        ),
+        (server, Some(leader)) => {
+            format!("{server} responded, but the client couldn't use the leader that it named, {leader}")
+        }
+    };
+    match last_error {
+        Some(error) => format!("{reason} (last error: {error})"),
+        None => reason,
     }
 }
 
@@ -89,7 +107,8 @@ impl fmt::Display for DifferentClusters {
         let clusters = clusters.collect::<Vec<_>>().join("; ");
         write!(
             f,
-            "the servers listed belong to different clusters ({clusters}): list the servers of one cluster only"
+            "the listed servers belong to different clusters ({clusters}): list the servers of one cluster \
+             only"
         )
     }
 }

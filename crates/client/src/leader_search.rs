@@ -9,6 +9,7 @@ use atomix_transport::Transport;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
 
 use crate::ClientError;
+use crate::error::no_leader_reason;
 use crate::relays::with_relays;
 use crate::rpc::{Failure, RpcConnection};
 use crate::server_list::read_addresses;
@@ -65,6 +66,7 @@ pub(crate) async fn search<R: Request>(
         refusal: None,
         tried: Vec::new(),
         reason: String::new(),
+        redirect: None,
     };
     let found = timeout_at(Instant::now() + timeout, search.run(addresses)).await;
     match found {
@@ -72,7 +74,10 @@ pub(crate) async fn search<R: Request>(
         Err(_) if let Some(unknown) = search.if_lost.take() => Ok(unknown),
         Err(_) if let Some(refusal) = search.refusal.take() => Ok(refusal),
         Err(_) => {
-            if search.reason.is_empty() {
+            if let Some(redirect) = &search.redirect {
+                let last_error = Some(search.reason.as_str()).filter(|reason| !reason.is_empty());
+                search.reason = no_leader_reason(redirect, last_error);
+            } else if search.reason.is_empty() {
                 search.reason = format!("no answer within {} s", timeout.as_secs_f32());
             }
             Err(ClientError::Unreachable { tried: search.tried, reason: search.reason })
@@ -103,6 +108,8 @@ struct Search<R: Request> {
     tried: Vec<Address>,
     /// The latest failure.
     reason: String,
+    /// The last server that said it isn't the leader, and the leader that it named.
+    redirect: Option<(Address, Option<Address>)>,
 }
 
 impl<R: Request> Search<R> {
@@ -119,7 +126,7 @@ impl<R: Request> Search<R> {
                     match self.ask_repeatedly(&address).await {
                         Ok(Answer::Outcome(outcome)) => return Ok(outcome),
                         Ok(Answer::NotLeader(leader)) => {
-                            self.reason = format!("{address} is not the leader");
+                            self.redirect = Some((address.clone(), leader.clone()));
                             next = leader.filter(|leader| *leader != address);
                         }
                         Err(Failure::Denied(denial)) if denials == DENIALS => {
@@ -127,11 +134,13 @@ impl<R: Request> Search<R> {
                         }
                         Err(Failure::Denied(denial)) => {
                             self.if_lost = None;
+                            self.redirect = None;
                             self.reason = denial.to_string();
                             denials += 1;
                         }
                         Err(Failure::Refused(reason)) => {
                             self.if_lost = None;
+                            self.redirect = None;
                             self.reason = reason;
                         }
                         // The answer is lost, and the request must not be repeated.

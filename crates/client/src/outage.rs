@@ -102,7 +102,8 @@ impl OutageLog {
             servers = Vec::from_iter(servers.iter().map(Address::as_str)).join(","),
             // During a recovery, the core is that of the session that has ended.
             last_failure = (state == ClientState::Suspended).then(|| core.last_failure()),
-            "no leader has served the client for {:.0?}, and the client keeps trying: check the network, and run `atomix doctor`",
+            "the client has been unable to reach a leader for {:.0?} and is still trying: check the \
+             network, and run `atomix doctor`",
             since.elapsed()
         );
         outage

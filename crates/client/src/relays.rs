@@ -94,7 +94,7 @@ where
 {
     let mut servers = servers.into_iter().take(limits::MEMBERS);
     let mut attempts = JoinSet::new();
-    let mut failure = Failure::Other("no server relays".into());
+    let mut failure = Failure::Other("no server is available to relay the connection".into());
     loop {
         if let Some(server) = servers.next() {
             attempts.spawn(attempt(server));
@@ -115,8 +115,11 @@ async fn enter(transport: &dyn Transport, server: &Address) -> Result<RpcConnect
     if rpc.offers_relay() {
         return Ok(rpc);
     }
-    let reason =
-        if hello.feature_level < OPERATORS { "it is too old: upgrade it" } else { "it is no member" };
+    let reason = if hello.feature_level < OPERATORS {
+        "it is too old: upgrade it"
+    } else {
+        "it is not a member of the cluster"
+    };
     Err(Failure::Refused(format!("the server at {server} can't relay this client: {reason}")))
 }
 

@@ -111,12 +111,12 @@ impl Listing {
                     "a restore into it was interrupted: run `atomix restore` with this directory again";
                 return Err(StorageError::Unusable(reason.into()));
             } else if name == SETTING_ASIDE {
-                let reason =
-                    "its server was interrupted while it set the data aside: start that server again";
+                let reason = "its server was interrupted while moving old data aside: start that server again so \
+                     that it can finish";
                 return Err(StorageError::Unusable(reason.into()));
             } else if has_our_extension(&name) {
                 return Err(StorageError::Foreign(format!(
-                    "it contains {name}, which looks like a server's file but is not one"
+                    "it contains {name}, which is named like an Atomix data file but is not one"
                 )));
             }
         }

@@ -66,7 +66,8 @@ impl FileReader {
             let header = record.header;
             if header.kind == Kind::Entry && header.id.index == request.next {
                 let Some(kind) = EntryKind::from_number(header.entry_kind) else {
-                    let text = format!("this version does not know the kind of entry {}", header.id);
+                    let text =
+                        format!("log entry {} has a type that this version doesn't support", header.id);
                     return Err(StorageError::OtherVersion(text));
                 };
                 let payload = window.payload(at, header.length)?;

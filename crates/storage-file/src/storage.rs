@@ -61,7 +61,7 @@ impl FileStorage {
             let least = FileOptions::SEGMENT_BYTES_MIN;
             let given = options.segment_bytes;
             return Err(StorageError::Unusable(format!(
-                "a segment must have at least {least} bytes, but the options say {given}"
+                "the log segment size must be at least {least} bytes, but it is set to {given}"
             )));
         }
         Ok(FileStorage { disk, options, open: None, failed: None })

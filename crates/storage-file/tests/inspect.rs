@@ -278,7 +278,7 @@ fn damage_is_found_in_files_that_a_start_does_not_need() {
     row(
         &flipped(&image, "mark", 20),
         "clean",
-        &["mark at 0: this slot does not verify", "the other slot applies"],
+        &["mark at 0: this slot does not verify", "the other slot is used"],
     );
     row(&flipped(&image, "mark", 540), "clean", &["mark at 512: this slot does not verify"]);
     for damaged in [flipped(&image, &snapshots[0], 70), flipped(&image, "mark", 20)] {

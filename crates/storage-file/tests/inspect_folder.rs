@@ -123,7 +123,7 @@ fn a_path_that_is_no_data_directory_is_refused() {
     std::fs::write(place.path().join("notes.txt"), "x").unwrap();
     assert!(
         matches!(Inspection::of_directory(place.path()), Err(StorageError::Foreign(_))),
-        "no file of a server"
+        "no Atomix server files"
     );
     let file = place.path().join("notes.txt");
     assert!(matches!(Inspection::of_directory(file), Err(StorageError::Unusable(_))), "a file");

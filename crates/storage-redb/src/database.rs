@@ -237,7 +237,8 @@ fn check_format(database: &Database) -> Result<(), Problem> {
     match version {
         // Only the version number has a fixed place. The rest of the value may differ in later versions.
         Some(version) if version > MARKED_VERSION => Err(Problem::Ours(StorageError::OtherVersion(format!(
-            "the database has version {version}, but this program reads only versions up to {MARKED_VERSION}; start a later release"
+            "the database has version {version}, but this application only reads versions up to \
+             {MARKED_VERSION}; use a later release of Atomix"
         )))),
         Some(FORMAT_VERSION | MARKED_VERSION) if unseal(FORMAT.as_bytes(), found.value()).is_some() => Ok(()),
         _ => Err(Problem::Ours(StorageError::Corrupt("the version of the database is corrupt".into()))),

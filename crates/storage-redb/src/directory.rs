@@ -224,7 +224,8 @@ impl DatabaseDirectory for Directory {
         if let Err(error) = copied {
             let _ = remove(&copy);
             return Err(StorageError::Failed(format!(
-                "{DATABASE} has lost entries, and its repair needs space for a copy of it: {error}"
+                "{DATABASE} has lost entries, and the copy that must be made before repairing it failed; \
+                 check the free disk space: {error}"
             )));
         }
         self.keep(UNFINISHED, CORRUPT)

@@ -115,7 +115,7 @@ pub(crate) fn decode_entry(index: Index, value: &[u8]) -> Result<Option<Entry>, 
     }
     let Some(kind) = EntryKind::from_number(fields[16]) else {
         return Err(StorageError::OtherVersion(format!(
-            "this version does not know the kind of entry {index}"
+            "log entry {index} has a type that this version doesn't support"
         )));
     };
     let term = Term(fields.get_u64_le());

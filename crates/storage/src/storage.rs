@@ -355,7 +355,8 @@ pub trait Storage: Send {
     /// the server.
     fn set_aside(&mut self) -> Result<(), StorageError> {
         Err(StorageError::Unusable(format!(
-            "the leader has removed this member, and its storage can't set the data aside: {}",
+            "the leader removed this server from the cluster, and its storage backend can't move the old \
+             data aside: {}",
             atomix_protocol::advice::REJOIN
         )))
     }

@@ -41,7 +41,7 @@ pub fn addresses(written: &[impl AsRef<str>]) -> Result<Vec<String>, TransportEr
 fn check(item: &str) -> Result<(), String> {
     // The other messages repeat the item.
     if item.len() > ITEM_BYTES {
-        return Err(format!("an address has {} bytes: the limit is {ITEM_BYTES}", item.len()));
+        return Err(format!("an address is {} bytes long, but the limit is {ITEM_BYTES}", item.len()));
     }
     let without_scheme = item.split_once("://").map(|(_, rest)| rest);
     let rest = without_scheme.unwrap_or(item);
@@ -64,7 +64,7 @@ fn check(item: &str) -> Result<(), String> {
         Some(Problem::NoHost(_)) => "it has no host",
         Some(Problem::BadPort(_)) => "its port is not a number from 0 to 65535",
     };
-    Err(format!("`{item}` is not an address, {reason}: write {remedy}"))
+    Err(format!("`{item}` is not an address, because {reason}: write {remedy}"))
 }
 
 enum Problem<'a> {

@@ -43,7 +43,7 @@ pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Parsed, Transp
     };
     let word = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
     if word(0) != MAGIC {
-        return Err(TransportError::BadFrame(format!("it begins with {:02x?}", &header[..4])));
+        return Err(TransportError::BadFrame(describe_other_protocol(&header[..4])));
     }
     let length = word(4) as usize;
     if length > limit {
@@ -59,6 +59,17 @@ pub(crate) fn take(buffer: &mut BytesMut, limit: usize) -> Result<Parsed, Transp
     }
     buffer.advance(HEADER_BYTES);
     Ok(Parsed::Frame(buffer.split_to(length).freeze()))
+}
+
+/// Explains the first four bytes of something that isn't a frame. The usual cause is a wrong port.
+fn describe_other_protocol(start: &[u8]) -> String {
+    let protocol = match start {
+        b"HTTP" | b"GET " | b"HEAD" | b"POST" | b"PUT " | b"DELE" | b"OPTI" | b"PATC" | b"PRI " => "HTTP",
+        // A TLS alert or handshake record.
+        [0x15 | 0x16, 0x03, ..] => "HTTPS or another TLS protocol",
+        _ => return format!("the data isn't in the Atomix protocol (it begins with the bytes {start:02x?})"),
+    };
+    format!("the other end is using {protocol}, not the Atomix protocol; check the address and port")
 }
 
 #[cfg(test)]
@@ -106,7 +117,10 @@ mod tests {
             Err(TransportError::BadFrame(reason)) => assert!(reason.contains(why), "{reason}"),
             other => panic!("{other:?}"),
         };
-        bad(b"GET / HTTP/1.1\r\n", "begins with");
+        bad(b"GET / HTTP/1.1\r\n", "is using HTTP,");
+        bad(b"HTTP/1.1 400 Bad Request\r\n", "is using HTTP,");
+        bad(&[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3, 0], "TLS");
+        bad(b"SSH-2.0-OpenSSH\r\n", "begins with the bytes [53, 53, 48, 2d]");
         bad(&bytes(&[0; LIMIT + 1])[..HEADER_BYTES], "above the limit");
         let whole = bytes(b"payload");
         for bit in 0..8 * whole.len() {

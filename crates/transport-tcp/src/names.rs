@@ -105,7 +105,7 @@ impl Names {
         let answered = async {
             let answer = current.wait_for(Option::is_some).await.ok().and_then(|answer| answer.clone());
             // The sender is dropped without a result when the runtime that ran the lookup has ended.
-            answer.map_or_else(|| Err("the name lookup was aborted".into()), |(_, answer)| answer)
+            answer.map_or_else(|| Err("the DNS lookup was aborted".into()), |(_, answer)| answer)
         };
         let answer = match &last {
             None => answered.await,

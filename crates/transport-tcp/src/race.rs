@@ -22,7 +22,7 @@ where
     F: Future<Output = io::Result<T>> + Send + 'static,
 {
     let mut attempts = JoinSet::new();
-    let mut last_error = io::Error::other("the name has no address");
+    let mut last_error = io::Error::other("the host name doesn't resolve to any address");
     let mut waiting = addresses.iter();
     loop {
         let ended = match waiting.next() {

@@ -133,7 +133,11 @@ impl FrameReceiver for TcpReceiver {
             match open.await? {
                 true => {}
                 false if self.buffer.is_empty() => return Ok(false),
-                false => return Err(TransportError::Lost("the other end closed within a frame".into())),
+                false => {
+                    return Err(TransportError::Lost(
+                        "the other end closed the connection in the middle of a message".into(),
+                    ));
+                }
             }
         }
         Ok(true)

@@ -37,7 +37,9 @@ impl Validity {
     fn apply(self, params: &mut CertificateParams) -> Result<(), TlsError> {
         let year_10000 = UNIX_EPOCH + Duration::from_secs(253_402_300_800);
         if self.from < UNIX_EPOCH || self.until < self.from || self.until >= year_10000 {
-            return Err(invalid("its validity must begin before it ends, within the years 1970 to 9999"));
+            return Err(invalid(
+                "its validity period must begin before it ends, and lie within the years 1970 to 9999",
+            ));
         }
         params.not_before = self.from.into();
         params.not_after = self.until.into();
@@ -171,7 +173,7 @@ impl Authority {
         hosts.sort();
         hosts.dedup();
         if names.is_empty() || hosts.is_empty() {
-            return Err(invalid("give the server's advertised host:port, or its id and a host"));
+            return Err(invalid("provide the server's advertised host:port, or its ID and a host name"));
         }
         if let Some(host) =
             hosts.iter().find(|host| ServerName::try_from(host.strip_prefix("*.").unwrap_or(host)).is_err())

@@ -142,7 +142,7 @@ impl Holder {
 /// Returns cluster, role and name.
 fn split(uri: &str) -> Result<[&str; 3], String> {
     if !uri.bytes().all(|byte| byte.is_ascii_graphic()) {
-        return Err(format!("{uri:?} contains a blank or a character that is not printable ASCII"));
+        return Err(format!("{uri:?} contains a space or a character that is not printable ASCII"));
     }
     let parts: Vec<&str> = uri.strip_prefix(SCHEME).unwrap_or_default().split('/').collect();
     match parts[..] {

@@ -125,7 +125,8 @@ fn check_own(
         };
         if let Some(host) = holder.addresses().map(host).find(is_missing) {
             return Err(certificate.error(format!(
-                "it names a server at {host}, but no client could dial that host. Add it as a DNS or IP name"
+                "it is for a server at {host}, but doesn't list that host as a DNS or IP name, so clients \
+                 would reject it. Issue a certificate that lists the host"
             )));
         }
     }
@@ -178,7 +179,7 @@ impl Store {
         if let Some(end) = self.current().chain_end {
             metrics::describe_gauge!(
                 EXPIRY,
-                "Earliest end in the chain of the own TLS certificate, since 1970."
+                "Earliest expiration time in this process's TLS certificate chain, in Unix seconds."
             );
             metrics::gauge!(EXPIRY).set(end.duration_since(UNIX_EPOCH).unwrap_or_default());
         }
@@ -222,7 +223,8 @@ impl Store {
                 .is_some_and(|new| new.cluster == old.cluster && new.is_server() == old.is_server())
         {
             let problem = format!(
-                "a new TLS certificate must keep the cluster and role of `{}`. To change them, restart",
+                "a new TLS certificate must keep the cluster and role of `{}`. Changing them requires a \
+                 restart",
                 old.peer
             );
             return Err(TlsError::Invalid(problem));
@@ -233,13 +235,16 @@ impl Store {
             let old = old.server_names.join(", ");
             let new = new.server_names.join(", ");
             return Err(TlsError::Invalid(format!(
-                "the new TLS certificate is for the server {new}, but this is {old}. To change the address, restart"
+                "the new TLS certificate is for the server {new}, but this is {old}. Changing the address \
+                 requires a restart"
             )));
         }
         if let Some(cluster) =
             old.verifier.cluster.as_ref().filter(|_| old.verifier.cluster != new.verifier.cluster)
         {
-            return Err(TlsError::Invalid(format!("new TLS files must name the cluster `{cluster}` too")));
+            return Err(TlsError::Invalid(format!(
+                "the new TLS files must also be for the cluster `{cluster}`"
+            )));
         }
         let end = new.chain_end.unwrap_or(UNIX_EPOCH);
         *self.current.lock() = Arc::new(new);

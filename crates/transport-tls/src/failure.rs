@@ -36,22 +36,28 @@ macro_rules! causes {
 causes! {
     EXPIRED "expired" "{} has expired" "Replace the certificate, or correct the clock";
     NOT_YET_VALID "not_yet_valid" "{} is not yet valid" "Correct the clock, or wait until the certificate is valid";
-    WRONG_NAME "wrong_name" "{} has the wrong name for the host that was dialed"
-        "Dial a host that the certificate lists, or add the host as a DNS or IP name";
+    WRONG_NAME "wrong_name" "{} has the wrong name for the requested host"
+        "Connect to a host that the certificate lists, or add the host to the certificate as a DNS or IP \
+         name";
     UNKNOWN_ISSUER "unknown_issuer" "{} has an unknown issuer"
-        "Put its CA into the CA file of both ends, and any intermediate certificates behind the certificate";
+        "Add its CA to the CA file on both ends, and append any intermediate certificates to the \
+         certificate file";
     OTHER_CLUSTER "other_cluster" "{} belongs to another cluster" "Check the address, and use the same cluster name on both ends";
     NOT_A_SERVER "not_a_server" "{} names a client, not a server" "Check the address, and give each server a server certificate";
-    WRONG_ENDPOINT "wrong_endpoint" "one end is a message bus, which is not a server, and the other end is not" "Check the address";
+    WRONG_ENDPOINT "wrong_endpoint"
+        "only one of the two ends is a message bus, which is not a server" "Check the address";
     BAD_IDENTITY "bad_identity" "{} has no valid Atomix identity"
-        "As subject alternative names, put in either URIs atomix://CLUSTER/server/HOST:PORT or one URI atomix://CLUSTER/client/NAME";
+        "Issue one whose subject alternative names include either atomix://CLUSTER/server/HOST:PORT URIs or \
+         a single atomix://CLUSTER/client/NAME URI";
     BAD_CERTIFICATE "bad_certificate" "{} can't be used"
-        "Issue one with CA:FALSE and the extended key usage clientAuth, for a server also serverAuth";
+        "Issue one with CA:FALSE and the extended key usage clientAuth (plus serverAuth for a server)";
     NO_CERTIFICATE "no_certificate" "{} is missing" "Give each client of the message bus a certificate";
-    NO_TLS "no_tls" "the other end speaks no TLS" "Check the address, and set up TLS on both ends or on neither";
+    NO_TLS "no_tls"
+        "the other end isn't using TLS" "Check the address, and set up TLS on both ends or on neither";
     TIMEOUT "timeout" "the handshake timed out" "Check the network and the load of both ends";
     BUSY "busy" "the listener has too many unfinished handshakes"
-        "Retry. Unless many clients connect at once, look for programs that connect and stay silent";
+        "Try again. If this continues without a burst of new clients, look for programs that connect but \
+         send nothing";
     CLOSED "closed" "the connection ended during the handshake" "See the log of the other end";
     PROTOCOL "protocol" "the TLS protocol was violated" "Check that both ends are Atomix programs";
 }
@@ -125,7 +131,7 @@ impl From<TransportError> for Failure {
     fn from(error: TransportError) -> Self {
         match error {
             TransportError::BadFrame(_) => {
-                Cause::NO_TLS.with(format!("at least not inside Atomix's frames; {error}"))
+                Cause::NO_TLS.with(format!("or it isn't using the Atomix protocol; {error}"))
             }
             _ => Cause::CLOSED.with(error),
         }
@@ -140,7 +146,7 @@ pub(crate) struct FailureLog(Mutex<BTreeMap<&'static str, (Instant, u64)>>);
 impl FailureLog {
     /// Publishes all counters, so that the first failure shows as an increase.
     pub(crate) fn register() {
-        metrics::describe_counter!(FAILURES, "TLS handshakes that failed, by cause.");
+        metrics::describe_counter!(FAILURES, "Number of failed TLS handshakes, by cause.");
         for cause in Cause::ALL {
             metrics::counter!(FAILURES, "cause" => cause.label).increment(0);
         }

@@ -144,7 +144,8 @@ impl Source {
             Source::Memory(bytes) => pem.bytes.clone_from(bytes),
             Source::File(path) if path.to_string_lossy().contains("-----BEGIN") => {
                 let problem = format!(
-                    "the path of the TLS {purpose} is PEM text. Save the text in a file, and give its path"
+                    "the path of the TLS {purpose} is PEM text, not a file name. Save the text to a file, \
+                     and pass that file's path"
                 );
                 return Err(TlsError::Invalid(problem));
             }

@@ -69,7 +69,7 @@ fn verifier_of(pem: &Pem, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn Clie
 pub(crate) fn client_name(leaf: &[u8]) -> Result<String, String> {
     // Only the cluster's CA may give a certificate such a name, and each cluster accepts only its own.
     if !Fields::parse(leaf).is_ok_and(|fields| fields.uris.is_empty()) {
-        return Err("it has an atomix URI, but is no certificate of this cluster".into());
+        return Err("it has an atomix URI, but is not a certificate of this cluster".into());
     }
     let name = common_name(leaf).ok_or("it has neither an atomix URI nor a common name")?;
     let name = name.replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.@".contains(c), "_");

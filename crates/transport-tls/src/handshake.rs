@@ -61,7 +61,7 @@ impl Handshake {
         self.flush(&mut tls).await?;
         let first = self.next().await.map_err(|failure| match failure.cause {
             Cause::CLOSED if !failure.reported => {
-                Cause::NO_TLS.with("or it is stopping: it closed without an answer")
+                Cause::NO_TLS.with("or it is shutting down: it closed the connection without responding")
             }
             _ => failure,
         })?;
@@ -105,7 +105,8 @@ impl Handshake {
         let frame = match failure.cause {
             _ if failure.reported => return,
             Cause::NO_TLS => {
-                let detail = "TLS is required at this address: give the cluster's CA with --tls-ca, or call `.tls(…)` on the builder";
+                let detail = "TLS is required at this address: pass the cluster's CA with --tls-ca, or call \
+                     `.tls(…)` on the builder";
                 Frame::Refusal(Refusal { reason: RefusalReason::Version, detail: detail.into() })
                     .encode(GroupId::DEFAULT)
             }

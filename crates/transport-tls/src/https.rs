@@ -65,7 +65,7 @@ impl Https {
     /// Returns an error if `cluster` doesn't have a server certificate.
     pub fn new(cluster: &TlsTransport) -> Result<Self, TlsError> {
         if cluster.server_names().is_empty() {
-            let remedy = "give one with `Https::with_certificate`";
+            let remedy = "provide one with `Https::with_certificate`";
             return Err(TlsError::Invalid(format!("HTTPS needs the certificate of a server: {remedy}")));
         }
         let provider = cluster.store.current().verifier.provider.clone();
@@ -128,7 +128,8 @@ impl Https {
     }
 
     fn check_cluster(&self) -> Result<(), TlsError> {
-        let problem = "only a cluster with TLS takes the names of callers from a server: turn TLS on";
+        let problem =
+            "identifying callers by their certificates requires TLS within the cluster: turn TLS on";
         self.uri_of("").map(drop).ok_or_else(|| TlsError::Invalid(problem.into()))
     }
 
@@ -153,7 +154,8 @@ impl Https {
         key: impl Into<PathBuf>,
     ) -> Result<(), TlsError> {
         let Some(separate) = &self.separate else {
-            let problem = "HTTPS shows the cluster's certificate. To show another one, restart";
+            let problem =
+                "HTTPS is using the cluster's certificate. Switching to a separate one requires a restart";
             return Err(TlsError::Invalid(problem.into()));
         };
         let new = OwnCertificate::open([certificate.into(), key.into()], &self.provider)?;
@@ -256,7 +258,7 @@ impl OwnCertificate {
         let expires_at = pair.cert.first().and_then(|leaf| not_after(leaf));
         // A refusal would keep the server from starting, although consensus does not need this certificate.
         if expires_at.is_some_and(|end| end < SystemTime::now()) {
-            warn!("the {} has expired, so callers will refuse it: replace it", certificate.file);
+            warn!("the {} has expired, so callers will reject it: replace it", certificate.file);
         }
         Ok(OwnCertificate { paths, in_use, key: Arc::new(pair.into()), expires_at, warned: None })
     }
@@ -282,7 +284,10 @@ impl OwnCertificate {
 
     fn publish_expiry(&self) {
         if let Some(end) = self.expires_at {
-            metrics::describe_gauge!(EXPIRY, "End of the separate certificate for HTTPS, since 1970.");
+            metrics::describe_gauge!(
+                EXPIRY,
+                "Expiration time of the separate HTTPS certificate, in Unix seconds."
+            );
             metrics::gauge!(EXPIRY).set(end.duration_since(UNIX_EPOCH).unwrap_or_default());
         }
     }

@@ -133,10 +133,13 @@ async fn refresh(transport: &TlsTransport) {
         let _ = transport.workers.run(move || Ok(store.refresh())).await;
         let has_passed = |end: Option<SystemTime>| end.is_some_and(|end| end < SystemTime::now());
         if has_passed(transport.expires_at()) {
-            tracing::error!("the own TLS certificate has expired, so all connections fail: replace it");
+            tracing::error!(
+                "this process's TLS certificate has expired, so all connections will fail: replace it"
+            );
         } else if has_passed(transport.chain_expires_at()) {
             tracing::error!(
-                "a CA in the chain of the own TLS certificate has expired, so new connections may fail: replace it"
+                "a CA in this process's TLS certificate chain has expired, so new connections may fail: \
+                 replace it"
             );
         }
     }

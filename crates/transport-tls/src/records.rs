@@ -262,7 +262,8 @@ impl FrameReceiver for TlsReceiver {
                 open = self.inner.receive(&mut self.sealed) => match open? {
                     true => {}
                     false if self.plain.is_empty() => return Ok(false),
-                    false => return Err(TransportError::Lost("the other end closed within a frame".into())),
+                    false => return Err(TransportError::Lost(
+                        "the other end closed the connection in the middle of a message".into())),
                 },
                 () = &mut self.alarm => {}
             }

@@ -30,6 +30,6 @@ pub enum TransportError {
     Lost(String),
     /// The other end sent an invalid frame, or a frame that exceeds the size limit. The connection can no
     /// longer be used.
-    #[error("bad frame: {0}")]
+    #[error("invalid message: {0}")]
     BadFrame(String),
 }

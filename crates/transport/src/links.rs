@@ -535,7 +535,9 @@ impl Links {
 
     fn not_reading(&mut self, link: u64) {
         let waiting = self.links.get(&link).map_or(0, |entry| entry.queued + entry.writing);
-        let reason = format!("the other end does not read, and {waiting} bytes are waiting for it");
+        let reason = format!(
+            "the other end is not reading from the connection, and {waiting} bytes are waiting to be sent"
+        );
         self.counters.not_reading += 1;
         self.lost(link, TransportError::Lost(reason));
     }

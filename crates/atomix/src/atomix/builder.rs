@@ -317,7 +317,7 @@ pub(crate) fn check_command_bytes(bytes: usize) -> Result<(), Error> {
         return Ok(());
     }
     Err(Error::Settings(format!(
-        "the maximum size of a command can't be {bytes} bytes: choose from {} MiB to {} KiB",
+        "the maximum command size can't be {bytes} bytes: choose a value from {} MiB to {} KiB",
         COMMAND_BYTES_MIN >> 20,
         COMMAND_BYTES_MAX >> 10
     )))

@@ -64,7 +64,7 @@ impl Atomix {
             status = end_of_wait(server, options.connect_timeout) => status,
         };
         let reason = if has_ended(&status) {
-            format!("this replica's server has ended: {}", status.notice)
+            format!("this replica's server has stopped: {}", status.notice)
         } else {
             last_reason.unwrap_or_else(|| "the cluster has not opened a session".into())
         };

@@ -80,9 +80,9 @@ impl Atomix {
             }),
             _ => Err(unreachable(match client.guard_names() {
                 Some(guards) => format!(
-                    "the session has ended; the next one opens after the program has dropped {guards}"
+                    "the session has ended; a new one will open once the application has dropped {guards}"
                 ),
-                None => "the session has ended, and no other could be opened".into(),
+                None => "the session has ended, and the client couldn't open a new one".into(),
             })),
         }
     }

@@ -17,14 +17,16 @@ pub enum BackupError {
     #[error("it is neither a backup nor a data directory: {0}")]
     Foreign(String),
     /// The backup was written by a newer version of Atomix, in a format that this version can't read.
-    #[error("the backup has the format of a later version")]
+    #[error(
+        "the backup was written by a later version of Atomix; use that version or a newer one to read it"
+    )]
     OtherVersion,
     /// The backup is truncated, was modified, or has extra bytes at the end. The message says which.
     #[error("{0}")]
     #[doc(alias = "Corrupt")]
     Damaged(String),
     /// The backup is intact, but this application can't decode the state of one of its resources.
-    #[error("the backup is whole, but this program can't read its state: {0}")]
+    #[error("the backup is intact, but this application can't read the data in it: {0}")]
     Unreadable(String),
     /// The new data directory can't be used.
     #[error(transparent)]

@@ -124,13 +124,13 @@ pub(super) fn read(source: &mut dyn Read, snapshot: &mut dyn Write) -> Result<He
     let mut snapshot = Crc32cWriter::new(snapshot);
     let size = io::copy(&mut source.take(meta.size), &mut snapshot)?;
     if size < meta.size {
-        return Err(corrupt(&format!("it is cut off, and lacks its last {} bytes", meta.size - size)));
+        return Err(corrupt(&format!("it is cut off, and its last {} bytes are missing", meta.size - size)));
     }
     if snapshot.crc32c() != meta.checksum {
         return Err(corrupt("the checksum of its state does not match"));
     }
     if !up_to(source, 1)?.is_empty() {
-        return Err(corrupt("other bytes follow its end"));
+        return Err(corrupt("other bytes follow the end of the backup"));
     }
     Ok(header)
 }
@@ -158,13 +158,15 @@ fn read_header(source: &mut dyn Read) -> Result<Header, BackupError> {
 fn check_format(first: &[u8]) -> Result<(), BackupError> {
     let foreign = |what: &str| Err(BackupError::Foreign(what.into()));
     if let Some((_, program)) = COMPRESSED.iter().find(|(magic, _)| first.starts_with(magic)) {
-        return foreign(&format!("it is compressed, and `{program}` unpacks it"));
+        return foreign(&format!("it is compressed; decompress it with `{program}` first"));
     }
     match first.strip_prefix(ANY_FORMAT) {
         _ if first == FORMAT || first == DATED_FORMAT => Ok(()),
         _ if first.is_empty() => foreign("it is empty"),
         _ if FORMAT.starts_with(first) || DATED_FORMAT.starts_with(first) => Err(cut_in_header()),
-        Some(b"1\r" | b"2\r") => Err(corrupt("a terminal or a transfer as text has changed its line breaks")),
+        Some(b"1\r" | b"2\r") => {
+            Err(corrupt("its line breaks were changed, probably by a terminal or a text-mode transfer"))
+        }
         Some([b'3'..=b'9', b'\n'] | [b'1'..=b'9', b'0'..=b'9']) => Err(BackupError::OtherVersion),
         _ => foreign("it does not begin with `atomix backup`"),
     }
@@ -182,7 +184,7 @@ fn up_to(source: &mut dyn Read, length: u32) -> io::Result<Vec<u8>> {
 }
 
 fn cut_in_header() -> BackupError {
-    corrupt("it is cut off before its state")
+    corrupt("it is cut off in its header, before any data")
 }
 
 fn corrupt(how: &str) -> BackupError {

@@ -200,17 +200,20 @@ pub(super) fn read(backup: &mut dyn Read) -> Result<(Remains, Header), BackupErr
 
 fn refuse_occupied(data_dir: &Path) -> Result<(), Error> {
     let problem = if data_dir.exists() && !data_dir.is_dir() {
-        "is no directory".into()
+        "exists and is not a directory".into()
     } else {
         match UnfinishedDirectory::obstacle(data_dir)
             .map_err(|error| Error::opening(Some(data_dir), error))?
         {
-            Some(name) => format!("contains {name}"),
+            Some(name) if atomix_storage_file::is_reserved(&data_dir.join(&name)) => {
+                "already contains a server's data".into()
+            }
+            Some(name) => format!("already contains {name}"),
             None => return Ok(()),
         }
     };
-    let remedy = "a restore replaces nothing, so name a new or an empty directory";
-    Err(Error::Settings(format!("{} is there already, and {problem}: {remedy}", data_dir.display())))
+    let remedy = "a restore never overwrites anything, so choose a new or empty directory";
+    Err(Error::Settings(format!("{} {problem}: {remedy}", data_dir.display())))
 }
 
 fn create(data_dir: &Path) -> Result<UnfinishedDirectory, Error> {

@@ -92,7 +92,9 @@ impl Atomix {
     pub async fn back_up(&self, file: impl AsRef<Path>) -> Result<Index, Error> {
         let saved = self.save_backup(file).await?;
         if let Some(aside) = saved.set_aside() {
-            tracing::warn!(file = %aside.display(), "an earlier backup is of other servers, or reaches further than the cluster's log, so it is kept");
+            tracing::warn!(file = %aside.display(),
+                "kept the previous backup under another name, because it came from different servers or is \
+                 ahead of the cluster's log");
         }
         if let Some(loss) = saved.lost_access() {
             tracing::warn!("{loss}");
@@ -197,7 +199,9 @@ impl Atomix {
         if let Err(error) =
             atomix_client::report_backup(transport, &options.servers, cluster, report_timeout).await
         {
-            tracing::warn!(%error, "the backup is complete, but the cluster has not recorded its time");
+            tracing::warn!(%error,
+                "the backup is complete, but the cluster couldn't record it, so the reported age of the \
+                 last backup will be out of date");
         }
     }
 
@@ -259,7 +263,7 @@ async fn copy(
             size += part.len() as u64;
             checksum = crc32c::crc32c_append(checksum, &part);
             if size >= backup.meta.size && (size, checksum) != (backup.meta.size, backup.meta.checksum) {
-                return Err(failure_of(server, "the state did not arrive whole"));
+                return Err(failure_of(server, "the backup's size or checksum was wrong when it arrived"));
             }
             // The writer stops only after an error, which it returns.
             if parts.send(part).await.is_err() {

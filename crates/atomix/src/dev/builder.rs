@@ -198,7 +198,8 @@ impl ClusterBuilder {
             [] => return Ok((port..=u16::MAX).take(servers).collect()),
             [first, ..] if stored.len() == servers && [0, *first].contains(&port) => return Ok(stored.into()),
             [first, ..] => format!(
-                "the data directory belongs to {} servers, the first at port {first}: use these settings, or another directory",
+                "the data directory was created for {} servers starting at port {first}: use the same \
+                 settings, or choose another directory",
                 stored.len()
             ),
         };

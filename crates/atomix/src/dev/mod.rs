@@ -177,7 +177,7 @@ impl Cluster {
         let tried = self.addresses().iter().map(ToString::to_string).collect();
         Err(Error::Unreachable {
             tried,
-            reason: "no server leads: restart or heal a majority of the servers".into(),
+            reason: "the cluster has no leader: restart or heal a majority of the servers".into(),
         })
     }
 

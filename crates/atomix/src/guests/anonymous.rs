@@ -24,8 +24,10 @@ impl Transport for AnonymousTransport {
         }
         Err(TransportError::Unreachable {
             address: address.into(),
-            reason: "the gateway's transport may lend its certificate: give TLS with `.tls(files)` instead"
-                .into(),
+            reason:
+                "a custom transport could present the gateway's certificate on behalf of anonymous callers: \
+                 configure TLS with `.tls(files)` instead"
+                    .into(),
         })
     }
 

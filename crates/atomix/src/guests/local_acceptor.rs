@@ -33,7 +33,9 @@ impl Transport for AuthenticatedTransport {
         let unreachable =
             |reason: &str| TransportError::Unreachable { address: address.into(), reason: reason.into() };
         if address != self.server.as_str() {
-            return Err(unreachable("a caller with a certificate needs a relay to that server"));
+            return Err(unreachable(
+                "a caller with a certificate can only reach that server through a relay",
+            ));
         }
         let network = MemoryNetwork::new();
         let mut listener = network.listen(address).await?;
@@ -50,7 +52,10 @@ impl Transport for AuthenticatedTransport {
 }
 
 pub(super) fn no_listener(address: &str) -> TransportError {
-    TransportError::CannotListen { address: address.into(), reason: "a guest only dials".into() }
+    TransportError::CannotListen {
+        address: address.into(),
+        reason: "a gateway's client can't accept connections".into(),
+    }
 }
 
 #[cfg(all(unix, feature = "tls"))]

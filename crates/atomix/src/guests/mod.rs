@@ -191,7 +191,7 @@ impl Reception {
                 Ok(Arc::new(vouched))
             }
             (Guest::Certificate(_), None) => Err(Error::Settings(
-                "only a server of the cluster can pass a certificate on: use a token here".into(),
+                "only a server of the cluster can forward a caller's certificate: use a token here".into(),
             )),
         }
     }

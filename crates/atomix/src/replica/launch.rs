@@ -49,7 +49,9 @@ impl ReplicaBuilder {
             (Some(storage), None) => storage,
             (None, Some(path)) => open_directory(path.clone(), self.segment_bytes).await?,
             (Some(_), Some(_)) => {
-                return Err(Error::Settings("a data directory and a storage: choose one".into()));
+                return Err(Error::Settings(
+                    "both a data directory and a custom storage were configured: choose one".into(),
+                ));
             }
             (None, None) => return Err(Error::Settings("no data directory was given".into())),
         };
@@ -90,11 +92,13 @@ impl ReplicaBuilder {
 }
 
 pub(super) fn no_seeds() -> Error {
-    Error::Settings("no seeds were given: name at least one instance".into())
+    Error::Settings("no seeds were given: provide the address of at least one instance".into())
 }
 
 pub(super) fn no_servers_to_join() -> Error {
-    Error::Settings("no servers to join through were given".into())
+    Error::Settings(
+        "no servers to join were given: provide the address of at least one member of the cluster".into(),
+    )
 }
 
 #[cfg(feature = "file")]
@@ -113,7 +117,10 @@ async fn open_directory(path: PathBuf, segment_bytes: Option<u64>) -> Result<Box
             && let Some((file, cause)) = obstacle(&folder, Need::WriteDirectory)
             && atomix_storage_file::is_reserved(&file)
         {
-            tracing::warn!("this server will stop when it needs a file that it can't use: {cause}");
+            tracing::warn!(
+                "the data directory contains a file that this server can't use, and the server will stop \
+                 when it needs that file: {cause}"
+            );
         }
         storage
     });
@@ -126,5 +133,5 @@ async fn open_directory(path: PathBuf, segment_bytes: Option<u64>) -> Result<Box
 
 #[cfg(not(feature = "file"))]
 async fn open_directory(_path: PathBuf, _segment_bytes: Option<u64>) -> Result<Box<dyn Storage>, Error> {
-    Err(Error::Settings("no storage: give one, or enable the feature `file`".into()))
+    Err(Error::Settings("no storage configured: provide one or enable the `file` feature".into()))
 }

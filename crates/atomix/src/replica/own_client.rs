@@ -55,11 +55,12 @@ impl OwnClient {
 fn problem_of(state: ClientState) -> Option<String> {
     let ended = Status::CLIENT_HAS_ENDED;
     match state {
-        ClientState::Ended => {
-            Some(format!("{ended}: restart the program, or open its resources again from `Replica::atomix`"))
-        }
+        ClientState::Ended => Some(format!(
+            "{ended}: restart the application, or open its resources again from `Replica::atomix`"
+        )),
         ClientState::Recovering { guards: guards @ 1.. } => Some(format!(
-            "{ended} its session: the next one opens when the program has dropped the guards that it has lost ({guards})"
+            "{ended} its session: a new one will open once the application has dropped its lost guards \
+             ({guards})"
         )),
         _ => None,
     }

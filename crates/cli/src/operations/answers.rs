@@ -66,10 +66,12 @@ pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
     let is_led = answered(answers).any(|status| status.leader.is_some());
     Some(match members.iter().find(is_there).map(|member| member.id) {
         Some(id) if is_led => {
-            let automatic = "with automatic roles, the leader usually does that by itself";
+            let automatic = "with automatic roles, the leader usually does that for you";
             format!("{check}; if server {id} is gone for good, run `atomix member remove {id}` ({automatic})")
         }
-        Some(id) => format!("{check}; no server leads, and without a majority server {id} can't be removed"),
+        Some(id) => format!(
+            "{check}; no server leads the cluster, and server {id} can't be removed until a majority of the voters elects a leader"
+        ),
         None if members.is_empty() => check.into(),
         None => format!("{check}; no member has this address, so correct or remove it in --cluster"),
     })
@@ -78,22 +80,24 @@ pub(crate) fn remedy(answer: &Answer, answers: &[Answer]) -> Option<String> {
 /// Returns the first thing to check, for the reason why a server does not answer.
 pub(crate) fn check_for(reason: &str) -> &'static str {
     let has = |words: &[&str]| words.iter().any(|word| reason.contains(word));
-    if has(&["TLS"]) {
+    if has(&["not the Atomix protocol"]) {
+        "use the server's Atomix port, not an HTTP port or a proxy"
+    } else if has(&["TLS"]) {
         "check --tls-ca, --tls-cert and --tls-key, and the server's certificate"
     } else if has(&["its cluster is named"]) {
         "that server belongs to another cluster, so leave it alone"
     } else if has(&["too old"]) {
         "upgrade the servers, or run the command where the advertised addresses can be reached"
     } else if has(&["it is not connected to server"]) {
-        "the other servers don't reach it either: start the server, or check its network"
+        "the other servers can't reach it either: start the server, or check its network"
     } else if has(&["Connection refused", "no server listens"]) {
-        "no process listens there: start the server, and read its log if it ends again"
+        "nothing is listening there: start the server, and read its log if it exits again"
     } else if has(&["lookup address"]) {
-        "check the host name, and the resolver of this machine"
+        "check the host name and this machine's DNS settings"
     } else if has(&["no answer within", "timed out", "unreachable", "No route"]) {
-        "check that its machine runs, that its process is not stopped, and that no firewall is in the way"
+        "check that its machine is up, that its process isn't paused, and that no firewall blocks the port"
     } else {
-        "check that an Atomix server listens there, and read its log"
+        "check that an Atomix server is listening there, and read its log"
     }
 }
 

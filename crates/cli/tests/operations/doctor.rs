@@ -37,5 +37,5 @@ async fn the_exit_code_follows_the_worst_finding() {
     assert_eq!(text.matches("does not answer").count(), 1, "{text}");
 
     cluster.kill_all().await.expect("killed");
-    shell.run("doctor").await.check(3, &["no server reached"]);
+    shell.run("doctor").await.check(3, &["no server could handle"]);
 }

@@ -87,7 +87,7 @@ impl DataDirectory {
         let inspected = log("inspect", self.path(), &[]).await;
         inspected.check(0, &[]);
         assert!(inspected.out.starts_with(&format!("row            {row}\n")), "{inspected:?}");
-        assert_eq!(inspected.out.contains("\nwrong: "), code != 0, "{inspected:?}");
+        assert_eq!(inspected.out.contains("\nproblem: "), code != 0, "{inspected:?}");
         log("dump", self.path(), &[]).await.check(0, &[]);
         assert_eq!(contents(self.path()), before, "{row}: something was changed");
     }
@@ -232,10 +232,10 @@ async fn a_path_that_is_no_data_directory_exits_with_6() {
     let file = place.path().join("notes.txt");
     fs::write(&file, "x").expect("written");
     for command in ["verify", "inspect", "dump"] {
-        log(command, &missing, &[]).await.check(6, &["unusable", "data", "name a directory"]);
+        log(command, &missing, &[]).await.check(6, &["unusable", "data", "check that the directory exists"]);
         assert!(!missing.exists(), "it was made");
         log(command, &file, &[]).await.check(6, &["unusable", "notes.txt"]);
-        log(command, place.path(), &[]).await.check(6, &["foreign", "no file of a server", "--data-dir"]);
+        log(command, place.path(), &[]).await.check(6, &["foreign", "no Atomix server files", "--data-dir"]);
     }
     fs::write(place.path().join("other.seg"), "x").expect("written");
     log("verify", place.path(), &[]).await.check(6, &["foreign", "other.seg"]);

@@ -48,7 +48,7 @@ async fn a_request_that_a_leader_without_a_majority_has_taken_has_an_unknown_out
         let ended = shell.run(&format!("upgrade hold --timeout 2s {at}")).await;
         signal(leader, Signal::CONT);
         if ended.code != Some(3) {
-            ended.check(4, &["may have carried the request out", "upgrade status"]);
+            ended.check(4, &["may or may not have taken effect", "upgrade status"]);
             return cluster.stop().await.expect("stopped");
         }
     }

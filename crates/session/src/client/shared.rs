@@ -95,6 +95,10 @@ pub struct Due {
 }
 
 impl SharedCore {
+    /// What `last_failure` returns until a failure is recorded.
+    #[doc(hidden)]
+    pub const NO_FAILURE: &str = "no server has answered";
+
     /// Wraps a new core so that it can be shared. Commands and queries from its handles time out after
     /// `operation_timeout`.
     pub fn new(core: Core, clock: Arc<dyn Clock>, operation_timeout: Option<Duration>) -> Arc<Self> {
@@ -107,7 +111,7 @@ impl SharedCore {
             sinks: Sinks::new(),
             last_sink: 0,
             driver_stopped: false,
-            last_failure: "no server has answered".into(),
+            last_failure: Self::NO_FAILURE.into(),
         };
         Arc::new(SharedCore {
             inner: Mutex::new(inner),

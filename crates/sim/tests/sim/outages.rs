@@ -9,7 +9,7 @@ use crate::SECOND;
 #[track_caller]
 fn check(expected: &[(&str, &[&str])], scenario: impl FnOnce(&mut World) + Send) {
     let kinds = [
-        ("no leader has served the client", "client warns"),
+        ("the client has been unable to reach a leader", "client warns"),
         ("has had no leader", "server warns"),
         ("has a leader again", "back"),
         ("the client has ended, after", "ended"),

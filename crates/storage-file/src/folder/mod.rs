@@ -84,8 +84,9 @@ impl FolderDisk {
     pub fn open(path: impl AsRef<Path>) -> Result<FolderDisk, StorageError> {
         // The process may change its working directory later.
         let path = std::path::absolute(path);
-        let path = &path
-            .map_err(|error| StorageError::Unusable(format!("can't name the data directory: {error}")))?;
+        let path = &path.map_err(|error| {
+            StorageError::Unusable(format!("can't resolve the path of the data directory: {error}"))
+        })?;
         let unusable = |what, error| unusable(path, what, error);
         refuse_nested_restore(path)?;
         create(path).map_err(|error| unusable("can't create the data directory", error))?;
@@ -105,7 +106,7 @@ impl FolderDisk {
             return Err(StorageError::InUse(path.display().to_string()));
         }
         restrict_to_owner(path, &handle)
-            .map_err(|error| unusable("can't keep others out of the data directory", error))?;
+            .map_err(|error| unusable("can't restrict the permissions of the data directory", error))?;
         let may_be_a_copy = atomix_storage::may_be_a_copy(&lock);
         let lock = Some(lock);
         let open = Mutex::default();
@@ -162,7 +163,7 @@ impl FolderDisk {
         let files = disk.list().map_err(failed("list", "the data directory"))?;
         let locked = files.iter().any(|(name, _)| name == LOCK);
         if !locked && Listing::of(files)? == Listing::default() {
-            return Err(StorageError::Foreign("it contains no file of a server".into()));
+            return Err(StorageError::Foreign("it contains no Atomix server files; check the path".into()));
         }
         Ok(disk)
     }

@@ -19,7 +19,7 @@ pub(super) fn snapshots(survey: &Survey, snapshots: &[SnapshotFile]) -> Vec<Find
             SnapshotState::Damaged => "does not verify",
             SnapshotState::Foreign => FOREIGN,
         };
-        let follows = format!("nothing is lost as long as the snapshot that ends at {newest} is whole");
+        let follows = format!("nothing is lost as long as the snapshot that ends at {newest} is intact");
         Some(Finding::of(&snapshot.file, what, follows))
     });
     findings.collect()
@@ -32,8 +32,10 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
         return Ok(findings);
     }
     let follows = match survey.mark {
-        Some(mark) => format!("the other slot applies, which names batch {}", mark.batch),
-        None => "corruption in the last batch would look like a batch that a crash has torn".to_owned(),
+        Some(mark) => format!("the other slot is used instead, and it records batch {}", mark.batch),
+        None => {
+            "corruption in the last batch would be mistaken for a write that a crash interrupted".to_owned()
+        }
     };
     for slot in [0, MARK_BYTES / 2] {
         let mut bytes = [0; HEADER];
@@ -50,7 +52,7 @@ pub(super) fn mark(disk: &mut dyn Disk, survey: &Survey) -> Result<Vec<Finding>,
 pub(super) fn pending_repair(survey: &Survey) -> Option<Finding> {
     let until = survey.manifest().repair_until.filter(|_| survey.verdict != Verdict::Abstain)?;
     let what = format!(
-        "an earlier start found corruption: the server has no vote until a leader has sent again {}",
+        "corruption was found at an earlier start: the server has no vote until a leader has resent {}",
         up_to(until)
     );
     let follows = "while the server runs, `atomix status` reports the progress".to_owned();
@@ -62,8 +64,13 @@ pub(super) fn seal(survey: &Survey) -> Option<Finding> {
     (survey.manifest().hard_state == SEAL).then(|| Finding {
         file: None,
         offset: None,
-        what: "sealed, because a leader lacked entries that are committed here".into(),
-        follows: "don't delete this directory, which may be the last copy of those writes, and back up the other servers first; then either keep the writes with `atomix restore` from this directory, which drops what only the others have, or give them up by moving it aside and starting with an empty one".into(),
+        what: "sealed, because the leader was missing entries that this server had committed".into(),
+        follows:
+            "don't delete this directory, which may be the last copy of those writes, and back up the other \
+             servers first; to keep the writes, run `atomix restore` from this directory, which drops any \
+             writes that only the other servers have; to give them up, move the directory aside and start \
+             with an empty one"
+                .into(),
     })
 }
 
@@ -83,7 +90,9 @@ pub(super) fn torn(survey: &Survey) -> Option<Place> {
 pub(super) fn reason(survey: &Survey) -> String {
     match survey.verdict {
         Verdict::Fresh => "there is no complete manifest, no log and no snapshot".into(),
-        Verdict::Serve => "every batch of the log is whole, and the log fits the snapshots".into(),
+        Verdict::Serve => {
+            "every batch of the log is intact, and the log is consistent with the snapshots".into()
+        }
         Verdict::Truncate => {
             let place = torn(survey).map(|place| place.to_string()).unwrap_or_default();
             let batch = survey.scanned.tail.map_or(1, |tail| tail.next_batch);
@@ -100,7 +109,7 @@ pub(super) fn next_start(survey: &Survey) -> String {
     if let Some(seal) = seal(survey) {
         return format!("refused: {}", seal.what);
     }
-    let no_vote = |until| format!("has no vote until a leader has sent again {}", up_to(until));
+    let no_vote = |until| format!("has no vote until a leader has resent {}", up_to(until));
     let mut does = match survey.verdict {
         Verdict::Foreign => {
             return "refused: this version can't read the directory, and changes nothing".into();
@@ -114,7 +123,7 @@ pub(super) fn next_start(survey: &Survey) -> String {
             let place = torn(survey).map(|place| place.to_string()).unwrap_or_default();
             vec![format!("removes the torn batch, {place}"), "serves the rest".to_owned()]
         }
-        Verdict::Abstain => vec!["serves what is whole, and leaves corrupt files unchanged".to_owned()],
+        Verdict::Abstain => vec!["serves the intact data, and leaves corrupt files unchanged".to_owned()],
     };
     does.extend(survey.repair_until().map(no_vote));
     if survey.is_conflicting() {
@@ -136,7 +145,9 @@ pub(super) fn next_start(survey: &Survey) -> String {
 pub(super) fn notes(survey: &Survey, segments: &[SegmentFile]) -> Vec<String> {
     let mut notes = Vec::new();
     if let Some(torn) = torn(survey) {
-        notes.push(format!("{torn}: a crash interrupted a batch; the next start removes its remains"));
+        notes.push(format!(
+            "{torn}: a crash interrupted a batch; the next start removes the incomplete write"
+        ));
     }
     if let [Copy::Whole(first, _), Copy::Whole(second, _)] = &survey.copies.0
         && first != second

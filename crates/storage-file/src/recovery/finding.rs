@@ -15,10 +15,11 @@ use crate::names::{self, Listing};
 use crate::snapshot::Snapshots;
 
 /// Why a directory without a valid manifest can't be used.
-pub(super) const LOST: &str = "\
-    identity, term and vote are lost (neither manifest-0 nor manifest-1 is whole), so this server must not vote any more";
+pub(super) const LOST: &str = "the server's identity, term and vote are lost (neither manifest-0 nor manifest-1 is intact), so it can \
+     no longer vote safely";
 /// Description of a valid file that this version can't read.
-pub(crate) const FOREIGN: &str = "was written by another version, in a format that this one does not read";
+pub(crate) const FOREIGN: &str =
+    "was written by another version of Atomix, in a format that this one can't read";
 
 /// A problem in a data directory, with its location and its consequences.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -128,7 +129,7 @@ pub(super) fn of_log(survey: &Survey) -> Vec<Finding> {
     match survey.verdict {
         Verdict::Fresh | Verdict::Serve | Verdict::Truncate => Vec::new(),
         Verdict::Foreign => foreign_files(survey)
-            .map(|name| Finding::of(name, FOREIGN, "no server of this version starts with it"))
+            .map(|name| Finding::of(name, FOREIGN, "this version of Atomix can't start with this file"))
             .collect(),
         Verdict::Lost => {
             let follows =
@@ -146,7 +147,7 @@ pub(crate) fn up_to(until: Index) -> String {
 
 fn of_missing(survey: &Survey) -> Vec<Finding> {
     let until = up_to(survey.repair_until().unwrap_or(REACH_UNKNOWN));
-    let follows = format!("the server has no vote until a leader has sent again {until}");
+    let follows = format!("the server has no vote until a leader has resent {until}");
     let mut findings = Vec::new();
     let scanned = &survey.scanned;
     if !survey.ending.words.is_empty() {

@@ -149,7 +149,8 @@ impl Scan {
                     return Ok(false);
                 }
                 Kind::Entry if EntryKind::from_number(header.entry_kind).is_none() => {
-                    let text = format!("this version does not know the kind of entry {}", header.id);
+                    let text =
+                        format!("log entry {} has a type that this version doesn't support", header.id);
                     return Err(StorageError::OtherVersion(text));
                 }
                 // The truncation would remove entries that the manifest guarantees, so it is invalid.

@@ -211,7 +211,8 @@ fn refuse_mixture(manifest: &Manifest, snapshots: &Snapshots) -> Result<(), Stor
     match (&manifest.configuration, &snapshots.newest) {
         (Some(ours), Some(snapshot)) if ours.cluster != snapshot.configuration.cluster => {
             Err(StorageError::Foreign(format!(
-                "its manifest is of cluster {}, but {} is of cluster {}: copy a data directory only into an empty one",
+                "it mixes files from two clusters (its manifest is from cluster {}, but {} is from cluster \
+                 {}): always copy a data directory into an empty one",
                 ours.cluster,
                 names::snapshot(snapshot.last),
                 snapshot.configuration.cluster

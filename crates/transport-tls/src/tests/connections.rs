@@ -96,11 +96,11 @@ async fn an_end_without_tls_is_named() {
     };
     assert_eq!(refusal.reason, RefusalReason::Version);
     says(refusal.detail, "TLS is required");
-    says(warnings().concat(), "speaks no TLS");
+    says(warnings().concat(), "isn't using TLS");
 
     let mut plain = world.network.listen("plain:1").await.unwrap();
     tokio::spawn(async move { receive(&mut plain.accept().await.unwrap()).await });
-    says(world.client().connect("plain:1").await.unwrap_err(), "speaks no TLS");
+    says(world.client().connect("plain:1").await.unwrap_err(), "isn't using TLS");
     let _silent = world.network.listen("silent:1").await.unwrap();
     says(world.client().connect("silent:1").await.unwrap_err(), "timed out");
 }

@@ -84,15 +84,19 @@ impl Target {
     /// Checks that a backup may replace the file, and removes what killed runs have left beside it.
     pub(super) fn new(path: &Path, limit: Duration) -> io::Result<Target> {
         if path.as_os_str().as_bytes().ends_with(b"/") || path.is_dir() {
-            return Err(io::Error::other("it is a directory, not a regular file; name a file in it"));
+            return Err(io::Error::other(
+                "it is a directory, not a regular file; add a file name to the path",
+            ));
         }
         if path.exists() && !path.is_file() {
-            return Err(io::Error::other("it is not a regular file; name a file, or write to a stream"));
+            return Err(io::Error::other(
+                "it is not a regular file; choose a regular file, or write the backup to a stream",
+            ));
         }
         let path = follow_links(path)?;
         if atomix_storage_file::is_reserved(&path) {
             return Err(io::Error::other(
-                "a server uses this name in its data directory; choose another one",
+                "this file name is reserved for a server's data directory; choose another name",
             ));
         }
         let target = Target { before: description(&path), path, limit };
@@ -113,8 +117,11 @@ impl Target {
     pub(super) fn publish(&self, draft: &LockedFile) -> io::Result<Saved> {
         let lost_access = inherit(&draft.file, &self.path)?;
         draft.file.sync_all()?;
-        let ours = verify(&draft.file)
-            .map_err(|error| io::Error::other(format!("the disk did not keep what was written: {error}")))?;
+        let ours = verify(&draft.file).map_err(|error| {
+            io::Error::other(format!(
+                "the file failed verification after it was written, so the disk may be faulty: {error}"
+            ))
+        })?;
         let name = crc32c::crc32c(self.path.file_name().unwrap_or_default().as_bytes());
         let lock = self.hold(|| format!("{PREFIX}{name:016x}.lock"))?;
         let saved = self.replace(draft, &ours)?;
@@ -173,7 +180,8 @@ impl Target {
             if begin.elapsed() > self.limit {
                 let path = path.display();
                 return Err(io::Error::other(format!(
-                    "another run holds {path}; let that run finish if it is still writing a backup, and otherwise end that run, or remove the file"
+                    "another run holds {path} as a lock; if that run is still writing a backup, let it \
+                     finish; otherwise, stop it or remove the lock file"
                 )));
             }
             std::thread::sleep(PAUSE);

@@ -99,7 +99,7 @@ async fn others_join_what_was_restored_from_a_survivor() {
     // This corruption loses nothing.
     std::fs::write(Path::new(&survivor).join("manifest-0"), "damaged").expect("written");
     run(&restore).await.check(0, &[]);
-    run(&restore).await.check(2, &["is there already"]);
+    run(&restore).await.check(2, &["already contains a server's data"]);
     let addresses = free_addresses(2).expect("ports");
     let _first = serve(&addresses[0], &directory);
     let mut second =

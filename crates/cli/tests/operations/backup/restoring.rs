@@ -32,7 +32,7 @@ async fn a_directory_that_is_refused_stays_as_it_was() {
     let list = "find used volume good -printf '%p %s\\n' | sort";
     let before = place.out(list).await;
     place.run("atomix restore good --data-dir used").await.check(2, &["contains notes"]);
-    place.run("atomix restore good --data-dir good").await.check(2, &["is no directory"]);
+    place.run("atomix restore good --data-dir good").await.check(2, &["is not a directory"]);
     place.run("atomix restore cut --data-dir volume").await.check(6, &["cut off"]);
     let full = "trap '' XFSZ; ulimit -f 1; atomix restore good --data-dir volume";
     place.run(full).await.check(6, &["nothing was restored"]);
@@ -70,7 +70,7 @@ async fn no_empty_cluster_forms_around_a_restored_directory() {
     place.out("atomix restore good --data-dir volume/restored").await;
     let address = free_addresses(1).expect("a port").remove(0);
     let serve = format!("serve --listen {address} --bootstrap {address} --data-dir volume");
-    place.run(&format!("atomix {serve}")).await.check(6, &["volume/restored in it has a restored one"]);
+    place.run(&format!("atomix {serve}")).await.check(6, &["volume/restored contains a restored backup"]);
     // A directory that a server has used may have been moved aside.
     place.check_restored("volume/restored").await;
     let _server = place.start(&serve);
@@ -98,7 +98,7 @@ async fn the_source_is_only_read() {
         place
             .run(&format!("atomix restore wrong --data-dir {target}"))
             .await
-            .check(6, &["no file of a server"]);
+            .check(6, &["no Atomix server files"]);
     }
     assert_eq!(place.out(list).await, before);
     place.check_restored("new").await;

@@ -28,11 +28,11 @@ async fn a_backup_passes_through_pipes() {
 async fn a_stream_that_loses_the_backup_is_no_success() {
     let place = Workspace::new().await;
     for (script, code, words) in [
-        ("atomix backup - | true", 1, "the output is no backup"),
-        ("atomix backup - | dd bs=1 count=10 > /dev/null", 1, "the output is no backup"),
+        ("atomix backup - | true", 1, "the output is not a usable backup"),
+        ("atomix backup - | dd bs=1 count=10 > /dev/null", 1, "the output is not a usable backup"),
         ("atomix backup - > /dev/full", 1, "No space left"),
         ("atomix backup - >&-", 2, "closed"),
-        ("cp good twice; atomix backup - >> twice", 2, "other content"),
+        ("cp good twice; atomix backup - >> twice", 2, "isn't empty"),
         ("mkfifo fifo; atomix backup fifo --timeout 100ms", 2, "without a reader"),
     ] {
         place.run(script).await.check(code, &[words]);
@@ -44,7 +44,7 @@ async fn a_stream_that_loses_the_backup_is_no_success() {
 async fn a_token_that_no_reader_takes_is_no_success() {
     let place = Workspace::new().await;
     let closed = "exec 3> >(true); wait $!; atomix permit token add app >&3";
-    place.run(closed).await.check(4, &["was added, but standard output is closed"]);
+    place.run(closed).await.check(4, &["was added, but its secret couldn't be printed"]);
 }
 
 /// `script` (util-linux) makes a terminal.
@@ -130,7 +130,7 @@ async fn a_backup_replaces_no_file_of_a_server() {
     let place = Workspace::new().await;
     for target in ["data/manifest-0", "data/lock", "data/nightly.snap", "link"] {
         let script = format!("ln -sf data/manifest-1 link; atomix backup {target}");
-        place.run(&script).await.check(2, &["a server uses this name"]);
+        place.run(&script).await.check(2, &["this file name is reserved"]);
     }
     place.run("atomix backup data").await.check(2, &["it is a directory"]);
     place.out("atomix backup data/nightly && atomix backup nightly.snap").await;

@@ -118,6 +118,8 @@ pub struct Core {
     denied: Option<(LocalTime, Denial)>,
     /// The right that the latest refused request has lacked.
     missing_right: Option<MissingRight>,
+    /// The last server that said it isn't the leader, and the leader that it named. Only used in errors.
+    last_redirect: Option<(Address, Option<Address>)>,
     status_wanted: bool,
     /// Highest index in any reply, answer or event, and at least the session id.
     seen: Index,
@@ -185,6 +187,7 @@ impl Core {
             gave_up: false,
             denied: None,
             missing_right: None,
+            last_redirect: None,
             status_wanted: false,
             seen: Index::ZERO,
             leadership: None,

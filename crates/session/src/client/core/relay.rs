@@ -50,6 +50,13 @@ impl Core {
         self.side_links.last == Some(link) || self.spares.failed == Some(link)
     }
 
+    /// Returns the last server that said it isn't the leader, and the leader that it named, if any.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn last_redirect(&self) -> Option<(Address, Option<Address>)> {
+        self.last_redirect.clone()
+    }
+
     /// The server at the main link does not lead. The client asks it for a relay, or dials another one.
     pub(super) fn on_not_leader(&mut self, now: LocalTime, leader: Option<Address>) {
         let crowd_timeout = self.crowd_timeout();
@@ -57,6 +64,7 @@ impl Core {
         if link.leads_directly() {
             self.router.leave_leader(&link.to);
         }
+        self.last_redirect = Some((link.to.clone(), leader.clone()));
         self.router.heard_of(leader.as_ref(), crowd_timeout);
         // If the leader's address has led to this server, it means something else in this client's network.
         let is_misled = link.relays == 0 && leader.as_ref() == Some(&link.to);

@@ -74,6 +74,7 @@ impl Core {
                 self.outputs.push(Output::Status(*status));
             }
             (ClientResponse::Refused { detail }, _, _) => {
+                self.last_redirect = None;
                 self.outputs.push(Output::Refused(brief(detail)));
                 // A server with a lower limit than this client's refuses a long query in this way.
                 self.count_closing_of_queries(now, id, GIVE_UP_SOON);
