@@ -111,8 +111,8 @@ impl Listing {
                     "a restore into it was interrupted: run `atomix restore` with this directory again";
                 return Err(StorageError::Unusable(reason.into()));
             } else if name == SETTING_ASIDE {
-                let reason = "its server was interrupted while moving old data aside: start that server again so \
-                     that it can finish";
+                let reason = "its server was interrupted while moving old data aside: start that server \
+                    again so that it can finish";
                 return Err(StorageError::Unusable(reason.into()));
             } else if has_our_extension(&name) {
                 return Err(StorageError::Foreign(format!(

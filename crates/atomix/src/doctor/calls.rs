@@ -59,7 +59,7 @@ fn finding(status: &Status, call: &SlowCall) -> Finding {
         Some(age) => format!("{subject} took {duration} at {server}, {} ago", time(*age)),
         None => format!("{subject} has been running for {duration} at {server}"),
     };
-    let remedy = "a slow call delays all other requests, so split its work into several commands, or compute the \
-         result in a client";
+    let remedy = "a slow call delays all other requests, so split its work into several commands, or compute \
+        the result in a client";
     Finding::new(Severity::Warning, Subject::SlowCall, &problem, remedy)
 }

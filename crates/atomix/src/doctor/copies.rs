@@ -14,13 +14,13 @@ use super::{Finding, Severity, Subject};
 /// How long a difference stays a finding after its repair.
 const REMEMBERED: Duration = Duration::from_secs(24 * 3_600);
 
-const REPAIR: &str = "don't empty a server's data directory before you know which copy is right, and don't assume that the \
-     majority is right; (1) back up each copy with `atomix backup FILE --cluster ADDRESS`, passing only \
-     that server's address; (2) compare the backups to find the right copy; (3) make its server the leader \
-     with `atomix member transfer ADDRESS`, or, if members have priorities, give it the highest with \
-     `atomix member add ADDRESS --priority NUMBER`; (4) while it is the leader, restart each server that \
-     has a different copy with an empty directory, and with `--join` in place of `--bootstrap`, one at a \
-     time and only while all others are ready; (5) run `atomix doctor` again";
+const REPAIR: &str = "don't empty a server's data directory before you know which copy is right, and don't \
+    assume that the majority is right; (1) back up each copy with `atomix backup FILE --cluster ADDRESS`, \
+    passing only that server's address; (2) compare the backups to find the right copy; (3) make its server \
+    the leader with `atomix member transfer ADDRESS`, or, if members have priorities, give it the highest \
+    with `atomix member add ADDRESS --priority NUMBER`; (4) while it is the leader, restart each server that \
+    has a different copy with an empty directory, and with `--join` in place of `--bootstrap`, one at a time \
+    and only while all others are ready; (5) run `atomix doctor` again";
 
 pub(super) fn examine(evidence: &Evidence, findings: &mut Vec<Finding>) {
     // Each server reports what it has found as a leader.
@@ -52,8 +52,8 @@ fn finding(evidence: &Evidence, difference: &Difference, sides: Option<&[Vec<Ser
         return Finding::new(Severity::Critical, Subject::DifferingCopy, &problem, REPAIR);
     }
     let problem = format!("the copies of {path} differed {} ago: one was at {sides}", time(*age));
-    let remedy = "clients may have read wrong data, so check the resource's contents; to find the cause, look for a \
-         bug in the resource's code, and test the memory of the machines that had a wrong copy";
+    let remedy = "clients may have read wrong data, so check the resource's contents; to find the cause, \
+        look for a bug in the resource's code, and test the memory of the machines that had a wrong copy";
     Finding::new(Severity::Warning, Subject::DifferingCopy, &problem, remedy)
 }
 

@@ -38,8 +38,8 @@ fn corruption(server: &ServerReport, status: &Status) -> Option<Finding> {
         return Some(Finding::new(Severity::Warning, Subject::DamagedDisk, &problem, remedy));
     }
     status.abstains_until?;
-    let remedy = "keep the other servers running until the leader has repaired this server's log, then check its \
-         disk";
+    let remedy = "keep the other servers running until the leader has repaired this server's log, then check \
+        its disk";
     Some(Finding::new(Severity::Warning, Subject::DamagedDisk, &problem, remedy))
 }
 
@@ -48,8 +48,8 @@ fn repaired_corruption(server: &ServerReport, status: &Status) -> Option<Finding
     let first =
         status.damage.first().filter(|_| status.abstains_until.is_none() && !status.has_damaged_files())?;
     let problem = format!("{} found corruption, which has been repaired: {first}", server.address);
-    let remedy = "check the disk and the kernel log, because it may happen again; this finding clears when the \
-         server restarts";
+    let remedy = "check the disk and the kernel log, because it may happen again; this finding clears when \
+        the server restarts";
     Some(Finding::new(Severity::Advice, Subject::DamagedDisk, &problem, remedy))
 }
 
@@ -60,8 +60,8 @@ fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {
         if let Some(millis) = server.gauge("disk_waiting_ms").filter(|millis| *millis > 0) {
             problem += &format!(": a write has waited for {}", time(Duration::from_millis(millis)));
         }
-        let remedy = "check the volume and the kernel log; don't discard the disk unless the other servers have a \
-             leader; if they do and the disk doesn't recover, replace the server";
+        let remedy = "check the volume and the kernel log; don't discard the disk unless the other servers \
+            have a leader; if they do and the disk doesn't recover, replace the server";
         return Some(Finding::new(Severity::Critical, Subject::SlowDisk, &problem, remedy));
     }
     let sync = Duration::from_micros(server.gauge("disk_sync_micros")?);
@@ -70,8 +70,8 @@ fn speed(server: &ServerReport, status: &Status) -> Option<Finding> {
     }
     let severity = if sync < SLOW_SYNC { Severity::Advice } else { Severity::Warning };
     let problem = format!("the disk of {address} is slow: a sync takes {}", time(sync));
-    let remedy = "check whether the disk is throttled or shared with other writers; if necessary, move the data \
-         directory to a faster disk or a dedicated one";
+    let remedy = "check whether the disk is throttled or shared with other writers; if necessary, move the \
+        data directory to a faster disk or a dedicated one";
     Some(Finding::new(severity, Subject::SlowDisk, &problem, remedy))
 }
 

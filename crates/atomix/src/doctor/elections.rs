@@ -19,8 +19,8 @@ struct Cause {
 const SILENCE: Cause = Cause {
     name: "leader_silent",
     words: "the leader stopped or was unreachable",
-    remedy: "look for crashes in the servers' logs, and check the network; if servers are pausing or short of \
-         CPU, raise `election-timeout`",
+    remedy: "look for crashes in the servers' logs, and check the network; if servers are pausing or short \
+        of CPU, raise `election-timeout`",
 };
 
 /// The causes that a server has noticed by itself.
@@ -38,8 +38,8 @@ const NOTICED: [Cause; 6] = [
     Cause {
         name: "slow_disk",
         words: "a disk was slow or hung",
-        remedy: "look for warnings about a slow disk in each server's log, and give those servers a faster disk \
-             or a dedicated one",
+        remedy: "look for warnings about a slow disk in each server's log, and give those servers a faster \
+            disk or a dedicated one",
     },
     Cause {
         name: "full_disk",

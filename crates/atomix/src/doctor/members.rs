@@ -128,8 +128,8 @@ fn tolerance(evidence: &Evidence) -> Option<Finding> {
     if unready.is_empty() {
         // One server is a deliberate choice. A second one adds a way to fail, and no safety.
         let problem = "the cluster has 2 voters, and stops if either fails";
-        let remedy = "start a third server with the same seeds, or with `atomix serve --join` if the cluster has \
-             fixed roles";
+        let remedy = "start a third server with the same seeds, or with `atomix serve --join` if the cluster \
+            has fixed roles";
         let is_pair = all == 2 && vacant_votes(evidence).is_none();
         return is_pair.then(|| Finding::new(Severity::Warning, Subject::Tolerance, problem, remedy));
     }
@@ -254,12 +254,12 @@ fn notices(evidence: &Evidence, server: &ServerReport, status: &Status, findings
         let behind = leader.commit_index.0.saturating_sub(status.applied_index.min(status.durable_index).0);
         let problem =
             format!("{address} lags behind the leader by {behind} of the committed log entries: {notice}");
-        let remedy = "if the server is new or just restarted, give it time to catch up; otherwise check its disk, \
-             its CPU, and its network connection to the leader";
+        let remedy = "if the server is new or just restarted, give it time to catch up; otherwise check its \
+            disk, its CPU, and its network connection to the leader";
         findings.push(Finding::new(Severity::Warning, Subject::Lag, &problem, remedy));
     } else if !notice.is_empty() && disks::findings_of(server, status).is_empty() {
-        let remedy = "check that server's log for details, and run `atomix doctor` again to see whether the problem \
-             persists";
+        let remedy = "check that server's log for details, and run `atomix doctor` again to see whether the \
+            problem persists";
         findings.push(Finding::new(
             Severity::Warning,
             Subject::Notice,

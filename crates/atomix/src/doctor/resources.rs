@@ -111,7 +111,7 @@ fn etcd_quota(evidence: &Evidence) -> Option<Finding> {
         size(bytes),
         server.address
     );
-    let remedy = "if you need all of the data, raise `etcd-quota` on all servers; otherwise compact the history \
-         (`etcdctl compact`, or set `etcd-retention`), or delete keys that you no longer need";
+    let remedy = "if you need all of the data, raise `etcd-quota` on all servers; otherwise compact the \
+        history (`etcdctl compact`, or set `etcd-retention`), or delete keys that you no longer need";
     Some(Finding::new(severity, Subject::Quota, &problem, remedy))
 }

@@ -60,8 +60,8 @@ fn versions(evidence: &Evidence) -> Option<Finding> {
             ))
         })?
     };
-    let remedy = "bring all servers, including reserve members, to the same version, one at a time; once the leader \
-         runs the new version, `atomix upgrade status` shows which features are still disabled";
+    let remedy = "bring all servers, including reserve members, to the same version, one at a time; once the \
+        leader runs the new version, `atomix upgrade status` shows which features are still disabled";
     Some(Finding::new(Severity::Warning, Subject::MixedVersions, &problem, remedy))
 }
 
@@ -76,8 +76,8 @@ fn hold_of_age(age: Duration) -> Finding {
         "upgrades have been held for {}, so the features of newer versions remain disabled",
         time(age)
     );
-    let remedy = "once all servers run the new version and you no longer need to roll back, run `atomix upgrade \
-         finish`; `atomix upgrade status` shows what that will enable";
+    let remedy = "once all servers run the new version and you no longer need to roll back, run `atomix \
+        upgrade finish`; `atomix upgrade status` shows what that will enable";
     Finding::new(severity, Subject::HeldUpgrade, &problem, remedy)
 }
 

@@ -15,8 +15,8 @@ use crate::names::{self, Listing};
 use crate::snapshot::Snapshots;
 
 /// Why a directory without a valid manifest can't be used.
-pub(super) const LOST: &str = "the server's identity, term and vote are lost (neither manifest-0 nor manifest-1 is intact), so it can \
-     no longer vote safely";
+pub(super) const LOST: &str = "the server's identity, term and vote are lost (neither manifest-0 nor \
+    manifest-1 is intact), so it can no longer vote safely";
 /// Description of a valid file that this version can't read.
 pub(crate) const FOREIGN: &str =
     "was written by another version of Atomix, in a format that this one can't read";
