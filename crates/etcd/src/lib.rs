@@ -35,7 +35,7 @@
 #![forbid(unsafe_code)]
 
 #[cfg(not(unix))]
-compile_error!("a gateway runs in the process of a server, and servers need Linux or another Unix system");
+compile_error!("the etcd gateway runs inside an Atomix server, which requires Linux or another Unix system");
 
 mod gateway;
 mod import;

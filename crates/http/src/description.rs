@@ -15,8 +15,10 @@ use utoipa_axum::routes;
 use crate::gateway::{Routes, Shared};
 use crate::problem::{PROBLEM_JSON, Problem, ProblemBody};
 
-const SUMMARY: &str = "Replicated maps, values, numbers, topics, queues, locks, elections and groups. `{path}` is \
-    the path of a resource, and may contain slashes. Each error states its `effect`: not done, unknown or done.";
+const SUMMARY: &str = "The HTTP API for Atomix's replicated maps, values, numbers, topics, queues, \
+    locks, elections and groups. `{path}` is the path of a resource and may contain slashes. \
+    Every error has an `effect` field that tells you whether the request took effect: \
+    `not-done`, `unknown` or `done`.";
 
 /// Headers that make a write conditional.
 const CONDITIONS: [&str; 3] = ["If-Match", "If-None-Match", "Atomix-Fence"];
@@ -29,7 +31,7 @@ struct Common;
 #[derive(Clone, Default)]
 struct Description(Arc<OnceLock<Bytes>>);
 
-/// Returns this description.
+/// Returns this OpenAPI document.
 #[utoipa::path(get, path = "/v1/openapi.json", tag = "cluster", responses(
     (status = 200, description = "OpenAPI 3.1", body = Object),
 ))]
@@ -56,9 +58,11 @@ async fn refuse_other_conditions(
     let is_ignored = |name: &&str| request.headers().contains_key(*name) && !takes(&document, &request, name);
     let conditions = if request.method().is_safe() { &[][..] } else { &CONDITIONS };
     match conditions.iter().copied().find(is_ignored) {
-        Some(name) => {
-            Problem::malformed(format!("this route can't check `{name}`: use a transaction")).into_response()
-        }
+        Some(name) => Problem::malformed(format!(
+            "this route doesn't support the `{name}` header: use a transaction to make the write \
+             conditional"
+        ))
+        .into_response(),
         None => next.run(request).await,
     }
 }
@@ -87,9 +91,9 @@ fn completed(mut document: Value) -> Value {
     }
     let fields = &mut document["components"]["schemas"]["Problem"]["properties"];
     fields["grant"] =
-        json!({ "type": "integer", "description": "After a refused release, the number that holds." });
+        json!({ "type": "integer", "description": "If a release was rejected, the current grant number." });
     fields["unmet"] =
-        json!({ "type": "string", "description": "The condition of a transaction that has failed." });
+        json!({ "type": "string", "description": "The part of the transaction whose condition wasn't met." });
     let mut paths = Map::new();
     for (path, item) in document["paths"].as_object_mut().into_iter().flatten() {
         for operation in item.as_object_mut().into_iter().flat_map(Map::values_mut) {
@@ -135,8 +139,9 @@ fn flatten(schemas: &mut Value, name: &str, part: &str) {
 
 /// Gives each error the schema of a problem, also those that a route names itself.
 fn add_problems(responses: &mut Value) {
-    responses["4XX"]["description"] = "The request is not done. `detail` names the cause.".into();
-    responses["5XX"]["description"] = "The cluster has not answered. `effect` tells what may follow.".into();
+    responses["4XX"]["description"] = "The request was rejected. `detail` explains why.".into();
+    responses["5XX"]["description"] =
+        "The request couldn't be completed. `effect` says whether it may have taken effect.".into();
     for (status, response) in responses.as_object_mut().into_iter().flatten() {
         if status.starts_with(['4', '5']) {
             response["content"] =

@@ -66,13 +66,20 @@ impl Gateway {
         let routes = repeatable.merge(holding::routes()).merge(operators::routes(&self.shared));
         let api = description::serve(routes)
             .method_not_allowed_fallback(async || {
-                Problem::new(Code::WrongMethod, "this route has other methods: see the header `Allow`")
+                Problem::new(
+                    Code::WrongMethod,
+                    "this route doesn't support that HTTP method: the `Allow` header lists the ones it \
+                     does",
+                )
             })
             .route_layer(from_fn_with_state(self.shared.clone(), request::admit))
             .with_state(self.shared.clone());
         api.merge(dashboard::files().layer(from_fn_with_state(self.shared.clone(), request::check_host)))
             .fallback(async || {
-                Problem::new(Code::NoRoute, "there is no such route: /v1/openapi.json lists all")
+                Problem::new(
+                    Code::NoRoute,
+                    "there is no such route: see /v1/openapi.json for the list of routes",
+                )
             })
     }
 

@@ -17,7 +17,7 @@ pub(crate) const PROBLEM_JSON: &str = "application/problem+json";
 
 pub(crate) type Result<T, E = Problem> = std::result::Result<T, E>;
 
-/// The cause of a problem, for programs. Later versions may add codes.
+/// A machine-readable error code. Future versions may add codes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 pub(crate) enum Code {
@@ -94,8 +94,8 @@ impl Code {
     }
 }
 
-/// What a failed request has changed. After `not-done`, nothing, and it never will. After `unknown`, it may
-/// have taken effect, or may yet. After `done`, only its result is missing.
+/// Whether a failed request took effect. `not-done` means that it didn't and never will. `unknown` means that
+/// it may have taken effect, or still might. `done` means that it took effect, but its result is unavailable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = Effect)]
@@ -109,12 +109,12 @@ pub(crate) enum Outcome {
 #[derive(Debug, Serialize, ToSchema)]
 #[schema(as = Problem)]
 pub(crate) struct ProblemBody<'a> {
-    /// The phrase of the status.
+    /// The reason phrase of the HTTP status.
     title: &'static str,
     status: u16,
     code: Code,
     effect: Outcome,
-    /// Cause and remedy, for people.
+    /// A human-readable explanation of what went wrong and how to fix it.
     detail: &'a str,
 }
 
@@ -136,7 +136,7 @@ impl Problem {
     }
 
     pub(crate) fn stopping() -> Self {
-        Problem::new(Code::Unavailable, "this server is stopping: use another one")
+        Problem::new(Code::Unavailable, "this server is stopping: use another server")
     }
 
     /// Returns the problem of a call that changes nothing. Its outcome is never in doubt.
@@ -192,8 +192,8 @@ impl<E: Into<Error>> From<E> for Problem {
             (Effect::Unknown, _) => Code::OutcomeUnknown,
             (Effect::Done, _) => Code::ResultLost,
             (_, Error::Denied(Denial::Anonymous)) => {
-                let remedy =
-                    "the cluster serves only callers that it knows: send `Authorization: Bearer TOKEN`";
+                let remedy = "this cluster requires authentication: send an access token as `Authorization: \
+                    Bearer TOKEN`";
                 return Problem::new(Code::Unauthenticated, remedy);
             }
             (_, Error::Denied(Denial::UnknownToken)) => Code::Unauthenticated,

@@ -71,7 +71,7 @@ class Codec(Generic[V]):
         try:
             return self._decode(data)
         except Exception as error:
-            raise Undecodable(f"stored data does not fit the handle's type: {error}") from error
+            raise Undecodable(f"the stored data doesn't match the handle's type: {error}") from error
 
 
 class _Alias(Protocol):
@@ -99,7 +99,7 @@ def codec_of(kind: ValueType[V], *, is_exact: bool = True) -> Codec[V]:
         try:
             copy = _typed(kind, data)
         except _MISFITS as error:
-            raise TypeError(f"the argument does not fit the handle's `type` or `key`: {error}") from error
+            raise TypeError(f"the argument doesn't match the handle's `type` or `key`: {error}") from error
         if is_exact and copy is not value and (change := first_change(value, copy, plain_parts)):
             raise TypeError(_describe(*change))
         return data
@@ -143,12 +143,14 @@ def _describe(sent: Any, got: Any) -> str:
     name = type(sent).__name__
     if type(sent) is type(got):
         return (
-            f"a value of type {name} in the argument would be read back with other content: check its keys, "
-            "and fields that a class changes or does not store, or give the handle a Codec"
+            f"a value of type {name} in the argument would be read back with different content: check "
+            "its dictionary keys and any fields that its class changes or doesn't store, or pass a "
+            "Codec to the handle"
         )
     return (
-        f"a value of type {name} in the argument would be read back as {type(got).__name__}: declare its "
-        "exact type, give similar classes in a union a `Literal` field, or give the handle a Codec"
+        f"a value of type {name} in the argument would be read back as {type(got).__name__}: declare "
+        "its exact type on the handle (if that is a union of similar classes, add a `Literal` field "
+        "to tell them apart), or pass a Codec"
     )
 
 
@@ -171,7 +173,9 @@ def _plain(value: Any) -> Any:
     if isinstance(value, Mapping):
         fields = {_name(key): _plain(item) for key, item in value.items()}
         if len(fields) < len(value):
-            raise TypeError("two keys of a dictionary are the same text in JSON, as 1 and '1' are")
+            raise TypeError(
+                "two dictionary keys would become the same text in JSON, like 1 and '1': use keys of one type"
+            )
         return fields
     if isinstance(value, Sequence):
         return [_plain(item) for item in value]
@@ -183,13 +187,15 @@ def _plain(value: Any) -> Any:
         return {"secs": value // timedelta(seconds=1), "nanos": value.microseconds * 1000}
     if isinstance(value, UUID | Decimal | Path):
         return str(value)
-    raise TypeError(f"{type(value).__name__} has no form in JSON: give the handle a Codec")
+    raise TypeError(f"{type(value).__name__} can't be converted to JSON: pass a Codec to the handle")
 
 
 def _name(key: Any) -> str:
     data = _plain(key)
     if type(data) not in SCALARS:
-        raise TypeError(f"{type(key).__name__} can't be the key of a dictionary in JSON: use a list of pairs")
+        raise TypeError(
+            f"{type(key).__name__} can't be a dictionary key in JSON: use a list of pairs instead"
+        )
     return data if isinstance(data, str) else dumps(data)
 
 
@@ -268,7 +274,7 @@ def _typed(kind: Any, data: Any) -> Any:
         return kind.fromisoformat(_expect(str, data).replace("Z", "+00:00"))
     if kind is timedelta:
         if _expect(dict, data).keys() != {"secs", "nanos"}:
-            raise TypeError("a timedelta has the fields `secs` and `nanos`")
+            raise TypeError("a timedelta must be stored as an object with the fields `secs` and `nanos`")
         return timedelta(seconds=_expect(int, data["secs"]), microseconds=_expect(int, data["nanos"]) // 1000)
     if kind in (UUID, Decimal, Path):
         return kind(_expect(str, data))
@@ -306,7 +312,7 @@ def _container(origin: Any, arguments: tuple[Any, ...], data: Any) -> Any:
         # Unknown fields are ignored, so that a newer program can add one.
         fields = _expect(dict, data)
         if missing := set(getattr(origin, "__required_keys__", ())) - fields.keys():
-            raise TypeError(f"{origin.__name__} needs the fields {sorted(missing)}")
+            raise TypeError(f"{origin.__name__} is missing the required fields {sorted(missing)}")
         known = [(name, kind) for name, kind in _hints(origin).items() if name in fields]
         return origin(**{name: _field(kind, origin, arguments, fields[name]) for name, kind in known})
     if origin in (dict, Mapping):
@@ -320,4 +326,4 @@ def _container(origin: Any, arguments: tuple[Any, ...], data: Any) -> Any:
     if origin in (list, tuple, set, frozenset, bytes, Sequence):
         items = [_typed(arguments[0] if arguments else Any, item) for item in _expect(list, data)]
         return items if origin is Sequence else origin(items)
-    raise TypeError(f"{origin!r} can't be read from JSON: give the handle a Codec")
+    raise TypeError(f"{origin!r} can't be read from JSON: pass a Codec to the handle")

@@ -206,5 +206,5 @@ class Deferred(Generic[V]):
             RuntimeError: The transaction hasn't committed successfully.
         """
         if not self._results:
-            raise RuntimeError("the result exists only after the transaction has committed")
+            raise RuntimeError("this result isn't available until the transaction has committed")
         return self._parse(self._results[self._position])

@@ -30,7 +30,10 @@ class _Handler:
 def at_sigterm(stop: Callable[[], None]) -> Iterator[None]:
     """Calls `stop` at SIGTERM, and then a handler that the program has set before."""
     if threading.current_thread() is not threading.main_thread():
-        raise RuntimeError("only the main thread gets SIGTERM: use `worker(...)`, with `run()` and `stop()`")
+        raise RuntimeError(
+            "only the main thread can handle SIGTERM: in other threads, create a worker with "
+            "`worker(...)` and call its `run()` and `stop()` methods"
+        )
     present = signal.getsignal(signal.SIGTERM)
     handler = present if isinstance(present, _Handler) and present.pid == os.getpid() else _Handler()
     handler.stops.append(stop)

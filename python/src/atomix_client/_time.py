@@ -26,9 +26,9 @@ def seconds(duration: Duration | None) -> float:
         return math.inf
     number = duration.total_seconds() if isinstance(duration, timedelta) else duration
     if isinstance(number, bool) or not isinstance(number, int | float):
-        raise TypeError(f"{duration!r} is no duration: give a number of seconds, or a timedelta")
+        raise TypeError(f"{duration!r} is not a valid duration: pass a number of seconds or a timedelta")
     if not number >= 0:
-        raise ValueError(f"{duration!r} is no duration: give zero or more seconds")
+        raise ValueError(f"{duration!r} is not a valid duration: it must be zero or more seconds")
     return number
 
 

@@ -30,8 +30,8 @@ def _find_binary() -> str:
     found = shutil.which(name, path=sysconfig.get_path("scripts")) or shutil.which(name)
     if not found:
         pytest.fail(
-            f"the program `{name}` is missing: install the wheel atomix_server, which `cargo xtask dist` "
-            "builds, or set the variable ATOMIX to the path of the binary",
+            f"can't find the `{name}` binary: install the wheel atomix_server, which `cargo xtask "
+            "dist` builds, or set the ATOMIX environment variable to the binary's path",
             pytrace=False,
         )
     return os.path.abspath(found)
@@ -88,6 +88,6 @@ class Server:
         exported = dict(re.findall(r"export ATOMIX_(URL|CLUSTER)=(\S+)", output))
         if len(exported) < 2:
             self.close()
-            pytest.fail(f"`{' '.join(line)}` has not started:\n{output}", pytrace=False)
+            pytest.fail(f"`{' '.join(line)}` failed to start:\n{output}", pytrace=False)
         self.url = exported["URL"]
         self.address = exported["CLUSTER"]

@@ -170,7 +170,7 @@ pub(super) async fn alarms(call: Call, request: AlarmRequest) -> Result<AlarmRes
     if request.action == ACTIVATE {
         return Err(refusals::own(
             Code::Unimplemented,
-            "alarms can't be raised by hand: lower `--etcd-quota` instead",
+            "raising an alarm manually isn't supported: to reject puts, lower `--etcd-quota` instead",
         ));
     }
     let view = call.caller.latest().await?;

@@ -156,7 +156,7 @@ fn without_mark(text: &[u8]) -> &[u8] {
 }
 
 fn not_json(error: serde_json::Error) -> Status {
-    refusals::own(Code::InvalidArgument, format!("the request is not JSON, or is nested too deep: {error}"))
+    refusals::own(Code::InvalidArgument, format!("the request is not JSON, or is nested too deeply: {error}"))
 }
 
 fn from_json<M: Message>(value: Value) -> Result<M> {

@@ -42,7 +42,8 @@ pub(super) fn too_many_requests() -> Status {
 pub(super) fn no_certificate() -> Status {
     own(
         Code::Unauthenticated,
-        "this cluster needs a client certificate or a login: use `atomix cert client`, or `atomix permit token add`",
+        "this cluster requires a client certificate or a login: create a certificate with `atomix cert \
+         client`, or a password with `atomix permit token add`",
     )
 }
 
@@ -54,13 +55,18 @@ pub(super) fn invalid_token() -> Status {
 pub(super) fn servers_lack_the_store() -> Status {
     own(
         Code::Unavailable,
-        "some servers lack etcd's key space: run a build with the feature `etcd` on all of them",
+        "some servers don't support the etcd key space: run a build with the `etcd` feature on every \
+         server",
     )
 }
 
 pub(super) fn too_many_keys_for_earlier_servers() -> Status {
-    let limit = format!("until an upgrade is final, a write or a lease may have {MAX_KEYS} keys");
-    own(Code::ResourceExhausted, format!("{limit}, so nothing was done: use fewer, or finish the upgrade"))
+    let limit =
+        format!("a write or a lease is limited to {MAX_KEYS} keys until the cluster's upgrade is finished");
+    own(
+        Code::ResourceExhausted,
+        format!("{limit}, so nothing was done: use fewer keys, or finish the upgrade"),
+    )
 }
 
 /// An error that the pool of callers can report too.
@@ -94,20 +100,26 @@ impl From<Refusal> for Status {
             Refusal::TooManyKeys => own(
                 Code::ResourceExhausted,
                 format!(
-                    "a write may compare and change {MANY_KEYS} keys, so nothing was done: use smaller ranges"
+                    "the write would compare or change more than the limit of {MANY_KEYS} keys, so \
+                     nothing was done: use smaller ranges"
                 ),
             ),
             Refusal::LeaseFull => own(
                 Code::ResourceExhausted,
-                format!("a lease may have {MANY_KEYS} keys, so nothing was done: grant another lease"),
+                format!(
+                    "the lease would exceed the limit of {MANY_KEYS} keys, so nothing was done: use \
+                     another lease for the additional keys"
+                ),
             ),
             Refusal::Importing => own(
                 Code::Unavailable,
-                "an import has not finished: wait for `atomix etcd import`, or run it again",
+                "the keys are unavailable because an import has not finished: wait for `atomix etcd \
+                 import`, or run it again if it was interrupted",
             ),
-            Refusal::Malformed | Refusal::NotEmpty | Refusal::ImportReplaced => {
-                own(Code::Internal, format!("the store has refused a command: {refusal:?}"))
-            }
+            Refusal::Malformed | Refusal::NotEmpty | Refusal::ImportReplaced => own(
+                Code::Internal,
+                format!("the etcd key space unexpectedly rejected a command: {refusal:?}"),
+            ),
         }
     }
 }
@@ -128,7 +140,8 @@ pub(super) fn of_client(error: Error) -> Status {
         Error::Resource(Refused(NotDone::Full | NotDone::OverQuota)) => Refusal::NoSpace.into(),
         Error::Resource(Refused(NotDone::TooLarge)) => own(
             Code::InvalidArgument,
-            "the leader refuses a request of this size: give all servers `--max-command-bytes 1664KiB`",
+            "the request is larger than the leader accepts: start every server with \
+             `--max-command-bytes 1664KiB`",
         ),
         Error::Resource(UnknownKind(_) | NotUnderstood { .. } | Refused(NotDone::UnknownKind)) => {
             servers_lack_the_store()
@@ -136,7 +149,9 @@ pub(super) fn of_client(error: Error) -> Status {
         Error::Resource(WrongKind { .. }) => own(
             Code::FailedPrecondition,
             format!(
-                "another resource is at {PATH}: if an application uses it, move it first with `atomix export` and `atomix import --to`, and only then delete it"
+                "the etcd gateway stores its keys at {PATH}, but another resource is at that path: if \
+                 an application uses that resource, move it first with `atomix export` and `atomix \
+                 import --to`, and only then delete it"
             ),
         ),
         _ => timed_out(),

@@ -82,7 +82,8 @@ impl ReplyWriter {
         if bytes > self.budget.bytes {
             let (needed, max) = (bytes.div_ceil(1 << 20), self.budget.bytes >> 20);
             let text = format!(
-                "the reply needs {needed} MiB, and the limit is {max} MiB: read in pages, with a limit"
+                "the response would need {needed} MiB, but the limit is {max} MiB: set a limit on the \
+                 request and read in pages"
             );
             return Err(refusals::own(Code::ResourceExhausted, text));
         }
@@ -125,7 +126,10 @@ impl ReplyWriter {
         let mut slot = self.pending.lock();
         let mut pending = slot.as_ref()?.lock();
         if pending.permit.is_none() {
-            return Some(Err(refusals::own(Code::Unavailable, "the caller has not read its reply")));
+            return Some(Err(refusals::own(
+                Code::Unavailable,
+                "the response was dropped because the client didn't read it in time",
+            )));
         }
         // A copy, so that the buffers of a stalled connection don't keep the whole reply alive.
         let part = Bytes::copy_from_slice(&pending.rest[..pending.rest.len().min(PART)]);

@@ -61,13 +61,17 @@ const LEFT_OUT: &[(&str, &str, &str)] = &[
     (
         "/etcdserverpb.Auth/",
         "auth/",
-        "give a client its rights with `atomix permit add`, and its password with `atomix permit token add`",
+        "set permissions with `atomix permit add`, and create passwords with `atomix permit token add`",
     ),
-    ("/etcdserverpb.KV/RangeStream", "kv/rangestream", "read in pages"),
+    ("/etcdserverpb.KV/RangeStream", "kv/rangestream", "use Range with a limit to read in pages"),
     ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", "use `atomix backup`"),
     ("/etcdserverpb.Maintenance/MoveLeader", "maintenance/transfer-leadership", "use `atomix member`"),
     ("/etcdserverpb.Maintenance/Hash", "maintenance/hash", "use `atomix doctor`"),
-    ("/etcdserverpb.Maintenance/Downgrade", "maintenance/downgrade", "follow the manual's page on upgrades"),
+    (
+        "/etcdserverpb.Maintenance/Downgrade",
+        "maintenance/downgrade",
+        "to roll back, see the Upgrades page of the Atomix manual",
+    ),
 ];
 
 pub(super) fn router(shared: Arc<Shared>) -> Router {
@@ -127,29 +131,32 @@ fn find(form: Form, path: &str) -> Result<Handler> {
     }
     let path = brief(path);
     Err(match LEFT_OUT.iter().find(|(method, json, _)| name.starts_with(in_form(*method, *json))) {
-        Some((.., remedy)) => refusals::own(Code::Unimplemented, format!("{path} is not offered: {remedy}")),
+        Some((.., remedy)) => {
+            refusals::own(Code::Unimplemented, format!("{path} is not supported: {remedy}"))
+        }
         None => {
             let code = if form == Form::Grpc { Code::Unimplemented } else { Code::NotFound };
-            refusals::own(code, format!("{path} is no call of etcd's v3 API"))
+            refusals::own(code, format!("{path} is not part of etcd's v3 API"))
         }
     })
 }
 
 fn check(method: &Method, headers: &HeaderMap) -> Result<()> {
     if method != Method::POST {
-        return Err(refusals::own(Code::Unimplemented, "all calls use the method POST"));
+        return Err(refusals::own(Code::Unimplemented, "this API only accepts POST requests"));
     }
     // A browser would give any page its network and its certificates. It sends this header with each POST.
     if headers.contains_key(ORIGIN) {
         return Err(refusals::own(
             Code::PermissionDenied,
-            "web pages can't use this API: call it from a server",
+            "the request has an `Origin` header, and web pages can't use this API: call it from a \
+             server",
         ));
     }
     if headers.get("grpc-encoding").is_some_and(|encoding| encoding != "identity") {
         return Err(refusals::own(
             Code::Unimplemented,
-            "requests can't be compressed: turn that off in the client",
+            "compressed requests aren't supported: turn off compression in the client",
         ));
     }
     Ok(())

@@ -52,12 +52,15 @@ pub(super) fn start(
     retention: Option<Duration>,
     gauges: Gauges,
 ) -> JoinSet<()> {
-    describe_counter!(ERRORS, "Calls of etcd's clients that were refused, or have failed.");
-    describe_counter!(STALLED, "Large replies that were dropped because their client did not read them.");
-    describe_gauge!(REVISION, "Revision of etcd's key space at this server.");
-    describe_gauge!(BYTES, "Memory of etcd's keys, history and leases.");
-    describe_gauge!(QUOTA, "Memory above which puts of etcd's clients are refused.");
-    describe_gauge!(WATCHES, "Watches of etcd's clients at this server.");
+    describe_counter!(ERRORS, "Requests from etcd clients that were rejected or failed.");
+    describe_counter!(
+        STALLED,
+        "Large responses that were dropped because the client didn't read them in time."
+    );
+    describe_gauge!(REVISION, "Current revision of the etcd key space on this server.");
+    describe_gauge!(BYTES, "Memory used by etcd keys, their history and leases, in bytes.");
+    describe_gauge!(QUOTA, "Quota of the etcd key space, in bytes. Puts are rejected above this size.");
+    describe_gauge!(WATCHES, "Watches that etcd clients have open on this server.");
     let mut tasks = JoinSet::new();
     tasks.spawn(follow_status(shared.clone()));
     tasks.spawn(feed_watches(shared.clone()));
@@ -128,11 +131,12 @@ async fn observe(shared: Arc<Shared>, gauges: Gauges) {
     while let Ok(view) = shared.local.reach(atomix::Index::ZERO).await {
         let is_full = view.check_quota(shared.quota()).is_err();
         if is_full && !was_full {
-            let remedy = "compact it, delete keys, or raise the quota";
+            let remedy = "to make space, compact history or delete keys that you no longer need, or raise \
+                `--etcd-quota`";
             warn!(
                 bytes = view.bytes(),
                 quota = shared.quota(),
-                "etcd's key space is full, so puts are refused: {remedy}"
+                "the etcd key space has reached its quota, so puts are rejected: {remedy}"
             );
         } else if was_full && !is_full {
             info!("etcd's key space is below its quota again");

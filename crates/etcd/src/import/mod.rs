@@ -99,11 +99,12 @@ pub enum ImportError {
     #[error("{0}")]
     Settings(String),
     /// The source can't be reached, or has refused.
-    #[error("can't read etcd: {0}")]
+    #[error("can't read from etcd: {0}")]
     Source(String),
     /// Clients have written to the source during the copy.
     #[error(
-        "clients have changed etcd during the copy, from revision {copied} to {present}: stop them, and import again"
+        "clients wrote to etcd during the import (its revision went from {copied} to {present}): stop \
+         those clients, and import again"
     )]
     Changed {
         /// The revision that was copied.
@@ -113,8 +114,8 @@ pub enum ImportError {
     },
     /// The source has users, and this cluster would let each caller read and write the keys.
     #[error(
-        "etcd protects its keys with users and passwords, but this cluster would serve them to any caller \
-        that it admits: first give the clients rules at {PATH} with `atomix permit`"
+        "etcd protects its keys with users and passwords, but this cluster would serve them to any \
+         client that can connect: before importing, add ACL rules for {PATH} with `atomix permit`"
     )]
     OpenCluster,
     /// The key space has refused the copy.
@@ -205,10 +206,9 @@ impl Import {
         let mut request = RangeRequest { limit: 16, revision, ..all_from(b"\0") };
         while progress.keys < all_keys {
             let page = read_page(&source, request.clone()).await?;
-            let last = page
-                .kvs
-                .last()
-                .ok_or_else(|| ImportError::Source("it has fewer keys than it counted".into()))?;
+            let last = page.kvs.last().ok_or_else(|| {
+                ImportError::Source("it returned fewer keys than it reported having".into())
+            })?;
             let bytes: usize = page.kvs.iter().map(|kv| kv.key.len() + kv.value.len()).sum();
             request.key = [&last.key[..], b"\0"].concat().into();
             request.limit = (PAGE_BYTES * page.kvs.len() / bytes.max(1))
@@ -242,7 +242,9 @@ impl Import {
             None => format!("{scheme}://{source}"),
             Some((given, _)) if given == scheme => source.to_owned(),
             Some(("https", _)) => {
-                return Err(ImportError::Settings(format!("{source} needs the certificate of its CA")));
+                return Err(ImportError::Settings(format!(
+                    "{source} uses TLS, so you must also provide its CA certificate"
+                )));
             }
             Some(_) => return Err(ImportError::Settings(format!("{source} must begin with {scheme}://"))),
         };
@@ -261,8 +263,12 @@ impl Import {
         let Some(user) = self.user.clone() else { return Ok(client) };
         let AuthenticateResponse { token, .. } =
             client.call("/etcdserverpb.Auth/Authenticate", user).await.map_err(unreadable)?;
-        Ok(client
-            .with("token", token.parse().map_err(|_| ImportError::Source("its token is not text".into()))?))
+        Ok(client.with(
+            "token",
+            token.parse().map_err(|_| {
+                ImportError::Source("the login token that it returned isn't valid in a header".into())
+            })?,
+        ))
     }
 }
 

@@ -81,19 +81,30 @@ fn explain<T>(outcome: Result<(atomix::Index, Result<T, Refusal>), ResourceError
                 "clients have used this cluster's key space. If they still need their keys, import into a different cluster. Only if you want to erase those keys, take a backup and run `atomix delete {PATH} --force`"
             )
         }
-        Ok((_, Err(Refusal::ImportReplaced))) => "another import has begun since: let that one finish".into(),
+        Ok((_, Err(Refusal::ImportReplaced))) => {
+            "a newer import replaced this one: let that import finish".into()
+        }
         Ok((_, Err(Refusal::NoSpace))) => {
-            "the keys exceed the quota: raise it for the servers and the import".into()
+            "the keys don't fit in the etcd quota: raise the quota both on the servers and for the \
+             import"
+                .into()
         }
         Ok((_, Err(Refusal::LeaseFull))) => {
-            format!("a lease has more than {MANY_KEYS} keys: spread them over several")
+            format!(
+                "a lease has more than the limit of {MANY_KEYS} keys: spread its keys over several \
+                 leases in etcd, and import again"
+            )
         }
         Err(ResourceError::NotUnderstood { .. }) => {
-            format!("a lease has more than {MAX_KEYS} keys: finish the upgrade of the cluster first")
+            format!(
+                "a lease has more than {MAX_KEYS} keys, which this cluster doesn't support until its \
+                 upgrade is finished: finish the upgrade, and import again"
+            )
         }
-        Ok((_, Err(refusal))) => format!("the source has sent what no etcd has: {refusal:?}"),
+        Ok((_, Err(refusal))) => format!("the source sent data that isn't valid for etcd: {refusal:?}"),
         Err(ResourceError::NotDone(NotDone::TooLarge)) => {
-            "a value is too large: values of up to 1.5 MiB need `--max-command-bytes 1664KiB` at all servers"
+            "a value is too large for this cluster: to import values of up to 1.5 MiB, start every \
+             server with `--max-command-bytes 1664KiB`"
                 .into()
         }
         Err(error) => return Err(ImportError::Cluster(error.into())),

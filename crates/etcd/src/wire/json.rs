@@ -107,7 +107,7 @@ macro_rules! numbers {
                     Value::String(text) => whole(&text),
                     _ => None,
                 };
-                number.ok_or_else(|| "must be a whole decimal number of 64 bits".into())
+                number.ok_or_else(|| "must be a 64-bit decimal integer".into())
             }
         }
     )* };
@@ -177,7 +177,7 @@ impl Json for Bytes {
         // The program `base64` breaks its lines.
         text.retain(|character| !matches!(character, '\r' | '\n'));
         let bytes = BASE64.decode(&text).or_else(|_| BASE64_FOR_URLS.decode(&text));
-        bytes.map(Bytes::from).map_err(|_| "must be in base64: encode keys and values".into())
+        bytes.map(Bytes::from).map_err(|_| "must be in base64, like all keys and values in this API".into())
     }
 }
 

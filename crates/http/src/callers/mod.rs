@@ -213,11 +213,21 @@ impl From<Problem> for Refusal {
 impl From<PoolError> for Refusal {
     fn from(error: PoolError) -> Self {
         Refusal(match error {
-            PoolError::Full(max) => {
-                Problem::new(Code::Limit, format!("this server serves {max} callers: try another"))
-            }
-            PoolError::Crowded => Problem::new(Code::Unavailable, "too many new callers wait: retry"),
-            PoolError::Connecting => Problem::new(Code::Unavailable, "no leader was reached in time: retry"),
+            PoolError::Full(max) => Problem::new(
+                Code::Limit,
+                format!(
+                    "this server has reached its limit of {max} clients with different credentials: \
+                     try another server"
+                ),
+            ),
+            PoolError::Crowded => Problem::new(
+                Code::Unavailable,
+                "too many new clients are waiting to connect to the cluster: retry shortly",
+            ),
+            PoolError::Connecting => Problem::new(
+                Code::Unavailable,
+                "the gateway couldn't connect to the cluster's leader in time: retry shortly",
+            ),
         })
     }
 }
@@ -228,7 +238,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Caller {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
         let caller = parts.extensions.get().cloned();
         caller.ok_or_else(|| {
-            Problem::new(Code::Forbidden, "the request has not passed the gateway's admission")
+            Problem::new(
+                Code::Forbidden,
+                "the request was rejected because it bypassed the gateway's authentication",
+            )
         })
     }
 }
@@ -271,7 +284,7 @@ async fn ask_servers(shared: &Shared, transport: &Arc<dyn Transport>) -> Result<
     let ask = |server| cluster_status_over(transport.clone(), server);
     let mut answers: FuturesUnordered<_> = servers.iter().cloned().map(ask).collect();
     let tried = servers.iter().map(ToString::to_string).collect();
-    let mut failure = Error::Unreachable { tried, reason: "no server has answered".into() };
+    let mut failure = Error::Unreachable { tried, reason: "no server responded".into() };
     let give_up = Instant::now() + ADMISSION_TIMEOUT;
     while let Ok(Some(answer)) = tokio::time::timeout_at(give_up, answers.next()).await {
         match answer {

@@ -29,7 +29,8 @@ pub(crate) fn routes() -> Routes {
         .merge(transactions::routes())
 }
 
-/// How new a read must be. A `sequential` one is cheaper, and sees the caller's writes through this server.
+/// How up to date a read must be. A `sequential` read is cheaper and may be stale, but it always reflects the
+/// writes that you made through the same server.
 #[derive(Clone, Copy, Debug, Default, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 enum Freshness {
@@ -70,7 +71,7 @@ fn written((version, had_value): (Version, bool)) -> Response {
 #[derive(Serialize, Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Lifetime {
-    /// Milliseconds until the cluster removes the value. `null` if it never does.
+    /// The number of milliseconds until the value expires, or `null` if it never expires.
     #[serde(deserialize_with = "Option::deserialize")]
     #[schema(required, minimum = 0)]
     ttl_ms: Option<u64>,
@@ -87,9 +88,10 @@ impl Lifetime {
 /// Reads a time to live. Some systems take zero for "for ever", and others for "at once", so it is refused.
 fn time_to_live(ttl_ms: Option<u64>) -> Result<Option<Duration>> {
     match ttl_ms {
-        Some(0) => {
-            Err(Problem::malformed("`ttl_ms` is zero: give at least 1, or no time for a value that stays"))
-        }
+        Some(0) => Err(Problem::malformed(
+            "`ttl_ms` is zero: set it to at least 1, or don't set a TTL if the value should never \
+             expire",
+        )),
         ttl_ms => Ok(ttl_ms.map(Duration::from_millis)),
     }
 }

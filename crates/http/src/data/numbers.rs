@@ -27,7 +27,7 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Set {
-    /// Writes only if the number is this one.
+    /// Only writes if the number currently has this value.
     if_equals: Option<i64>,
 }
 
@@ -35,7 +35,7 @@ fn fenced(number: DistributedLong, fence: Option<Fence>) -> DistributedLong {
     fence.map(|Fence(token)| number.fenced(&token)).unwrap_or(number)
 }
 
-/// Returns the number. It is 0 before the first write.
+/// Returns the number, which is 0 until it is first written.
 #[utoipa::path(get, path = "/v1/numbers/value/{*path}", tag = "numbers", params(At, Read), responses(
     (status = 200, description = "The number", body = i64, content_type = "application/json"),
 ))]
@@ -48,8 +48,8 @@ async fn get_number(caller: Caller, At(path): At, Params(read): Params<Read>) ->
 /// Sets the number.
 #[utoipa::path(put, path = "/v1/numbers/value/{*path}", tag = "numbers", params(At, Set, FenceHeader),
     request_body(content = i64, content_type = "application/json"), responses(
-    (status = 204, description = "The number is set"),
-    (status = 412, description = "The number is not `if_equals`"),
+    (status = 204, description = "The number was set"),
+    (status = 412, description = "The current number doesn't equal `if_equals`"),
 ))]
 async fn set_number(
     caller: Caller,
@@ -71,11 +71,11 @@ async fn set_number(
     caller.create(&path, set).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-/// Adds to the number, and returns the sum.
+/// Adds to the number and returns its new value.
 #[utoipa::path(post, path = "/v1/numbers/add/{*path}", tag = "numbers", params(At, FenceHeader),
     request_body(content = i64, content_type = "application/json"), responses(
-    (status = 200, description = "The sum", body = i64, content_type = "application/json"),
-    (status = 409, description = "The sum would have more than 64 bits"),
+    (status = 200, description = "The new value", body = i64, content_type = "application/json"),
+    (status = 409, description = "The result would overflow a 64-bit integer"),
 ))]
 async fn add_to_number(
     caller: Caller,
@@ -88,7 +88,7 @@ async fn add_to_number(
     caller.create(&path, add).await.map(Json)
 }
 
-/// Streams the present number and each later one, as the event `value`.
+/// Streams the current number and each change to it as `value` events.
 #[utoipa::path(get, path = "/v1/numbers/events/{*path}", tag = "numbers", params(At, Resume), responses(
     (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
 ))]

@@ -21,16 +21,17 @@ pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(publish)).routes(routes!(follow_topic))
 }
 
-/// The result of a publication.
+/// The result of publishing a message.
 #[derive(Serialize, ToSchema)]
 struct Published {
-    /// Subscriptions that get the message. The streams of one caller at one server count as one.
+    /// The number of subscriptions that the message was sent to. All streams that one client has open on one
+    /// server count as a single subscription.
     subscriptions: u64,
 }
 
-/// Sends a message to the present subscribers.
+/// Publishes a message to the topic's current subscribers.
 #[utoipa::path(post, path = "/v1/topics/messages/{*path}", tag = "topics", params(At), request_body = Data, responses(
-    (status = 200, description = "The message is in the log", body = Published),
+    (status = 200, description = "The message was published", body = Published),
 ))]
 async fn publish(
     caller: Caller,
@@ -44,7 +45,7 @@ async fn publish(
     Ok(Json(Published { subscriptions }))
 }
 
-/// Streams each message that is published after the event `ready`, as the event `message`.
+/// Streams the messages that are published after the `ready` event, as `message` events.
 #[utoipa::path(get, path = "/v1/topics/events/{*path}", tag = "topics", params(At, Resume), responses(
     (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
 ))]

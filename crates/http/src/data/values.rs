@@ -30,7 +30,7 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Set {
-    /// Milliseconds until the cluster removes the value. Without it, the value stays.
+    /// The value's time to live in milliseconds. If omitted, the value never expires.
     #[param(minimum = 1)]
     ttl_ms: Option<u64>,
     /// Converts the new value to the types of the current one, such as bytes or 32-bit floats, and rejects it
@@ -59,7 +59,9 @@ async fn write(variable: Variable, value: Option<&Any>, condition: Condition) ->
         Condition::Absent => When::Absent,
         Condition::Version(version) => When::Version(version),
         Condition::Present => {
-            return Err(Problem::malformed("for a value, `If-Match` takes an `ETag`, not *"));
+            return Err(Problem::malformed(
+                "`If-Match: *` isn't supported when writing a value: send the value's `ETag` instead",
+            ));
         }
     };
     write_versioned(&variable, value, when).await.map_err(problem)?.ok_or_else(|| condition.failed())
@@ -67,10 +69,11 @@ async fn write(variable: Variable, value: Option<&Any>, condition: Condition) ->
 
 /// Returns the value.
 #[utoipa::path(get, path = "/v1/values/value/{*path}", tag = "values", params(At, Read, ReadCondition), responses(
-    (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "Its version"))),
-    (status = 304, description = "The `ETag` is one of `If-None-Match`"),
-    (status = 412, description = "The `ETag` is none of `If-Match`"),
-    (status = 404, description = "There is no value"),
+    (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "The \
+        value's version"))),
+    (status = 304, description = "The current `ETag` matches `If-None-Match`"),
+    (status = 412, description = "The current `ETag` doesn't match `If-Match`"),
+    (status = 404, description = "No value is set"),
 ))]
 async fn get_value(
     caller: Caller,
@@ -88,10 +91,11 @@ async fn get_value(
 /// Sets the value.
 #[utoipa::path(put, path = "/v1/values/value/{*path}", tag = "values", request_body = Data,
     params(At, Set, ConditionHeaders, FenceHeader), responses(
-    (status = 200, description = "The value is replaced", body = Written, headers(("ETag" = String))),
-    (status = 201, description = "There was no value", body = Written, headers(("ETag" = String))),
+    (status = 200, description = "The existing value was \
+        replaced", body = Written, headers(("ETag" = String))),
+    (status = 201, description = "The value was created", body = Written, headers(("ETag" = String))),
     (status = 409, description = "`keep_types` is set, and the new value has a different type"),
-    (status = 412, description = "The condition does not hold"),
+    (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),
 ))]
 async fn set_value(
     caller: Caller,
@@ -117,9 +121,9 @@ async fn set_value(
 /// Removes the value.
 #[utoipa::path(delete, path = "/v1/values/value/{*path}", tag = "values",
     params(At, ConditionHeaders, FenceHeader), responses(
-    (status = 204, description = "The value is removed"),
-    (status = 404, description = "There was no value"),
-    (status = 412, description = "The condition does not hold"),
+    (status = 204, description = "The value was removed"),
+    (status = 404, description = "No value is set"),
+    (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),
 ))]
 async fn clear_value(
     caller: Caller,
@@ -136,10 +140,10 @@ async fn clear_value(
     if had_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path)) }
 }
 
-/// Returns how long the value will still live.
+/// Returns the value's remaining time to live.
 #[utoipa::path(get, path = "/v1/values/ttl/{*path}", tag = "values", params(At), responses(
-    (status = 200, description = "The time that is left", body = Lifetime),
-    (status = 404, description = "There is no value"),
+    (status = 200, description = "The remaining time to live", body = Lifetime),
+    (status = 404, description = "No value is set"),
 ))]
 async fn get_value_ttl(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Lifetime>> {
     let get = |variable: Variable| async move { Ok(variable.ttl().await?) };
@@ -147,11 +151,11 @@ async fn get_value_ttl(caller: Caller, At(path): At, _: NoParams) -> Result<Json
     ttl.and_then(Lifetime::of).map(Json).ok_or_else(|| absent(&path))
 }
 
-/// Lets the value live for a time from now, or for ever. Its version stays.
+/// Sets or removes the value's time to live, without changing its version.
 #[utoipa::path(put, path = "/v1/values/ttl/{*path}", tag = "values", request_body = Lifetime,
     params(At, FenceHeader), responses(
-    (status = 204, description = "The value has the new time"),
-    (status = 404, description = "There is no value"),
+    (status = 204, description = "The time to live was updated"),
+    (status = 404, description = "No value is set"),
 ))]
 async fn set_value_ttl(
     caller: Caller,
@@ -172,7 +176,7 @@ async fn set_value_ttl(
     if has_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&path)) }
 }
 
-/// Streams the present value and each later one: the event `value`, or `none` while there is no value.
+/// Streams the current value and each change to it as `value` events, or `none` when no value is set.
 #[utoipa::path(get, path = "/v1/values/events/{*path}", tag = "values", params(At, Resume), responses(
     (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
 ))]

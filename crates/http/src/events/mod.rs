@@ -81,7 +81,8 @@ pub(crate) enum Content {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 pub(crate) struct Resume {
-    /// The `id` of the last event received. The stream goes on after it, or begins with the event `gap`.
+    /// The `id` of the last event that you received. The stream resumes after that event if it can, and
+    /// otherwise starts with a `gap` event.
     #[param(rename = "Last-Event-ID", nullable = false)]
     last: Option<String>,
 }
@@ -177,7 +178,7 @@ async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>,
             event = source.next() => match event {
                 Some(Ok(event)) => ring.lock().push(&event),
                 Some(Err(problem)) => break problem.of_read(),
-                None => break Problem::new(Code::Unavailable, "the subscription has ended"),
+                None => break Problem::new(Code::Unavailable, "the subscription has ended: reconnect to resume the stream"),
             },
         }
         // A source with many events at hand would otherwise overrun the readers on this thread.

@@ -106,7 +106,7 @@ impl Cursor {
             if self.offset > 0 {
                 // No further text could cancel the half event. A reader drops it when the connection breaks.
                 self.has_ended = true;
-                return Err(io::Error::other("the reader was too slow for a large event"));
+                return Err(io::Error::other("the client read a large event too slowly"));
             }
             self.position = ring.beginning();
             chunk.extend(ring.text("gap", "{}", self.position).bytes());

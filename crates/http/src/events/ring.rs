@@ -41,7 +41,11 @@ impl Budget {
     }
 
     pub(super) fn admit_reader(&self) -> Result<OwnedSemaphorePermit> {
-        let refusal = format!("this server has {} streams open: close one, or use another", self.max_readers);
+        let refusal = format!(
+            "this server has reached its limit of {} open event streams: close one, or use another \
+             server",
+            self.max_readers
+        );
         self.readers.clone().try_acquire_owned().map_err(|_| Problem::new(Code::Limit, refusal))
     }
 
@@ -50,7 +54,10 @@ impl Budget {
         if self.bytes.load(Ordering::Relaxed) / 2 <= self.max_bytes {
             return Ok(());
         }
-        Err(Problem::new(Code::Limit, "the streams of this server hold too many bytes: use another"))
+        Err(Problem::new(
+            Code::Limit,
+            "this server's event streams have reached their memory limit: use another server",
+        ))
     }
 
     /// Returns the bytes that a ring may keep now. While the budget is used up, that is an equal part.

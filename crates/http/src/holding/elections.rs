@@ -24,22 +24,22 @@ pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(get_leader, run_for_leader, resign)).routes(routes!(watch_leader))
 }
 
-/// A candidate.
+/// A candidate in an election.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Candidacy {
-    /// What other clients get with the leader, such as its address.
+    /// Data that other clients can read while this candidate is the leader, such as its address.
     data: Option<Data>,
 }
 
 /// The leader of an election.
 #[derive(Serialize, ToSchema)]
 struct ElectedLeader {
-    /// The `number` of its session.
+    /// The `number` of the leader's session.
     session: u64,
-    /// The epoch. A later leader has a greater one.
+    /// The leader's fencing token (its epoch). Each new leader has a higher one.
     token: u64,
-    /// The data of its candidacy, or `null`.
+    /// The data that the leader provided as a candidate, or `null`.
     data: Option<Data>,
 }
 
@@ -50,12 +50,15 @@ impl ElectedLeader {
     }
 }
 
-/// Makes the session a candidate, and waits until it leads. A repetition returns the grant under a new
-/// number, or keeps the candidate's place.
+/// Enters the session in the election, and waits up to `wait_ms` for it to become the leader.
+///
+/// If you repeat the request, a leader gets a new `grant` number, and a waiting candidate keeps its place in
+/// line.
 #[utoipa::path(put, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Wait, SessionHeader),
     request_body = Option<Candidacy>, responses(
-    (status = 200, description = "The session leads", body = Grant),
-    (status = 409, description = "Another client leads. After a wait, the candidacy stays for up to 2 s"),
+    (status = 200, description = "The session is the leader", body = Grant),
+    (status = 409, description = "Another client is the leader. If you waited, your place in line is kept \
+        for up to 2 seconds"),
 ))]
 async fn run_for_leader(
     request: SessionRequest,
@@ -66,9 +69,9 @@ async fn run_for_leader(
     contend(&request, &path, Wanted::Leadership { data: data.map(|data| data.0) }, wait_ms).await
 }
 
-/// Resigns, or withdraws the candidacy.
+/// Resigns as the leader, or withdraws from the election.
 #[utoipa::path(delete, path = "/v1/elections/leader/{*path}", tag = "elections", params(At, Release, SessionHeader),
-    responses((status = 204, description = "The leadership or the candidacy has ended")))]
+    responses((status = 204, description = "The session is no longer the leader or a candidate")))]
 async fn resign(
     request: SessionRequest,
     At(path): At,
@@ -89,7 +92,7 @@ async fn get_leader(caller: Caller, At(path): At, _: NoParams) -> Result<Json<El
     ElectedLeader::of(&leader).map(Json)
 }
 
-/// Streams the present leader and later ones, as the event `leader`. Its data is `null` while there is none.
+/// Streams the current leader and each new one as `leader` events, with `null` when there is no leader.
 #[utoipa::path(get, path = "/v1/elections/events/{*path}", tag = "elections", params(At, Resume), responses(
     (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
 ))]

@@ -106,9 +106,9 @@ impl Kind {
     }
 }
 
-/// Why a grant is lost. `revoked`: an operator has revoked it. `withdrawn`: the resource has taken it back,
-/// as at an eviction, a deletion, or the end of a patience. `lapsed`: the cluster has not confirmed the
-/// session in time.
+/// Why a grant was lost. `revoked` means that an operator revoked it. `withdrawn` means that the resource
+/// took it back, for example after an eviction, a deletion or a task's visibility timeout. `lapsed` means
+/// that the cluster didn't confirm the session in time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = LossCause)]
@@ -118,32 +118,33 @@ pub(super) enum Cause {
     Lapsed,
 }
 
-/// Something that a session holds.
+/// Something that a session holds: a lock, permits, leadership, group membership, a queue item or a task.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Grant {
-    /// Names the grant in its session. Each `PUT` gives it a new number, and only the newest one releases it.
+    /// Identifies the grant within its session. Each `PUT` returns a new number, and you must use the latest
+    /// one to release the grant.
     pub(super) grant: u64,
     pub(super) kind: Kind,
     pub(super) path: String,
-    /// Milliseconds for which no other client gets it. Count them from the moment before you sent the
-    /// request.
+    /// How long you are guaranteed to remain the holder, in milliseconds. Measure this from just before you
+    /// sent the request.
     pub(super) valid_for_ms: u64,
-    /// The fencing token of an exclusive lock, a leadership or a task. A later holder has a greater one.
+    /// The fencing token of an exclusive lock, a leadership or a task. Each new holder gets a higher one.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) token: Option<u64>,
-    /// The digits of `token`. JavaScript may round the token of a task.
+    /// `token` as a string. Use this for tasks, because JavaScript may round their tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) token_text: Option<String>,
-    /// The token as the header `Atomix-Fence` takes it.
+    /// The value to send in the `Atomix-Fence` header to make a fenced write.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) fence: Option<String>,
-    /// The id of a member.
+    /// The ID of the group member.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) member: Option<String>,
-    /// The id of a task. It is the same in all attempts.
+    /// The ID of the task, which is the same for every attempt.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) task: Option<u64>,
-    /// The digits of `task`. Prefer them, because JavaScript may round the number.
+    /// `task` as a string. Prefer this field, because JavaScript may round the number.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) task_text: Option<String>,
     /// The key with which a task was submitted.
@@ -155,16 +156,16 @@ pub(super) struct Grant {
     /// The headers of a task, if it has any.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) headers: Option<BTreeMap<String, String>>,
-    /// The number of this attempt at an item or a task, from 1.
+    /// Which attempt at the item or task this is, starting at 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) attempt: Option<u32>,
-    /// Whether the task is dead if this attempt fails.
+    /// Whether this is the last attempt. If the last attempt fails, the task becomes dead.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) is_last_attempt: Option<bool>,
     /// The `Idempotency-Key` of the request that took an item or a task.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) idempotency_key: Option<String>,
-    /// The item or the task. A renewal leaves it out.
+    /// The content of the item or task. Omitted in the response to a session renewal.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) data: Option<Data>,
 }
@@ -194,18 +195,20 @@ impl Grant {
     }
 }
 
-/// The answer to a renewal.
+/// The response to a session renewal.
 #[derive(Serialize, ToSchema)]
 pub(super) struct Renewal {
-    /// Milliseconds for which the session stays. Count them from the moment before you sent the request.
+    /// How long the session remains valid, in milliseconds. Measure this from just before you sent the
+    /// request.
     pub(super) valid_for_ms: u64,
-    /// All that the session holds. A grant that is missing here has not been renewed.
+    /// Everything that the session holds. A grant that isn't listed here wasn't renewed.
     pub(super) grants: Vec<Grant>,
-    /// Grants that were lost lately. Stop using each, and release it, so that the next holder need not wait.
+    /// Grants that were lost recently. Stop using each one and release it, so that the next holder doesn't
+    /// have to wait.
     pub(super) lost: Vec<LostGrant>,
 }
 
-/// A grant that is renewed no more.
+/// A grant that the session has lost.
 #[derive(Serialize, ToSchema)]
 pub(super) struct LostGrant {
     pub(super) grant: u64,

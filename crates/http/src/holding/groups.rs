@@ -31,14 +31,15 @@ pub(super) fn routes() -> Routes {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct Joining {
-    /// Makes the member persistent: after its session it is dead, until a session joins with this id again.
+    /// Makes the member persistent. When its session ends, it is marked as dead instead of being removed,
+    /// until a session joins with the same ID.
     #[schema(min_length = 1, max_length = 256)]
     id: Option<String>,
-    /// What other clients get with the member, such as its address.
+    /// Data that other clients can read about the member, such as its address.
     data: Option<Data>,
 }
 
-/// The members of a group, in the order of their ids.
+/// The members of a group, sorted by ID.
 #[derive(Default, Serialize, ToSchema)]
 struct GroupMembers {
     members: Vec<ListedMember>,
@@ -65,7 +66,9 @@ impl GroupMembers {
     }
 }
 
-/// Joins the group. A repetition returns the grant under a new number, and replaces the member's data.
+/// Joins the group.
+///
+/// Repeating the request replaces the member's data and returns a new `grant` number.
 #[utoipa::path(put, path = "/v1/groups/members/{*path}", tag = "groups", params(At, SessionHeader),
     request_body = Option<Joining>, responses(
     (status = 200, description = "The session is a member", body = Grant),
@@ -83,7 +86,7 @@ async fn join_group(
         _ => Rejection::from(problem),
     };
     let wanted = Wanted::Membership { id, data: data.map_or(Any::Null, |data| data.0) };
-    let left = || Problem::new(Code::Lost, "the session has left the group meanwhile");
+    let left = || Problem::new(Code::Lost, "the session left the group while the request was in progress");
     request
         .acquire(&path, wanted, None)
         .await
@@ -94,7 +97,7 @@ async fn join_group(
 
 /// Leaves the group.
 #[utoipa::path(delete, path = "/v1/groups/members/{*path}", tag = "groups", params(At, Release, SessionHeader),
-    responses((status = 204, description = "The membership has ended")))]
+    responses((status = 204, description = "The session is no longer a member")))]
 async fn leave_group(
     request: SessionRequest,
     At(path): At,
@@ -112,7 +115,7 @@ async fn list_group(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Gr
     Ok(Json(caller.client().await?.find(&path, list).await?.unwrap_or_default()))
 }
 
-/// Streams all members, now and after each change, as the event `members`.
+/// Streams the full member list as a `members` event, initially and after each change.
 #[utoipa::path(get, path = "/v1/groups/events/{*path}", tag = "groups", params(At, Resume), responses(
     (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
 ))]

@@ -25,32 +25,33 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Acquire {
-    /// Maximum wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
+    /// How long to wait, in milliseconds. By default, the request doesn't wait. The server limits the wait to
+    /// 30 seconds or four times the session's `ttl_ms`, whichever is shorter.
     wait_ms: Option<u64>,
-    /// Takes the lock for reading, beside other readers. Such a grant has no fencing token.
+    /// Acquires a read lock, which other readers can hold at the same time. A read lock has no fencing token.
     shared: Option<bool>,
 }
 
-/// The holders of a lock or of permits, and the requests that wait, in their order.
+/// The holders of a lock or semaphore, and its waiters in the order in which they are queued.
 #[derive(Default, Serialize, ToSchema)]
 pub(super) struct Contention {
     holders: Vec<Contender>,
     waiters: Vec<Contender>,
 }
 
-/// A session that holds or waits.
+/// A session that is a holder or a waiter.
 #[derive(Serialize, ToSchema)]
 struct Contender {
     /// The `number` of the session.
     session: u64,
-    /// The client, for people.
+    /// A human-readable description of the client.
     client: String,
-    /// What it holds or waits for, for people.
+    /// A human-readable description of what the session holds or is waiting for.
     detail: String,
     token: Option<u64>,
-    /// Whether the grant is revoked, but not given back yet.
+    /// Whether the grant was revoked but hasn't been released yet.
     is_revoked: bool,
-    /// Time since the grant, or since the wait began.
+    /// How long the session has been holding or waiting, in milliseconds.
     duration_ms: u64,
 }
 
@@ -69,10 +70,13 @@ impl Contention {
     }
 }
 
-/// Takes the lock. A repetition returns the grant under a new number, or keeps the place in the queue.
+/// Acquires the lock.
+///
+/// If you repeat the request, a holder gets a new `grant` number, and a waiter keeps its place in line.
 #[utoipa::path(put, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Acquire, SessionHeader), responses(
     (status = 200, description = "The session holds the lock", body = Grant),
-    (status = 409, description = "Another client has the lock. After a wait, the place stays for up to 2 s"),
+    (status = 409, description = "Another client holds the lock. If you waited, your place in line is \
+        kept for up to 2 seconds"),
 ))]
 async fn acquire_lock(
     request: SessionRequest,
@@ -82,9 +86,9 @@ async fn acquire_lock(
     contend(&request, &path, Wanted::Lock { is_shared: params.shared == Some(true) }, params.wait_ms).await
 }
 
-/// Gives the lock back, or the place in its queue.
+/// Releases the lock, or stops waiting for it.
 #[utoipa::path(delete, path = "/v1/locks/holder/{*path}", tag = "locks", params(At, Release, SessionHeader),
-    responses((status = 204, description = "The session does not have it any more")))]
+    responses((status = 204, description = "The session no longer holds or waits for the lock")))]
 async fn release_lock(
     request: SessionRequest,
     At(path): At,

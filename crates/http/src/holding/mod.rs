@@ -56,7 +56,8 @@ pub(crate) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Wait {
-    /// Maximum wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
+    /// How long to wait, in milliseconds. By default, the request doesn't wait. The server limits the wait to
+    /// 30 seconds or four times the session's `ttl_ms`, whichever is shorter.
     wait_ms: Option<u64>,
 }
 
@@ -64,8 +65,8 @@ struct Wait {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Release {
-    /// The newest number `grant` of the grant. An older one gets 409, with the newest in the field `grant`.
-    /// Without a number, the session only gives up its place in the queue.
+    /// The latest `grant` number that you received. An older number is rejected with status 409, and the
+    /// error's `grant` field contains the latest one. If you omit this, the session only stops waiting.
     grant: Option<u64>,
 }
 
@@ -77,7 +78,12 @@ async fn contend(
     wait_ms: Option<u64>,
 ) -> Result<Json<Grant>, Rejection> {
     let grant = request.acquire(path, wanted, wait_ms).await.map_err(Rejection::of_request)?;
-    let held = || Problem::new(Code::Held, format!("another client has {path}: ask again, with `wait_ms`"));
+    let held = || {
+        Problem::new(
+            Code::Held,
+            format!("another client holds {path}: retry, and set `wait_ms` to wait for it"),
+        )
+    };
     Ok(Json(grant.ok_or_else(held)?))
 }
 

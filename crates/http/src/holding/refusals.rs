@@ -6,47 +6,64 @@ use super::rejection::Rejection;
 use crate::problem::{Code, Problem};
 
 pub(super) fn ended(cause: impl Display) -> Problem {
-    Problem::new(Code::SessionEnded, format!("{cause}; stop using its grants, and open a new session"))
+    Problem::new(
+        Code::SessionEnded,
+        format!("{cause}; stop using the locks and tasks that it held, and open a new session"),
+    )
 }
 
 pub(super) fn gone() -> Problem {
-    ended("the session was closed, was not renewed in time, or the cluster has ended it")
+    ended("the session was closed, wasn't renewed in time, or was ended by the cluster")
 }
 
 pub(super) fn foreign() -> Problem {
     Problem::new(
         Code::Forbidden,
-        "this session belongs to another client: send a token or certificate of the client that has opened it; \
-        until an upgrade to 0.1.4 is final, send the same one",
+        "this session belongs to another client: send a token or certificate of the client that opened \
+         it (until the upgrade to 0.1.4 is finished, it must be the very same token or certificate)",
     )
 }
 
 pub(super) fn unconfirmed() -> Problem {
-    let detail = "no leader confirms the session: retry, and use grants only within their validity";
+    let detail = "the session couldn't be confirmed with the cluster's leader: retry, and stop using anything \
+        that it holds once its `valid_for_ms` has passed";
     Problem::new(Code::Unavailable, detail)
 }
 
 pub(super) fn too_many_sessions(max: usize) -> Problem {
-    Problem::new(Code::Limit, format!("this server has {max} sessions: close one, or use another"))
+    Problem::new(
+        Code::Limit,
+        format!("this server has reached its limit of {max} sessions: close one, or use another server"),
+    )
 }
 
 pub(super) fn too_many_own_sessions(share: usize, max: usize) -> Problem {
     let detail = format!(
-        "one token, certificate or anonymous program may have {share} of this server's {max} sessions: \
-        retry, or use another server; `atomix session list` finds those that a crashed program has left"
+        "each token, certificate or anonymous program may have at most {share} of this server's {max} \
+         sessions, and yours has reached that limit: retry later, or use another server; `atomix \
+         session list` shows any sessions that a crashed process left behind"
     );
     Problem::new(Code::Limit, detail)
 }
 
 pub(super) fn too_many_grants(max: usize) -> Problem {
-    Problem::new(Code::Limit, format!("a session may hold and await {max} grants: release one"))
+    Problem::new(
+        Code::Limit,
+        format!(
+            "this session has reached its limit of {max} locks, tasks and other things that it holds or \
+             waits for: release one first"
+        ),
+    )
 }
 
 pub(super) fn other_terms(path: &str) -> Problem {
     Problem::new(
         Code::Refused,
         // Released Python clients match on "other parameters", so never reword it.
-        format!("this session has asked for {path} with other parameters: release that"),
+        format!(
+            "this session already requested {path} with other parameters: release it before requesting \
+             it again"
+        ),
     )
 }
 
@@ -54,42 +71,51 @@ pub(super) fn key_used() -> Problem {
     Problem::new(
         Code::Refused,
         // Released Python clients match on "Idempotency-Key", so never reword it.
-        "the take with this `Idempotency-Key` has ended: send a new key for the next one",
+        "this `Idempotency-Key` belongs to an earlier take request that has ended: send a new key to \
+         take the next item or task",
     )
 }
 
 pub(super) fn no_such_grant(number: u64, path: &str) -> Problem {
-    Problem::new(Code::NotFound, format!("this session got no such grant {number} at {path}"))
+    Problem::new(
+        Code::NotFound,
+        format!(
+            "this session has no grant {number} at {path}: send the `grant` number from the response to \
+             your request"
+        ),
+    )
 }
 
 pub(super) fn lost(number: u64) -> Problem {
-    Problem::new(Code::Lost, format!("grant {number} is lost: another client may have got it"))
+    Problem::new(
+        Code::Lost,
+        format!(
+            "grant {number} is lost, and another client may hold it now: stop the work that depends on it"
+        ),
+    )
 }
 
 pub(super) fn reported_before(number: u64, ending: &str) -> Problem {
-    Problem::new(Code::Refused, format!("grant {number} was reported as {ending} before"))
+    Problem::new(Code::Refused, format!("grant {number} was already reported as {ending}"))
 }
 
 pub(super) fn forgotten(number: u64) -> Rejection {
     Rejection::in_doubt(Problem::new(
         Code::Lost,
-        format!("grant {number} has ended too long ago to tell how"),
+        format!("grant {number} ended so long ago that its outcome is no longer known"),
     ))
 }
 
 /// Refuses a release with a number that a later `PUT` has replaced.
 pub(super) fn renumbered(newest: u64, path: &str) -> Rejection {
     let detail = format!(
-        "a later `PUT` has got {path} again, so the session still holds it: \
-        if no work relies on that answer, send `?grant={newest}`"
+        "the session still holds {path}, because a later `PUT` acquired it again with a new grant \
+         number: if no work relies on that `PUT`, release it with `?grant={newest}`"
     );
     Rejection::still_held(newest, detail)
 }
 
 /// Refuses to end a wait that has got its grant.
 pub(super) fn held(number: u64, path: &str) -> Rejection {
-    Rejection::still_held(
-        number,
-        format!("this session holds {path}: to give it back, add `?grant={number}`"),
-    )
+    Rejection::still_held(number, format!("this session holds {path}: to release it, add `?grant={number}`"))
 }

@@ -27,21 +27,25 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Acquire {
-    /// The permits of the semaphore in all. Without it, the semaphore must exist.
+    /// The semaphore's total number of permits. Required if the semaphore doesn't exist yet.
     #[param(value_type = Option<u32>, minimum = 1, maximum = 4_294_967_295u32)]
     permits: Option<NonZeroU32>,
-    /// The permits to take: 1 by default.
+    /// The number of permits to acquire. The default is 1.
     #[param(value_type = Option<u32>, minimum = 1, maximum = 4_294_967_295u32)]
     count: Option<NonZeroU32>,
-    /// Maximum wait in milliseconds: none by default. The server waits at most 30 s, and four times `ttl_ms`.
+    /// How long to wait, in milliseconds. By default, the request doesn't wait. The server limits the wait to
+    /// 30 seconds or four times the session's `ttl_ms`, whichever is shorter.
     wait_ms: Option<u64>,
 }
 
-/// Takes permits. A repetition returns the grant under a new number, or keeps the place in the queue.
+/// Acquires permits.
+///
+/// If you repeat the request, a holder gets a new `grant` number, and a waiter keeps its place in line.
 #[utoipa::path(put, path = "/v1/semaphores/holder/{*path}", tag = "semaphores", params(At, Acquire, SessionHeader),
     responses(
     (status = 200, description = "The session holds the permits", body = Grant),
-    (status = 409, description = "Other clients have the permits, or the semaphore has another number in all"),
+    (status = 409, description = "Other clients hold the permits, or `permits` doesn't match the \
+        semaphore's total"),
 ))]
 async fn acquire_permits(
     request: SessionRequest,
@@ -52,10 +56,10 @@ async fn acquire_permits(
     contend(&request, &path, Wanted::Permits { permits, count }, params.wait_ms).await
 }
 
-/// Gives the permits back, or the place in their queue.
+/// Releases the permits, or stops waiting for them.
 #[utoipa::path(delete, path = "/v1/semaphores/holder/{*path}", tag = "semaphores",
     params(At, Release, SessionHeader),
-    responses((status = 204, description = "The session does not have them any more")))]
+    responses((status = 204, description = "The session no longer holds or waits for the permits")))]
 async fn release_permits(
     request: SessionRequest,
     At(path): At,

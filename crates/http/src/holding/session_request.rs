@@ -84,14 +84,17 @@ impl Sessions {
     pub(super) async fn open(caller: &Caller, ttl: Duration, reported: &Introduction) -> Result<Opened> {
         let max_wait = caller.shared.limits.operation_time;
         let Ok(Ok(_turn)) = timeout(max_wait, caller.shared.sessions.openings.acquire()).await else {
-            let detail = "earlier new sessions still wait for the cluster: retry, or use another server";
+            let detail = "too many new sessions are waiting for the cluster: retry, or use another server";
             return Err(Problem::new(Code::Unavailable, detail));
         };
         let connection = Connection::open(caller, ttl, reported).await.map_err(Problem::of_read)?;
         let is_available =
             match timeout(max_wait, delegation::is_available::<LockState>(&*connection.cluster)).await {
                 Ok(Err(ResourceError::UnknownKind(_))) => {
-                    return Err(Problem::new(Code::Unavailable, "the new cluster waits for a server: retry"));
+                    return Err(Problem::new(
+                        Code::Unavailable,
+                        "the new cluster is still waiting for one of its servers: retry shortly",
+                    ));
                 }
                 answer => answer.map_err(|_| refusals::unconfirmed())??,
             };
@@ -129,7 +132,7 @@ impl Connection {
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the field")]
 pub(super) struct SessionHeader {
-    /// The `session` of `POST /v1/sessions`.
+    /// The `session` value returned by `POST /v1/sessions`.
     #[param(rename = "Atomix-Session", pattern = "^[0-9a-f]{48}$")]
     session: String,
 }
@@ -147,14 +150,19 @@ impl<S: Send + Sync> FromRequestParts<S> for SessionRequest {
         let caller = Caller::from_request_parts(parts, state).await?;
         let id = single(&parts.headers, &SESSION)?.unwrap_or_default();
         if id.len() != ID_DIGITS || !id.bytes().all(|byte| byte.is_ascii_hexdigit()) {
-            return Err(Problem::malformed("send the `session` of `POST /v1/sessions` as `Atomix-Session`"));
+            return Err(Problem::malformed(
+                "the `Atomix-Session` header is missing or invalid: set it to the `session` value \
+                 returned by `POST /v1/sessions`",
+            ));
         }
         if let Some(request) = caller.shared.sessions.bound.begin_request(id, &caller) {
             return request.map(SessionRequest::Bound);
         }
         delegated::SessionRequest::of(id, caller).map(SessionRequest::Delegated).ok_or_else(|| {
-            let detail = "another server has opened this session before the upgrade was final, or this one before \
-                a restart; its grants stay until their validity ends: use that server, or open a new session";
+            let detail = "this server doesn't know the session: it was opened before the cluster's upgrade was \
+                finished, either on another server or before this one restarted; use the server that \
+                opened it, or open a new session (what the old one holds remains held until its \
+                `valid_for_ms` has passed)";
             Problem::new(Code::SessionElsewhere, detail)
         })
     }

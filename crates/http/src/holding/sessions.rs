@@ -28,17 +28,17 @@ pub(super) fn routes() -> Routes {
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct SessionSettings {
-    /// Milliseconds without a request after which the session ends: 10,000 by default.
+    /// The session expires after this many milliseconds without a request. The default is 10,000.
     #[schema(minimum = 500, maximum = 3_600_000)]
     ttl_ms: Option<u64>,
-    /// A text that operators see with the session.
+    /// A label that helps operators identify the session.
     #[schema(max_length = 128)]
     label: Option<String>,
-    /// The name of the caller's program. Operators see its first 200 bytes.
+    /// The name of your application. Operators see the first 200 bytes.
     program: Option<String>,
-    /// The name of the caller's machine. Operators see its first 200 bytes.
+    /// The name of the host that your application runs on. Operators see the first 200 bytes.
     host: Option<String>,
-    /// The caller's process id, by which an operator finds a holder that hangs.
+    /// Your application's process ID, which helps an operator find a holder that is stuck.
     #[schema(format = Int64, maximum = 4_294_967_295u32)]
     pid: Option<u32>,
 }
@@ -46,13 +46,14 @@ struct SessionSettings {
 /// A new session.
 #[derive(Serialize, ToSchema)]
 struct OpenedSession {
-    /// The secret for the header `Atomix-Session`. It works at any server, with any token or certificate of the
-    /// same client. Until an upgrade from 0.1.2 is final, it works only at this server.
+    /// The secret to send in the `Atomix-Session` header. It works on any server, with any token or
+    /// certificate of the same client. Until an upgrade from 0.1.2 is finished, it only works on this server.
     session: String,
-    /// The number under which operators and other clients see the session.
+    /// The session's public ID, which operators and other clients see.
     number: u64,
     ttl_ms: u64,
-    /// Milliseconds for which the session stays. Count them from the moment before you sent the request.
+    /// How long the session remains valid, in milliseconds. Measure this from just before you sent the
+    /// request.
     valid_for_ms: u64,
 }
 
@@ -70,11 +71,15 @@ async fn open_session(
     let ttl = settings.ttl_ms.map_or(DEFAULT_TTL.min(longest).max(shortest), Duration::from_millis);
     if !(shortest..=longest).contains(&ttl) {
         let (shortest, longest) = (milliseconds(shortest), milliseconds(longest));
-        return Err(Problem::malformed(format!("`ttl_ms` is from {shortest} to {longest}")));
+        return Err(Problem::malformed(format!(
+            "`ttl_ms` is out of range: it must be from {shortest} to {longest}"
+        )));
     }
     let label = settings.label.unwrap_or_default();
     if label.chars().count() > LABEL_CHARACTERS {
-        return Err(Problem::malformed(format!("`label` has at most {LABEL_CHARACTERS} characters")));
+        return Err(Problem::malformed(format!(
+            "`label` is too long: it can have at most {LABEL_CHARACTERS} characters"
+        )));
     }
     let mut reported = Introduction::default();
     reported.label = label;
@@ -90,16 +95,18 @@ async fn open_session(
 #[utoipa::path(put, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 200, description = "What the session holds, and for how long", body = Renewal),
     (status = 410, description = "The session has ended"),
-    (status = 421, description = "The session is bound to another server. Its grants stay until their validity ends"),
+    (status = 421, description = "The session can only be used on another server. Its grants remain held \
+        until they expire"),
 ))]
 async fn renew_session(request: SessionRequest, _: NoParams) -> Result<Json<Renewal>> {
     request.renew().await.map(Json)
 }
 
-/// Closes the session, and gives back all that it holds.
+/// Closes the session and releases everything that it holds.
 #[utoipa::path(delete, path = "/v1/sessions/current", tag = "sessions", params(SessionHeader), responses(
     (status = 204, description = "The session has ended"),
-    (status = 421, description = "The session is bound to another server. Its grants stay until their validity ends"),
+    (status = 421, description = "The session can only be used on another server. Its grants remain held \
+        until they expire"),
 ))]
 async fn close_session(request: Result<SessionRequest>, _: NoParams) -> Result<StatusCode> {
     match async { request?.close().await }.await {

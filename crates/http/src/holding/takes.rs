@@ -36,8 +36,8 @@ pub(super) fn routes() -> Routes {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 struct TakeKey {
-    /// A new text for each take of the session. A repetition with the same text gets the same grant. After
-    /// the status 204, the text takes nothing any more.
+    /// A unique string for each item or task that the session takes. Retrying with the same key returns the
+    /// same grant. Once a request has returned status 204, you need a new key.
     #[param(rename = "Idempotency-Key", min_length = 1, max_length = 255)]
     key: String,
 }
@@ -47,8 +47,8 @@ impl<S: Send + Sync> FromRequestParts<S> for TakeKey {
 
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
         let key = single(&parts.headers, &KEY)?.filter(|key| (1..=KEY_BYTES).contains(&key.len()));
-        let remedy =
-            "send a new `Idempotency-Key` of up to 255 bytes with each take, and the same one to repeat it";
+        let remedy = "the `Idempotency-Key` header is missing or invalid: send a new key of 1 to 255 bytes each \
+            time you take an item or task, and reuse it only to retry";
         key.map(|key| TakeKey { key: key.into() }).ok_or_else(|| Problem::malformed(remedy))
     }
 }
@@ -57,7 +57,7 @@ impl<S: Send + Sync> FromRequestParts<S> for TakeKey {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct TakenGrant {
-    /// The number `grant` that the take has returned.
+    /// The `grant` number that you received with the item or task.
     grant: u64,
 }
 
@@ -65,21 +65,21 @@ struct TakenGrant {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Extend {
-    /// The number `grant` that the take has returned.
+    /// The `grant` number that you received with the item or task.
     grant: u64,
-    /// Milliseconds from now for which the patience of the queue does not end.
+    /// Keeps the task's visibility timeout (`patience_ms`) from expiring for this many milliseconds from now.
     by_ms: u64,
 }
 
-/// Why a task is not done, and what follows.
+/// Why a task failed, and whether to retry it.
 #[derive(Deserialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct TaskFailure {
-    /// Above 1,024 bytes, the queue keeps its beginning and its end.
+    /// The error message. If it is longer than 1,024 bytes, the queue keeps only its beginning and end.
     error: Option<String>,
-    /// With `false`, the task is dead at once.
+    /// If `false`, the task becomes dead immediately instead of being retried.
     retry: Option<bool>,
-    /// Milliseconds until the next attempt, in place of the queue's backoff.
+    /// The delay before the next attempt, in milliseconds. Overrides the queue's backoff.
     retry_after_ms: Option<u64>,
 }
 
@@ -110,11 +110,11 @@ async fn report(
     reported.map(|()| StatusCode::NO_CONTENT).map_err(Rejection::of_report)
 }
 
-/// Takes the first item. The queue keeps it until it is done.
+/// Takes the first item. The queue keeps the item until you report it as done.
 #[utoipa::path(post, path = "/v1/queues/take/{*path}", tag = "queues", params(At, Wait, SessionHeader, TakeKey),
     responses(
     (status = 200, description = "The item", body = Grant),
-    (status = 204, description = "There was no item in time"),
+    (status = 204, description = "No item became available in time"),
 ))]
 async fn take_item(
     request: SessionRequest,
@@ -125,9 +125,9 @@ async fn take_item(
     take(&request, &path, Wanted::Item { key: key.key }, wait).await
 }
 
-/// Removes an item that the session has taken.
+/// Marks an item that the session took as done, which removes it from the queue.
 #[utoipa::path(post, path = "/v1/queues/done/{*path}", tag = "queues", params(At, TakenGrant, SessionHeader), responses(
-    (status = 204, description = "The item is removed"),
+    (status = 204, description = "The item was removed"),
     (status = 409, description = "The session has lost the item"),
 ))]
 async fn finish_item(
@@ -138,9 +138,9 @@ async fn finish_item(
     report(request, Kind::Item, &path, params, Ending::Done).await
 }
 
-/// Returns an item to its place, as a failed attempt.
+/// Returns an item to its position in the queue, and counts the attempt as failed.
 #[utoipa::path(post, path = "/v1/queues/fail/{*path}", tag = "queues", params(At, TakenGrant, SessionHeader),
-    responses((status = 204, description = "The session does not have the item any more")))]
+    responses((status = 204, description = "The session no longer holds the item")))]
 async fn fail_item(
     request: Result<SessionRequest>,
     At(path): At,
@@ -164,7 +164,7 @@ async fn take_task(
     take(&request, &path, Wanted::Task { key: key.key }, wait).await
 }
 
-/// Removes a task that the session has done.
+/// Marks a task that the session took as done, which removes it from the queue.
 #[utoipa::path(post, path = "/v1/tasks/done/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader), responses(
     (status = 204, description = "The task is done"),
     (status = 409, description = "The session has lost the task"),
@@ -177,10 +177,10 @@ async fn finish_task(
     report(request, Kind::Task, &path, params, Ending::Done).await
 }
 
-/// Ends the attempt with an error.
+/// Reports that the current attempt at a task failed.
 #[utoipa::path(post, path = "/v1/tasks/fail/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader),
     request_body = Option<TaskFailure>, responses(
-    (status = 204, description = "The task waits for its next attempt, or is dead"),
+    (status = 204, description = "The task will be retried, or is now dead"),
     (status = 409, description = "The session has lost the task"),
 ))]
 async fn fail_task(
@@ -191,7 +191,9 @@ async fn fail_task(
 ) -> Result<StatusCode, Rejection> {
     let error = Failure::new(body.error.as_deref().unwrap_or("the worker has reported a failure"));
     let retry = match (body.retry, body.retry_after_ms) {
-        (Some(false), Some(_)) => return Err(Problem::malformed("`retry_after_ms` needs a retry").into()),
+        (Some(false), Some(_)) => {
+            return Err(Problem::malformed("`retry_after_ms` can't be used when `retry` is false").into());
+        }
         (Some(false), None) => Retry::Never,
         (_, Some(delay)) => Retry::After(delay),
         (_, None) => Retry::AfterBackoff,
@@ -199,9 +201,9 @@ async fn fail_task(
     report(request, Kind::Task, &path, params, Ending::Fail(error, retry)).await
 }
 
-/// Returns a task to its place. The attempt does not count.
+/// Returns a task to its position in the queue without counting the attempt.
 #[utoipa::path(post, path = "/v1/tasks/release/{*path}", tag = "tasks", params(At, TakenGrant, SessionHeader),
-    responses((status = 204, description = "The session does not have the task any more")))]
+    responses((status = 204, description = "The session no longer holds the task")))]
 async fn release_task(
     request: Result<SessionRequest>,
     At(path): At,
@@ -210,9 +212,9 @@ async fn release_task(
     report(request, Kind::Task, &path, params, Ending::Release).await
 }
 
-/// Keeps a task beyond the patience of its queue, within the queue's time limit.
+/// Extends a task's visibility timeout, up to the queue's time limit.
 #[utoipa::path(post, path = "/v1/tasks/extend/{*path}", tag = "tasks", params(At, Extend, SessionHeader), responses(
-    (status = 200, description = "The task, with its new validity", body = Grant),
+    (status = 200, description = "The task, with an updated `valid_for_ms`", body = Grant),
     (status = 409, description = "The session has lost the task"),
 ))]
 async fn extend_task(

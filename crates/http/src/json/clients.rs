@@ -9,17 +9,17 @@ use super::milliseconds;
 /// The client of a session.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ClusterClient {
-    /// The name that it has proved by its certificate or token. `null` if it is anonymous.
+    /// The client's name, authenticated by its certificate or token. `null` if the client is anonymous.
     #[schema(required)]
     name: Option<String>,
-    /// Its address without the port, as the cluster first saw it.
+    /// The client's address when the cluster first saw it, without the port.
     #[schema(required)]
     address: Option<String>,
     #[schema(required)]
     reported: Option<ClientReport>,
 }
 
-/// What a client reports of itself, unverified.
+/// Information that a client reports about itself. It isn't verified.
 #[derive(Debug, Serialize, ToSchema)]
 struct ClientReport {
     program: Option<String>,
@@ -43,23 +43,23 @@ impl From<ClientInfo> for ClusterClient {
     }
 }
 
-/// A session that holds something of a resource, waits for it, or watches it.
+/// A session that holds, waits for or watches a resource.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct ClusterParticipant {
     path: String,
     kind: String,
     /// `holder`, `waiter`, `watcher` or `other`.
     role: &'static str,
-    /// What it holds or waits for, such as `2 permits`.
+    /// What the session holds or is waiting for, such as `2 permits`.
     detail: String,
-    /// The fencing token or the epoch of its grant.
+    /// The holder's fencing token, or its epoch in an election.
     #[schema(required)]
     token: Option<u64>,
-    /// The digits of `token`. JavaScript may round the token of a task.
+    /// `token` as a string. Use this for tasks, because JavaScript may round their tokens.
     token_text: Option<String>,
-    /// Whether the grant is revoked, but not given back yet.
+    /// Whether the grant was revoked but hasn't been released yet.
     revoked: bool,
-    /// Time since the grant, or since the wait began. `null` if it is unknown.
+    /// How long the session has been holding or waiting, in milliseconds. `null` if unknown.
     #[schema(required)]
     duration_ms: Option<u64>,
     duration_is_lower_bound: bool,
@@ -96,18 +96,19 @@ impl From<Participant> for ClusterParticipant {
 pub struct SessionFacts {
     session: u64,
     client: ClusterClient,
-    /// Time since it was opened. `null` if that is unknown.
+    /// Milliseconds since the session was opened. `null` if unknown.
     #[schema(required)]
     age_ms: Option<u64>,
     age_is_lower_bound: bool,
     timeout_ms: u64,
-    /// Time since the leader last heard the client. `null` if it is not connected to the leader.
+    /// Milliseconds since the leader last heard from the client. `null` if the client isn't connected to the
+    /// leader.
     #[schema(required)]
     silence_ms: Option<u64>,
-    /// Whether the cluster has given it up. It keeps its grants until its timeout has passed.
+    /// Whether the cluster is ending the session. It keeps what it holds until its timeout has passed.
     ending: bool,
     commands: u64,
-    /// Commands and queries, over the last 5 to 10 seconds.
+    /// The rate of commands and queries, averaged over the last 5 to 10 seconds.
     requests_per_second: f64,
 }
 

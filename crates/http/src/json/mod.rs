@@ -30,12 +30,12 @@ pub fn milliseconds(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX).min(MAX_EXACT)
 }
 
-/// Something that is wrong, with its remedy.
+/// A problem that the doctor found, and how to fix it.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct DoctorFinding {
     /// `critical`, `warning` or `advice`.
     severity: String,
-    /// A name for scripts, such as `slow-disk`.
+    /// An identifier for use in scripts, such as `slow-disk`.
     subject: String,
     problem: String,
     remedy: String,

@@ -13,12 +13,12 @@ use super::{Data, milliseconds};
 pub struct ShardStatus {
     shards: u32,
     owned: u32,
-    /// Shards whose owners were asked to stop.
+    /// The number of shards whose owners have been asked to stop them.
     stopping: u32,
     /// Whether the number of shards is changing.
     resizing: bool,
     members: Vec<ShardMember>,
-    /// The first shards without an owner.
+    /// Shards that have no owner. Only the first ones are listed.
     unowned: Vec<UnownedShard>,
 }
 
@@ -29,13 +29,13 @@ struct ShardMember {
     /// `active`, `absent` or `leaving`.
     state: &'static str,
     session: Option<u64>,
-    /// Time for which an absent member keeps its shards.
+    /// How much longer an absent member keeps its shards, in milliseconds.
     grace_left_ms: Option<u64>,
     assigned: u32,
     owned: u32,
     stopping: u32,
     standbys: u32,
-    /// Why the member gets no shards for now.
+    /// Why the member is temporarily not being assigned shards.
     suspension: Option<String>,
     data: Option<Data>,
 }
@@ -43,9 +43,9 @@ struct ShardMember {
 /// A shard without an owner.
 #[derive(Debug, Serialize, ToSchema)]
 struct UnownedShard {
-    /// Its number or its name.
+    /// The shard's number or name.
     shard: Value,
-    /// The member that it is assigned to.
+    /// The member that the shard is assigned to.
     member: Option<String>,
 }
 

@@ -9,17 +9,18 @@ use utoipa::ToSchema;
 
 use super::milliseconds;
 
-/// What has happened to a task.
+/// The status and history of a task.
 #[derive(Debug, Serialize, ToSchema)]
 pub struct TaskFacts {
-    /// The digits of `id`. Prefer them, because JavaScript may round the number. Servers before 0.1.4 lack them.
+    /// `id` as a string. Prefer this field, because JavaScript may round the number. Servers before 0.1.4
+    /// omit it.
     #[schema(required = false)]
     id_text: String,
-    /// Attempts so far, with one that is in progress.
+    /// The number of attempts so far, including any that is in progress.
     attempts: u32,
-    /// Why the task has last returned to its queue.
+    /// Why the task was last returned to its queue.
     reason: Option<&'static str>,
-    /// Whether it waits for a Rust worker that can decode it.
+    /// Whether the task is waiting for a Rust worker that can decode it.
     unreadable: bool,
     /// The last five errors, oldest first.
     errors: Vec<TaskError>,
@@ -27,17 +28,17 @@ pub struct TaskFacts {
     group: Option<String>,
     headers: BTreeMap<String, String>,
     priority: i8,
-    /// Time since the submission.
+    /// Milliseconds since the task was submitted.
     age_ms: Option<u64>,
-    /// Time for which a worker has had it.
+    /// How long a worker has been running the task, in milliseconds.
     running_ms: Option<u64>,
 }
 
-/// Why an attempt has not done its task.
+/// Why an attempt didn't complete its task.
 #[derive(Debug, Serialize, ToSchema)]
 struct TaskError {
     attempt: u32,
-    /// Time since the end of the attempt.
+    /// Milliseconds since the attempt ended.
     age_ms: u64,
     /// `failed`, `given back`, `session ended`, `too slow` or `unreadable`.
     reason: &'static str,

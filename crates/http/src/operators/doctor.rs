@@ -17,25 +17,28 @@ pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(examine_cluster)).routes(routes!(count_dead_tasks))
 }
 
-/// The result of an examination.
+/// The result of the doctor's checks.
 #[derive(Serialize, ToSchema)]
 struct DoctorReport {
-    /// What is wrong, worst first.
+    /// The problems that were found, most severe first.
     findings: Vec<DoctorFinding>,
-    /// Number of voters that may fail now. `null` if too few are left already.
+    /// How many more voters can fail without losing the quorum. `null` if it is already lost.
     #[schema(required)]
     survives: Option<usize>,
 }
 
-/// Examines the cluster, as `atomix doctor` does.
+/// Checks the cluster for problems, like `atomix doctor`.
 ///
-/// It needs no leader. Without the right `manage` at `/`, a finding names what was not examined.
+/// Works even when the cluster has no leader. If you don't have the `manage` permission at `/`, a finding
+/// lists the checks that were skipped.
 #[utoipa::path(get, path = "/v1/cluster/doctor", tag = "cluster", responses(
-    (status = 200, description = "At least one server has answered", body = DoctorReport),
+    (status = 200, description = "At least one server responded", body = DoctorReport),
 ))]
 async fn examine_cluster(caller: Caller, _: NoParams) -> Result<Json<DoctorReport>> {
     let turn = timeout(caller.shared.limits.operation_time, caller.shared.examinations.acquire()).await;
-    let _turn = turn.map_err(|_| Problem::new(Code::Limit, "other examinations are in progress: retry"))?;
+    let _turn = turn.map_err(|_| {
+        Problem::new(Code::Limit, "too many doctor checks are already running: retry shortly")
+    })?;
     let report = caller.doctor()?.label("HTTP doctor").examine().await?;
     Ok(Json(DoctorReport {
         findings: report.findings.iter().map(Into::into).collect(),

@@ -27,28 +27,28 @@ pub(super) fn routes() -> Routes {
 struct List {
     /// Selects the resources at this path and below it. The default is `/`.
     under: Option<String>,
-    /// Selects one resource. It excludes `under`.
+    /// Selects a single resource. Can't be combined with `under`.
     at: Option<String>,
     /// Maximum number of rows, 1,000 by default.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
-    /// The `next` of the page before. Rows move between pages when the list changes.
+    /// The `next` value from the previous page. Rows can move between pages if the list changes.
     page: Option<usize>,
 }
 
-/// Holders and waiters, ordered by path. At each path, the holders come first, and then the waiters in their
-/// order.
+/// A page of holders and waiters, sorted by path. For each path, the holders come first, followed by the
+/// waiters in the order in which they are queued.
 #[derive(Serialize, ToSchema)]
 struct ClusterParticipantPage {
     participants: Vec<ClusterParticipant>,
-    /// Number of rows on all pages.
+    /// The total number of rows across all pages.
     total: usize,
-    /// The parameter `page` for the next page. `null` on the last one.
+    /// Pass this as `page` to get the next page. `null` on the last page.
     #[schema(required)]
     next: Option<usize>,
 }
 
-/// Returns holders and waiters. It needs the right `read` at the path.
+/// Lists holders and waiters. Requires the `read` permission at the path.
 #[utoipa::path(get, path = "/v1/cluster/participants", tag = "cluster", params(List), responses(
     (status = 200, description = "The page", body = ClusterParticipantPage),
 ))]
@@ -61,7 +61,7 @@ async fn list_participants(
     let all = match (&list.under, &list.at) {
         (under, None) => client.atomix.participants(under.as_deref().unwrap_or("/")).await?,
         (None, Some(at)) => client.atomix.participants_at(at).await?,
-        (Some(_), Some(_)) => return Err(Problem::malformed("give either `under` or `at`")),
+        (Some(_), Some(_)) => return Err(Problem::malformed("`under` and `at` can't be used together")),
     };
     let total = all.len();
     let first = list.page.unwrap_or(0);
@@ -74,11 +74,12 @@ async fn list_participants(
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Revoke {
-    /// The fencing token or epoch of the grant. So a repeated request can't hit the next holder.
+    /// The holder's fencing token or epoch. This ensures that a retry can't affect the next holder.
     token: u64,
-    /// The holder's session, if several sessions have a grant with that token.
+    /// The holder's session. Only needed if several sessions have the same token.
     session: Option<u64>,
-    /// Time for a holder to let go, before its session is ended. The default is half of its session timeout.
+    /// How many milliseconds the holder has to release the grant before its session is ended. The default is
+    /// half of its session timeout.
     grace_ms: Option<u64>,
 }
 
@@ -105,22 +106,24 @@ struct ClusterHandover {
 #[derive(Serialize, ToSchema)]
 struct ClusterRevokedHolder {
     session: u64,
-    /// Greatest token of its revoked grants.
+    /// The highest token among the session's revoked grants.
     token: u64,
-    /// Time for it to give them back.
+    /// How long the session has to release its revoked grants, in milliseconds.
     grace_ms: u64,
-    /// If it keeps them, it loses them about this long after the grace period.
+    /// If the session doesn't release its grants, it loses them about this many milliseconds after the grace
+    /// period.
     session_timeout_ms: u64,
 }
 
-/// Takes a lock, permits or a leadership away from their holder. It needs the right `manage` at the path.
+/// Revokes a lock, permits or leadership from the holder. Requires the `manage` permission at the path.
 ///
-/// The next client gets the grant only when the holder has let go, or its session has ended.
+/// The next client only acquires it after the holder has released it or the holder's session has ended.
 #[utoipa::path(post, path = "/v1/cluster/revoke/{*path}", tag = "cluster", params(At, Revoke), responses(
-    (status = 202, description = "The cluster hands the grants over by itself", body = ClusterHandover),
-    (status = 404, description = "No session holds a grant"),
-    (status = 409, description = "Several sessions are selected, or the resource has no such grants"),
-    (status = 412, description = "The named holder has no grant, but another one has"),
+    (status = 202, description = "The revocation has started and will complete \
+        automatically", body = ClusterHandover),
+    (status = 404, description = "The resource has no holder"),
+    (status = 409, description = "Several sessions match, or the resource doesn't support revocation"),
+    (status = 412, description = "The resource now has a different holder"),
 ))]
 async fn revoke_grant(
     caller: Caller,
@@ -142,7 +145,10 @@ async fn revoke_grant(
             Revoked::OtherHolder => (Code::ConditionFailed, format!("{path} has another holder now")),
             Revoked::SeveralHolders => (
                 Code::Refused,
-                format!("several sessions hold {path} with this token: name one with `session`"),
+                format!(
+                    "several sessions hold {path} with this token: choose one with the `session` \
+                     parameter"
+                ),
             ),
             _ => (Code::NotFound, format!("no client holds {path}")),
         };

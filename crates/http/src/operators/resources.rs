@@ -34,16 +34,16 @@ struct List {
     /// Maximum number of resources, 1,000 by default.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
-    /// The `next` of the page before.
+    /// The `next` value from the previous page.
     #[param(max_length = 512)]
     page: Option<String>,
 }
 
-/// Resources in the order of their paths.
+/// A page of resources, sorted by path.
 #[derive(Serialize, ToSchema)]
 struct ClusterResourcePage {
     resources: Vec<ClusterResource>,
-    /// The parameter `page` for the next page. `null` on the last one.
+    /// Pass this as `page` to get the next page. `null` on the last page.
     #[schema(required)]
     next: Option<String>,
 }
@@ -55,13 +55,13 @@ struct ClusterResource {
     kind: String,
     /// Number of keys, items, tasks, members, or holders and waiters.
     entries: u64,
-    /// About its bytes in a snapshot.
+    /// The resource's approximate size in a snapshot, in bytes.
     bytes: u64,
-    /// Whether it has stopped, and takes no operations.
+    /// Whether the resource has stopped and no longer accepts operations.
     stopped: bool,
 }
 
-/// Returns resources with their sizes. It needs the right `read` at `under`.
+/// Lists resources and their sizes. Requires the `read` permission at the `under` path.
 #[utoipa::path(get, path = "/v1/cluster/resources", tag = "cluster", params(List), responses(
     (status = 200, description = "The page", body = ClusterResourcePage),
 ))]
@@ -94,16 +94,16 @@ async fn list_resources(caller: Caller, Params(list): Params<List>) -> Result<Js
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Delete {
-    /// Revokes what the resource has granted, instead of refusing.
+    /// If the resource has holders, revokes what they hold instead of rejecting the request.
     force: Option<bool>,
 }
 
-/// Deletes a resource with its content. It needs the right `manage` at the path.
+/// Deletes a resource and all of its data. Requires the `manage` permission at the path.
 #[utoipa::path(delete, path = "/v1/cluster/resource/{*path}", tag = "cluster", params(At, Delete), responses(
-    (status = 202, description = "The resource goes when its holders have let go"),
-    (status = 204, description = "The resource is deleted"),
-    (status = 404, description = "There is no resource"),
-    (status = 409, description = "The resource has granted something"),
+    (status = 202, description = "The resource will be deleted once its holders have released it"),
+    (status = 204, description = "The resource was deleted"),
+    (status = 404, description = "The resource doesn't exist"),
+    (status = 409, description = "The resource has holders"),
 ))]
 async fn delete_resource(caller: Caller, At(path): At, Params(delete): Params<Delete>) -> Result<StatusCode> {
     let client = caller.audited_client().await?;
@@ -121,16 +121,16 @@ async fn delete_resource(caller: Caller, At(path): At, Params(delete): Params<De
     }
 }
 
-/// The lowest elements of a set or a multimap.
+/// The first elements of a set or multimap, in sorted order.
 #[derive(Serialize, ToSchema)]
 struct ClusterSample {
     elements: Vec<ClusterElement>,
 }
 
-/// An element of a set, or a pair of a multimap.
+/// An element of a set, or a key-value pair of a multimap.
 #[derive(Serialize, ToSchema)]
 struct ClusterElement {
-    /// Only a pair has a key.
+    /// The key. Only present for a multimap.
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<Data>,
     value: Data,
@@ -139,8 +139,8 @@ struct ClusterElement {
 /// Returns the first 100 elements of a set, or pairs of a multimap.
 #[utoipa::path(get, path = "/v1/cluster/sample/{*path}", tag = "cluster", params(At), responses(
     (status = 200, description = "The elements", body = ClusterSample),
-    (status = 404, description = "There is no resource"),
-    (status = 409, description = "The resource is of another kind"),
+    (status = 404, description = "The resource doesn't exist"),
+    (status = 409, description = "The resource isn't a set or a multimap"),
 ))]
 async fn sample_elements(caller: Caller, At(path): At, _: NoParams) -> Result<Json<ClusterSample>> {
     let client = caller.client().await?;

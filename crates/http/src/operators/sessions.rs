@@ -29,7 +29,7 @@ struct List {
     /// Maximum number of sessions, 1,000 by default.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<usize>,
-    /// The `next` of the page before.
+    /// The `next` value from the previous page.
     page: Option<u64>,
 }
 
@@ -37,17 +37,17 @@ struct List {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct One {
-    /// The session's id in the cluster.
+    /// The session's ID in the cluster.
     id: u64,
 }
 
-/// Sessions in the order of their ids.
+/// A page of sessions, sorted by ID.
 #[derive(Serialize, ToSchema)]
 struct ClusterSessionPage {
     sessions: Vec<ClusterSession>,
-    /// Number of sessions on all pages.
+    /// The total number of sessions across all pages.
     total: usize,
-    /// The parameter `page` for the next page. `null` on the last one.
+    /// Pass this as `page` to get the next page. `null` on the last page.
     #[schema(required)]
     next: Option<u64>,
 }
@@ -57,7 +57,7 @@ struct ClusterSessionPage {
 struct ClusterSession {
     #[serde(flatten)]
     facts: SessionFacts,
-    /// Whether this gateway has answered the request through this session.
+    /// Whether this is the session that the gateway used to handle your request.
     own: bool,
 }
 
@@ -74,15 +74,17 @@ struct ClusterSessionDetails {
     participants: Vec<ClusterParticipant>,
 }
 
-/// A session whose end has begun.
+/// A session that is being ended.
 #[derive(Serialize, ToSchema)]
 struct ClusterSessionEnding {
     client: ClusterClient,
-    /// Time for which the session keeps its grants. After a change of leader, it begins again.
+    /// How long the session keeps what it holds, in milliseconds. A leader change restarts this period.
     timeout_ms: u64,
 }
 
-/// Returns the open sessions. Without the right `manage` at `/`, only those of the caller's name.
+/// Lists the open sessions.
+///
+/// Unless you have the `manage` permission at `/`, you only see sessions with your own client name.
 #[utoipa::path(get, path = "/v1/cluster/sessions", tag = "cluster", params(List), responses(
     (status = 200, description = "The page", body = ClusterSessionPage),
 ))]
@@ -104,7 +106,7 @@ async fn list_cluster_sessions(
 /// Returns one session, with what it holds, waits for and watches.
 #[utoipa::path(get, path = "/v1/cluster/session", tag = "cluster", params(One), responses(
     (status = 200, description = "The session", body = ClusterSessionDetails),
-    (status = 404, description = "It has ended, or the caller may not see it"),
+    (status = 404, description = "The session has ended, or you don't have permission to see it"),
 ))]
 async fn get_cluster_session(
     caller: Caller,
@@ -113,18 +115,20 @@ async fn get_cluster_session(
     let client = caller.client().await?;
     let own = client.atomix.session().await?.id();
     let details = client.atomix.session_details(SessionId(id)).await?.ok_or_else(|| {
-        let causes = "has ended, or it has another name and the caller lacks the right `manage` at /";
+        let causes =
+            "has ended, or belongs to another client and you don't have the permission `manage` at /";
         Problem::new(Code::NotFound, format!("session {id} {causes}"))
     })?;
     let participants = details.participants.into_iter().map(Into::into).collect();
     Ok(Json(ClusterSessionDetails { summary: ClusterSession::new(details.summary, own), participants }))
 }
 
-/// Ends the session of another client. It needs the right `manage` at `/`, and is harmless to repeat.
+/// Ends another client's session. Requires the `manage` permission at `/`, and is safe to retry.
 #[utoipa::path(delete, path = "/v1/cluster/session", tag = "cluster", params(One), responses(
-    (status = 202, description = "The session ends when its timeout has passed", body = ClusterSessionEnding),
+    (status = 202, description = "The session will end once its timeout has \
+        passed", body = ClusterSessionEnding),
     (status = 404, description = "The session is not open"),
-    (status = 409, description = "The gateway answers the caller through this session"),
+    (status = 409, description = "The gateway uses this session to handle your requests"),
 ))]
 async fn end_cluster_session(
     caller: Caller,

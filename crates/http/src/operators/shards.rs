@@ -15,7 +15,7 @@ pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(get_shards))
 }
 
-/// Returns the members with the numbers of their shards, as `atomix shards status` does.
+/// Returns the members and how many shards each one has, like `atomix shards status`.
 #[utoipa::path(get, path = "/v1/shards/status/{*path}", tag = "cluster", params(At), responses(
     (status = 200, description = "The members", body = ShardStatus),
     (status = 404, description = "There are no shards"),

@@ -23,19 +23,20 @@ pub(super) fn routes() -> Routes {
 /// The cluster, as its servers report it.
 #[derive(Serialize, ToSchema)]
 struct ClusterStatus {
-    /// The cluster's id. `null` until it has formed.
+    /// The cluster's ID. `null` until the cluster has formed.
     #[schema(required)]
     cluster: Option<String>,
     /// The cluster's name, or `null` if it has none. Servers before 0.1.6 omit this field.
     name: Option<String>,
-    /// The leader of the latest term that has one. `null` if no server that answers knows a leader.
+    /// The leader of the most recent term that has one. `null` if none of the responding servers knows of a
+    /// leader.
     #[schema(required)]
     leader: Option<u64>,
     term: u64,
-    /// Whether a change of the voters is in progress.
+    /// Whether a change to the set of voters is in progress.
     joint: bool,
     members: Vec<ClusterMember>,
-    /// Whether this gateway has the routes below `/v1/dev`.
+    /// Whether this gateway serves the `/v1/dev` routes.
     controls: bool,
 }
 
@@ -47,59 +48,63 @@ struct ClusterMember {
     address: String,
     /// `voter`, `learner`, `reserve` or `leaving`.
     kind: &'static str,
-    /// Its failure domain. `null` if it has none, and for a caller without the right `manage` at `/`.
+    /// The member's zone (failure domain). `null` if it has none, or if you don't have the `manage`
+    /// permission at `/`.
     #[schema(required)]
     zone: Option<String>,
-    /// The leader's next change of its role, such as `becomes a voter in 12s`. `null` if none is due, and for a
-    /// caller without that right.
+    /// The next role change that the leader plans for the member, such as `becomes a voter in 12s`. `null` if
+    /// none is planned, or if you don't have the `manage` permission at `/`.
     #[schema(required)]
     next: Option<String>,
-    /// Its answer. `null` if the gateway does not reach it.
+    /// The status that the member reported. `null` if the gateway couldn't reach it.
     #[schema(required)]
     status: Option<ServerStatus>,
-    /// The reason why it has no status.
+    /// Why `status` is missing.
     #[schema(required)]
     error: Option<String>,
 }
 
-/// What one server reports of itself.
+/// The status that a server reports about itself.
 #[derive(Serialize, ToSchema)]
 struct ServerStatus {
-    /// Time since the server has answered.
+    /// Milliseconds since the server reported this status.
     age_ms: u64,
     /// `leader`, `follower`, `candidate`, `pre-candidate`, `forming`, `joiner`, `removed` or `failed`.
     role: String,
     term: u64,
-    /// The leader that it knows.
+    /// The current leader, as far as this server knows.
     #[schema(required)]
     leader: Option<u64>,
-    /// Whether it is fit to serve, as at `/ready`.
+    /// Whether the server passes its readiness check (`/ready`).
     ready: bool,
-    /// A text for the operator, or an empty one.
+    /// A message for the operator, or an empty string.
     notice: String,
-    /// `null` for a server of an earlier release, and for a caller without the right `manage` at `/`.
+    /// The server's Atomix version. `null` if the server is too old to report it, or if you don't have the
+    /// `manage` permission at `/`.
     #[schema(required)]
     version: Option<String>,
-    /// Entries of the leader's log that are not durable here. `null` without a leader, and for a reserve.
+    /// The number of entries in the leader's log that this server hasn't stored yet. `null` if there is no
+    /// leader, or if this is a reserve member.
     #[schema(required)]
     lag: Option<u64>,
     commit_index: u64,
     applied_index: u64,
     sessions: u64,
-    /// Whether its disk has only the reserve left.
+    /// Whether the server's disk is full, apart from its reserved space.
     full: bool,
-    /// Counters since its start, such as `commands_applied` and `queries_answered`.
+    /// Counters since the server started, such as `commands_applied` and `queries_answered`.
     #[schema(value_type = BTreeMap<String, u64>)]
     counters: atomix::Counters,
-    /// Further counters and gauges, such as `disk_sync_micros`, `disk_free_bytes` and `state_bytes`.
+    /// Additional counters and gauges, such as `disk_sync_micros`, `disk_free_bytes` and `state_bytes`.
     gauges: BTreeMap<String, u64>,
 }
 
-/// Returns the leader, and each member's role, lag, disk and counters.
+/// Returns the leader, and each member's role, lag, disk status and counters.
 ///
-/// It needs no leader, and waits about a second at most for a silent member.
+/// Works even when the cluster has no leader, and waits no more than about a second for an unresponsive
+/// member.
 #[utoipa::path(get, path = "/v1/cluster/status", tag = "cluster", responses(
-    (status = 200, description = "At least one server has answered", body = ClusterStatus),
+    (status = 200, description = "At least one server responded", body = ClusterStatus),
 ))]
 async fn get_cluster_status(caller: Caller, _: NoParams) -> Result<Json<ClusterStatus>> {
     let readings = caller.survey().read().await;
@@ -132,7 +137,7 @@ fn unanswered(readings: &BTreeMap<Address, Reading>) -> Problem {
     }
     let reasons = failures.map(|(address, problem)| format!("{address}: {}", problem.detail));
     let reasons = Vec::from_iter(reasons).join("; ");
-    Problem::new(Code::Unavailable, format!("no server answers: {reasons}"))
+    Problem::new(Code::Unavailable, format!("no server responded: {reasons}"))
 }
 
 fn member_of(member: &Member, readings: &BTreeMap<Address, Reading>, newest: &Answer) -> ClusterMember {
@@ -142,8 +147,8 @@ fn member_of(member: &Member, readings: &BTreeMap<Address, Reading>, newest: &An
     let answer = answers.find(|answer| answer.status.incarnation == member.incarnation);
     let error = answer.is_none().then(|| match direct {
         Some(Err(problem)) => problem.detail.clone(),
-        Some(Ok(_)) => "a server with another data directory answers there".into(),
-        None => "it has just joined, and was not asked yet".into(),
+        Some(Ok(_)) => "a server with a different data directory responded at this member's address".into(),
+        None => "this member just joined and hasn't been contacted yet".into(),
     });
     let leader = Some(newest).filter(|newest| newest.role == "leader" && member.kind != MemberKind::Reserve);
     let kind = match member.kind {
@@ -182,15 +187,15 @@ fn status_of(Answer { status, gauges, version, at, .. }: &Answer, leader: Option
 /// The result of one linearizable read.
 #[derive(Serialize, ToSchema)]
 struct ClusterProbe {
-    /// Microseconds that the read has taken, from the gateway to the leader and back.
+    /// The read's round-trip time between the gateway and the leader, in microseconds.
     read_micros: u64,
-    /// Whether the caller has the right `manage` at `/`. Without rules, each caller has it.
+    /// Whether you have the `manage` permission at `/`. If there are no ACL rules, every client has it.
     manages: bool,
 }
 
-/// Makes one linearizable read, and returns its time and whether the caller manages the cluster.
+/// Times a linearizable read, and reports whether you have permission to manage the cluster.
 ///
-/// It needs a leader with a quorum.
+/// Only succeeds if the cluster has a leader and a quorum.
 #[utoipa::path(get, path = "/v1/cluster/probe", tag = "cluster", responses(
     (status = 200, description = "A quorum has confirmed the leader", body = ClusterProbe),
 ))]

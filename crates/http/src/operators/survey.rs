@@ -252,5 +252,5 @@ impl Link {
 }
 
 fn silent() -> Problem {
-    Problem::new(Code::Unavailable, format!("no answer within {} s", SILENCE.as_secs()))
+    Problem::new(Code::Unavailable, format!("no response within {} s", SILENCE.as_secs()))
 }

@@ -21,9 +21,9 @@ pub(super) fn routes() -> Routes {
 /// How many items a queue has.
 #[derive(Default, Serialize, ToSchema)]
 struct ItemCounts {
-    /// Items that wait.
+    /// Items that are waiting to be taken.
     ready: u64,
-    /// Items that clients have taken, and not finished.
+    /// Items that clients have taken but not yet finished.
     in_hand: u64,
     /// Items that have used up their attempts.
     dead: u64,
@@ -33,10 +33,10 @@ fn fenced(queue: Queue, fence: Option<Fence>) -> Queue {
     fence.map(|Fence(token)| queue.fenced(&token)).unwrap_or(queue)
 }
 
-/// Adds an item at the end. Creates the queue if there is none.
+/// Adds an item to the end of the queue, creating the queue if it doesn't exist.
 #[utoipa::path(post, path = "/v1/queues/push/{*path}", tag = "queues", params(At, FenceHeader), request_body = Data,
     responses(
-    (status = 204, description = "The item is added"),
+    (status = 204, description = "The item was added"),
     (status = 409, description = "The queue is full"),
 ))]
 async fn push_item(
@@ -51,10 +51,12 @@ async fn push_item(
     caller.create(&path, push).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-/// Removes the first item, and returns it. An item that must outlast a crash of its caller needs `take`.
+/// Removes and returns the first item.
+///
+/// If the item must not be lost when your application crashes, use `take` instead.
 #[utoipa::path(post, path = "/v1/queues/pop/{*path}", tag = "queues", params(At, FenceHeader), responses(
     (status = 200, description = "The item", body = Data),
-    (status = 204, description = "No item waits"),
+    (status = 204, description = "No item is waiting"),
 ))]
 async fn pop_item(caller: Caller, At(path): At, _: NoParams, fence: Option<Fence>) -> Result<Response> {
     let pop = |queue: Queue| async move { Ok(fenced(queue, fence).pop().await?) };
@@ -64,10 +66,10 @@ async fn pop_item(caller: Caller, At(path): At, _: NoParams, fence: Option<Fence
     })
 }
 
-/// Returns the first item, and leaves it there.
+/// Returns the first item without removing it.
 #[utoipa::path(get, path = "/v1/queues/first/{*path}", tag = "queues", params(At), responses(
     (status = 200, description = "The item", body = Data),
-    (status = 404, description = "No item waits"),
+    (status = 404, description = "No item is waiting"),
 ))]
 async fn peek_item(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Data>> {
     let peek = |queue: Queue| async move { Ok(queue.peek().await?) };
@@ -77,7 +79,7 @@ async fn peek_item(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Dat
 
 /// Counts the items.
 #[utoipa::path(get, path = "/v1/queues/counts/{*path}", tag = "queues", params(At), responses(
-    (status = 200, description = "The numbers", body = ItemCounts),
+    (status = 200, description = "The counts", body = ItemCounts),
 ))]
 async fn count_items(caller: Caller, At(path): At, _: NoParams) -> Result<Json<ItemCounts>> {
     let count = |queue: Queue| async move {

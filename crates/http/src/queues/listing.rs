@@ -30,7 +30,7 @@ pub(super) fn routes() -> Routes {
         .routes(routes!(list_schedules))
 }
 
-/// Where a task is.
+/// The state of a task.
 #[derive(Clone, Copy, Deserialize, Serialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = TaskState)]
@@ -47,45 +47,45 @@ enum State {
 struct List {
     #[param(inline)]
     state: State,
-    /// Maximum number of tasks of the page: 100 by default. A page of large tasks has fewer.
+    /// The maximum number of tasks per page, 100 by default. A page may have fewer if the tasks are large.
     #[param(minimum = 1, maximum = 1000)]
     limit: Option<usize>,
-    /// The `next` of the page before.
+    /// The `next` value from the previous page.
     #[param(pattern = "^[0-9]+$")]
     page: Option<String>,
 }
 
-/// A task, and what has happened to it.
+/// A task, with its status and history.
 #[derive(Serialize, ToSchema)]
 struct Task {
     id: u64,
     state: State,
-    /// The text of the last error.
+    /// The most recent error message.
     error: Option<String>,
-    /// Time until a waiting task is due.
+    /// Milliseconds until a waiting task is due.
     delay_ms: u64,
     #[serde(flatten)]
     facts: TaskFacts,
     data: Data,
 }
 
-/// Tasks in the order of their ids.
+/// A page of tasks, sorted by ID.
 #[derive(Default, Serialize, ToSchema)]
 struct TaskPage {
     tasks: Vec<Task>,
-    /// The `page` that follows. `null` on the last one.
+    /// Pass this as `page` to get the next page. `null` on the last page.
     next: Option<String>,
 }
 
-/// How many tasks a queue has. Each task counts once.
+/// The number of tasks in each state. Every task is counted only once.
 #[derive(Serialize, ToSchema)]
 #[schema(as = TaskCounts)]
 struct Counts {
-    /// Tasks that wait only for a worker, or for the earlier tasks of their group.
+    /// Tasks that are due, and are only waiting for a worker or for earlier tasks in their group.
     due: u64,
-    /// Tasks that wait for the end of their delay or backoff.
+    /// Tasks that are waiting for their delay or backoff to pass.
     delayed: u64,
-    /// Tasks that wait because a Rust worker could not decode them.
+    /// Tasks that are waiting because a Rust worker couldn't decode them.
     unreadable: u64,
     in_hand: u64,
     dead: u64,
@@ -95,13 +95,13 @@ struct Counts {
     longest_wait_ms: u64,
 }
 
-/// A schedule that adds tasks.
+/// A schedule that submits tasks.
 #[derive(Serialize, ToSchema)]
 struct TaskSchedule {
     name: String,
-    /// Its times, such as `every 60s`.
+    /// When the schedule runs, such as `every 60s`.
     times: String,
-    /// The last time for which it has added a task, in milliseconds since 1970.
+    /// The most recent scheduled time for which a task was submitted, in Unix milliseconds.
     #[schema(required)]
     last_tick_ms: Option<u64>,
     /// The next scheduled time in Unix milliseconds, or `null` if it is unknown. A task is only submitted at that
@@ -109,7 +109,7 @@ struct TaskSchedule {
     next_tick_ms: Option<u64>,
 }
 
-/// The schedules of a queue, in the order of their names.
+/// The schedules of a queue, sorted by name.
 #[derive(Serialize, ToSchema)]
 struct TaskSchedules {
     schedules: Vec<TaskSchedule>,
@@ -140,10 +140,11 @@ impl From<TaskInfo<Any>> for Task {
 async fn list_tasks(caller: Caller, At(path): At, Params(params): Params<List>) -> Result<Json<TaskPage>> {
     let limit = params.limit.unwrap_or(DEFAULT_LIMIT);
     if !(1..=MAX_LIMIT).contains(&limit) {
-        return Err(Problem::malformed(format!("`limit` is from 1 to {MAX_LIMIT}")));
+        return Err(Problem::malformed(format!("`limit` must be from 1 to {MAX_LIMIT}")));
     }
     let after = params.page.map(|page| page.parse().map(Index)).transpose();
-    let after = after.map_err(|_| Problem::malformed("`page` takes the `next` of the page before"))?;
+    let after = after
+        .map_err(|_| Problem::malformed("`page` is invalid: pass the `next` value from the previous page"))?;
     let state = match params.state {
         State::Waiting => TaskState::Waiting,
         State::InHand => TaskState::InHand,
@@ -164,7 +165,7 @@ async fn list_tasks(caller: Caller, At(path): At, Params(params): Params<List>) 
 /// Returns one task.
 #[utoipa::path(get, path = "/v1/tasks/task/{*path}", tag = "tasks", params(At, Chosen), responses(
     (status = 200, description = "The task", body = Task),
-    (status = 404, description = "The task is done or removed"),
+    (status = 404, description = "The task doesn't exist. It may have been completed or removed"),
 ))]
 async fn get_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) -> Result<Json<Task>> {
     let selector = &chosen.selector()?;
@@ -175,14 +176,18 @@ async fn get_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) 
         })
     };
     let task = caller.find(&path, get).await?.flatten();
-    let absent =
-        || Problem::new(Code::NotFound, format!("{path} has no such task: it may be done, or removed"));
+    let absent = || {
+        Problem::new(
+            Code::NotFound,
+            format!("{path} has no such task: it may have been completed or removed"),
+        )
+    };
     task.map(|task| Json(task.into())).ok_or_else(absent)
 }
 
-/// Counts the tasks by what they wait for.
+/// Counts the tasks in each state.
 #[utoipa::path(get, path = "/v1/tasks/counts/{*path}", tag = "tasks", params(At), responses(
-    (status = 200, description = "The numbers", body = Counts),
+    (status = 200, description = "The counts", body = Counts),
 ))]
 async fn count_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Json<Counts>> {
     let count = |tasks: TaskQueue| async move {
@@ -194,7 +199,7 @@ async fn count_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Json<C
     Ok(Json(Counts { due, delayed, unreadable, in_hand, dead, paused, longest_wait_ms }))
 }
 
-/// Returns the schedules that Rust programs or the command line run.
+/// Lists the queue's schedules, which are run by Rust applications or the command line.
 #[utoipa::path(get, path = "/v1/tasks/schedules/{*path}", tag = "tasks", params(At), responses(
     (status = 200, description = "The schedules", body = TaskSchedules),
 ))]

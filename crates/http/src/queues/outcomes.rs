@@ -30,12 +30,13 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Awaited {
-    /// The id of the task.
+    /// The task's ID.
     id: Option<u64>,
-    /// The id as text, in place of `id`, for a generated client whose numbers would round it.
+    /// The ID as a string. Use this instead of `id` if your client would round large numbers.
     #[param(value_type = Option<String>, pattern = "^[0-9]{1,19}$")]
     id_text: Option<u64>,
-    /// Milliseconds to wait while the task is pending. The server's limit, 30 s by default, shortens the wait.
+    /// How long to wait for a pending task, in milliseconds. The server limits the wait, to 30 seconds by
+    /// default.
     wait_ms: Option<u64>,
 }
 
@@ -48,16 +49,17 @@ enum Stage {
     Removed,
 }
 
-/// The end of a task. A removed one was cancelled, or discarded when it was dead.
+/// How a task ended. `removed` means that it was canceled, or was discarded after it became dead.
 #[derive(Serialize, ToSchema)]
 struct TaskOutcome {
     #[schema(inline)]
     outcome: Stage,
 }
 
-/// Waits for the end of a task that was submitted with `keep_outcome`.
+/// Waits for the outcome of a task that was submitted with `keep_outcome`.
 #[utoipa::path(get, path = "/v1/tasks/outcome/{*path}", tag = "tasks", params(At, Awaited), responses(
-    (status = 200, description = "The outcome, or `pending` at the end of the wait", body = TaskOutcome),
+    (status = 200, description = "The outcome, or `pending` if the task didn't end in \
+        time", body = TaskOutcome),
     (status = 404, description = "The outcome was not kept, or the task left the queue over 10 minutes ago"),
 ))]
 async fn get_task_outcome(
@@ -66,7 +68,7 @@ async fn get_task_outcome(
     Params(params): Params<Awaited>,
 ) -> Result<Json<TaskOutcome>> {
     let id = one_id(params.id, params.id_text)?.map(Index);
-    let id = id.ok_or_else(|| Problem::malformed("name the task by its `id`"))?;
+    let id = id.ok_or_else(|| Problem::malformed("the `id` parameter is required"))?;
     let wait = Duration::from_millis(params.wait_ms.unwrap_or(0)).min(caller.shared.limits.wait_time);
     let began = Instant::now();
     let mut is_stopping = caller.shared.is_stopping.subscribe();
@@ -93,8 +95,8 @@ async fn get_task_outcome(
 
 fn untracked(path: &str, id: Index) -> Problem {
     let detail = format!(
-        "{path} has no outcome of task {id}: the task was submitted without `keep_outcome`, it ended over 10 \
-         minutes ago, or its queue was deleted{}",
+        "{path} has no outcome for task {id}: the task was submitted without `keep_outcome`, it ended \
+         over 10 minutes ago, or its queue was deleted{}",
         rounding_hint(&Selector::Id(id))
     );
     Problem::new(Code::NotFound, detail)

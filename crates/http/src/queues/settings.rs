@@ -22,27 +22,30 @@ pub(super) fn routes() -> Routes {
     pause.routes(routes!(get_task_settings, put_task_settings))
 }
 
-/// The settings of a task queue. A limit that is `null` or left out does not apply.
+/// The settings of a task queue. A limit that is `null` or omitted doesn't apply.
 #[derive(Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct TaskSettings {
-    /// Attempts after which a task is dead.
+    /// The maximum number of attempts. A task becomes dead when it has used them all.
     #[schema(value_type = Option<u32>, minimum = 1)]
     attempts: Option<NonZeroU32>,
-    /// Timeout after which another worker gets the task, unless its worker extends it.
+    /// The visibility timeout in milliseconds. After this time, another worker gets the task unless the
+    /// current worker extends the timeout.
     patience_ms: Option<u64>,
-    /// Timeout after which an attempt fails, also if it was extended.
+    /// The maximum duration of an attempt in milliseconds. After this time the attempt fails, even if it was
+    /// extended.
     time_limit_ms: Option<u64>,
-    /// Wait after the first failed attempt: 250 by default. It doubles with each further one.
+    /// The delay after the first failed attempt in milliseconds, 250 by default. It doubles after each
+    /// additional failure.
     backoff_first_ms: Option<u64>,
-    /// Maximum backoff: 300,000 by default.
+    /// The maximum delay between attempts in milliseconds, 300,000 by default.
     backoff_longest_ms: Option<u64>,
     /// Maximum number of tasks, including dead ones.
     capacity: Option<u64>,
     rate_limit: Option<RateLimit>,
 }
 
-/// All workers together begin at most `tasks` attempts within any period.
+/// Limits all workers combined to starting at most `tasks` attempts per period.
 #[derive(Deserialize, Serialize, ToSchema)]
 #[serde(deny_unknown_fields)]
 struct RateLimit {
@@ -102,7 +105,7 @@ impl From<TaskSettings> for QueueSettings {
     }
 }
 
-/// Returns the settings of a task queue. Without a queue, these are the default ones.
+/// Returns the settings of a task queue, or the defaults if the queue doesn't exist.
 #[utoipa::path(get, path = "/v1/tasks/settings/{*path}", tag = "tasks", params(At), responses(
     (status = 200, description = "The settings", body = TaskSettings),
 ))]
@@ -111,9 +114,9 @@ async fn get_task_settings(caller: Caller, At(path): At, _: NoParams) -> Result<
     Ok(Json(caller.find(&path, inspect).await?.unwrap_or_default().into()))
 }
 
-/// Replaces all settings, also while the queue is in use. Creates the queue if there is none.
+/// Replaces all of a queue's settings, even while it is in use. Creates the queue if it doesn't exist.
 #[utoipa::path(put, path = "/v1/tasks/settings/{*path}", tag = "tasks", params(At), request_body = TaskSettings,
-    responses((status = 204, description = "The queue has these settings")))]
+    responses((status = 204, description = "The settings were saved")))]
 async fn put_task_settings(
     caller: Caller,
     At(path): At,
@@ -125,7 +128,9 @@ async fn put_task_settings(
     caller.create(&path, configure).await.map(|()| StatusCode::NO_CONTENT)
 }
 
-/// Hands out no further task. Attempts that are in progress go on, and clients can submit.
+/// Pauses the queue.
+///
+/// Workers receive no new tasks, but running attempts continue and clients can still submit tasks.
 #[utoipa::path(post, path = "/v1/tasks/pause/{*path}", tag = "tasks", params(At),
     responses((status = 204, description = "The queue is paused")))]
 async fn pause_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {
@@ -133,7 +138,7 @@ async fn pause_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<Status
     caller.create(&path, pause).await.map(|_| StatusCode::NO_CONTENT)
 }
 
-/// Ends a pause.
+/// Resumes a paused queue.
 #[utoipa::path(post, path = "/v1/tasks/resume/{*path}", tag = "tasks", params(At),
     responses((status = 204, description = "The queue is not paused")))]
 async fn resume_tasks(caller: Caller, At(path): At, _: NoParams) -> Result<StatusCode> {

@@ -29,22 +29,25 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Submit {
-    /// Milliseconds before a worker can get the task.
+    /// How long to wait before the task becomes available to workers, in milliseconds.
     delay_ms: Option<u64>,
-    /// Of the tasks that are due, workers get those with the highest priority first. The default is 0.
+    /// Among the tasks that are due, those with a higher priority run first. The default is 0.
     #[param(minimum = -128, maximum = 127)]
     priority: Option<i8>,
-    /// The task is not added while another one with this key waits or is in progress. At most 1,024 bytes.
+    /// A deduplication key of up to 1,024 bytes. The task isn't added if another task with this key is
+    /// waiting or running.
     key: Option<String>,
-    /// If a worker has the task with this `key`, this one is added all the same, and runs afterwards.
+    /// Adds the task even if a task with the same `key` is running. The new task runs afterward.
     rerun: Option<bool>,
-    /// The tasks of a group run one at a time, in the order of their submission. At most 1,024 bytes.
+    /// The task's group, up to 1,024 bytes. Tasks in a group run one at a time, in the order in which they
+    /// were submitted.
     #[param(min_length = 1)]
     group: Option<String>,
-    /// Headers for the worker, such as a trace context: a JSON object whose values are texts.
+    /// Headers for the worker, such as a trace context, as a JSON object with string values.
     #[param(example = r#"{"traceparent":"00-4bf92f-00f067-01"}"#)]
     headers: Option<String>,
-    /// Keeps the outcome for `GET /v1/tasks/outcome`, also that of a task that has the `key`. Needs 0.1.5.
+    /// Keeps the task's outcome for `GET /v1/tasks/outcome`. If a task with the same `key` already exists,
+    /// keeps that task's outcome. Requires 0.1.5.
     keep_outcome: Option<bool>,
 }
 
@@ -54,14 +57,14 @@ impl Submit {
         let mut options = TaskOptions::new().delay(delay).priority(self.priority.unwrap_or(0));
         if self.rerun == Some(true) {
             if self.key.is_none() {
-                return Err(Problem::malformed("`rerun` is about a task with the same key: add `key`"));
+                return Err(Problem::malformed("`rerun` only applies to a task that has a key: add `key`"));
             }
             options = options.rerun();
         }
         if let Some(key) = self.key {
             if key.len() > NAME_BYTES {
                 return Err(Problem::malformed(format!(
-                    "the `key` of a task has at most {NAME_BYTES} bytes"
+                    "the `key` of a task can have at most {NAME_BYTES} bytes"
                 )));
             }
             options = options.key(key);
@@ -73,8 +76,8 @@ impl Submit {
         }
         let headers =
             self.headers.as_deref().map(serde_json::from_str::<BTreeMap<String, String>>).transpose();
-        let headers = headers
-            .map_err(|_| Problem::malformed("`headers` takes a JSON object whose values are texts"))?;
+        let headers =
+            headers.map_err(|_| Problem::malformed("`headers` must be a JSON object with string values"))?;
         Ok(headers.into_iter().flatten().fold(options, |options, (name, value)| options.header(name, value)))
     }
 }
@@ -84,12 +87,12 @@ impl Submit {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 pub(super) struct Chosen {
-    /// The id of the task.
+    /// The task's ID.
     id: Option<u64>,
-    /// The id as text, in place of `id`, for a generated client whose numbers would round it.
+    /// The ID as a string. Use this instead of `id` if your client would round large numbers.
     #[param(value_type = Option<String>, pattern = "^[0-9]{1,19}$")]
     id_text: Option<u64>,
-    /// The key of a task that waits or is in progress, in place of `id`.
+    /// The key of a waiting or running task. Use this as an alternative to `id`.
     key: Option<String>,
 }
 
@@ -98,7 +101,7 @@ impl Chosen {
         match (one_id(self.id, self.id_text)?, self.key) {
             (Some(id), None) => Ok(Selector::Id(Index(id))),
             (None, Some(key)) => Ok(Selector::Key(key)),
-            _ => Err(Problem::malformed("name the task by either `id` or `key`")),
+            _ => Err(Problem::malformed("identify the task with either `id` or `key`, but not both")),
         }
     }
 }
@@ -107,12 +110,12 @@ impl Chosen {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Dead {
-    /// The id of a dead task.
+    /// The ID of a dead task.
     id: Option<u64>,
-    /// The id as text, in place of `id`, for a generated client whose numbers would round it.
+    /// The ID as a string. Use this instead of `id` if your client would round large numbers.
     #[param(value_type = Option<String>, pattern = "^[0-9]{1,19}$")]
     id_text: Option<u64>,
-    /// With `true`, all dead tasks, in place of `id`.
+    /// If `true`, selects all dead tasks. Use this as an alternative to `id`.
     all: Option<bool>,
 }
 
@@ -121,11 +124,14 @@ impl Dead {
     fn id(self, is_keyed: bool) -> Result<Option<u64>> {
         let id = one_id(self.id, self.id_text)?;
         if id.is_some() == (self.all == Some(true)) {
-            return Err(Problem::malformed("name the dead tasks by either `id` or `all=true`"));
+            return Err(Problem::malformed(
+                "specify either `id` for one dead task or `all=true` for all of them, but not both",
+            ));
         }
         if id.is_none() && is_keyed {
             return Err(Problem::malformed(
-                "`all=true` may take several writes, so leave out the `Idempotency-Key`",
+                "`all=true` can't be used with `Idempotency-Key`, because it may need several writes: \
+                 remove the header",
             ));
         }
         Ok(id)
@@ -135,7 +141,7 @@ impl Dead {
 /// Returns the id that a request has in one of its two forms.
 pub(super) fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u64>> {
     if number.is_some() && text.is_some() {
-        return Err(Problem::malformed("`id_text` takes the place of `id`: leave out `id`"));
+        return Err(Problem::malformed("`id` and `id_text` can't be used together: send only `id_text`"));
     }
     Ok(number.or(text))
 }
@@ -143,9 +149,10 @@ pub(super) fn one_id(number: Option<u64>, text: Option<u64>) -> Result<Option<u6
 /// The result of a submission.
 #[derive(Serialize, ToSchema)]
 struct SubmittedTask {
-    /// The id of the new task, or of the task that has its key.
+    /// The ID of the new task, or of the existing task with the same key.
     id: u64,
-    /// The digits of `id`. Prefer them, because JavaScript may round the number. Servers before 0.1.4 lack them.
+    /// `id` as a string. Prefer this field, because JavaScript may round the number. Servers before 0.1.4
+    /// omit it.
     #[schema(required = false)]
     id_text: String,
     /// Whether the task was added.
@@ -156,7 +163,7 @@ struct SubmittedTask {
 pub(super) fn rounding_hint(task: &Selector) -> &'static str {
     match task {
         Selector::Id(Index(id)) if *id > MAX_EXACT && id.is_multiple_of(2) => {
-            "; if a parser has rounded the id, send the task's `id_text`"
+            "; if your JSON parser rounded the ID, send the task's `id_text` instead"
         }
         _ => "",
     }
@@ -170,11 +177,12 @@ fn found(is_found: bool, task: &Selector, otherwise: String) -> Result<StatusCod
     }
 }
 
-/// Adds a task. Creates the queue with the default settings if there is none.
+/// Submits a task. Creates the queue with the default settings if it doesn't exist.
 #[utoipa::path(post, path = "/v1/tasks/submit/{*path}", tag = "tasks", params(At, Submit), request_body = Data,
     responses(
-    (status = 200, description = "Another task has the key, so nothing is added", body = SubmittedTask),
-    (status = 201, description = "The task is added", body = SubmittedTask),
+    (status = 200, description = "A task with the same key already exists, so \
+        nothing was added", body = SubmittedTask),
+    (status = 201, description = "The task was added", body = SubmittedTask),
     (status = 409, description = "The queue is full"),
 ))]
 async fn submit_task(
@@ -199,10 +207,10 @@ async fn submit_task(
     Ok((status, Json(SubmittedTask { id, id_text: id.to_string(), is_new: submitted.is_new })))
 }
 
-/// Removes a task that waits.
+/// Cancels a waiting task.
 #[utoipa::path(post, path = "/v1/tasks/cancel/{*path}", tag = "tasks", params(At, Chosen), responses(
-    (status = 204, description = "The task is removed"),
-    (status = 404, description = "No such task waits"),
+    (status = 204, description = "The task was removed"),
+    (status = 404, description = "No such task is waiting"),
 ))]
 async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen>) -> Result<StatusCode> {
     let selector = &chosen.selector()?;
@@ -216,13 +224,15 @@ async fn cancel_task(caller: Caller, At(path): At, Params(chosen): Params<Chosen
     found(
         is_cancelled,
         selector,
-        format!("no such task waits in {path}: it may be in progress, dead or done"),
+        format!("no such task is waiting in {path}: it may be running, dead or already completed"),
     )
 }
 
-/// Returns a dead task to its place, with all its attempts. With `all`, those stay dead whose keys are taken.
+/// Returns a dead task to the queue and resets its attempts.
+///
+/// With `all`, a task remains dead if another task is using its key.
 #[utoipa::path(post, path = "/v1/tasks/revive/{*path}", tag = "tasks", params(At, Dead), responses(
-    (status = 204, description = "The task waits again"),
+    (status = 204, description = "The task is waiting again"),
     (status = 404, description = "There is no such dead task, or another task has its key"),
 ))]
 async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<StatusCode> {
@@ -235,13 +245,13 @@ async fn revive_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -
     found(
         is_revived,
         &Selector::Id(Index(id)),
-        format!("{path} has no dead task {id}, or a task with the same key waits or is in progress"),
+        format!("{path} has no dead task {id}, or a task with the same key is waiting or running"),
     )
 }
 
-/// Removes a dead task, or all.
+/// Removes one dead task, or all of them.
 #[utoipa::path(post, path = "/v1/tasks/discard/{*path}", tag = "tasks", params(At, Dead), responses(
-    (status = 204, description = "The task is removed"),
+    (status = 204, description = "The task was removed"),
     (status = 404, description = "There is no such dead task"),
 ))]
 async fn discard_task(caller: Caller, At(path): At, Params(dead): Params<Dead>) -> Result<StatusCode> {

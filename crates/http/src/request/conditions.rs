@@ -51,8 +51,8 @@ impl Condition {
     /// Returns the problem of a write whose condition did not hold.
     pub(crate) fn failed(self) -> Problem {
         let cause = match self {
-            Condition::Absent => "there is a value already",
-            Condition::Version(_) => "the value has another version, or is gone: read it again",
+            Condition::Absent => "a value already exists",
+            Condition::Version(_) => "the value was removed or has another version now: read it again",
             Condition::None | Condition::Present => "there is no value",
         };
         Problem::new(Code::ConditionFailed, format!("not done: {cause}"))
@@ -67,10 +67,13 @@ impl<S: Send + Sync> FromRequestParts<S> for Condition {
             (None, None) => Ok(Condition::None),
             (None, Some("*")) => Ok(Condition::Absent),
             (Some("*"), None) => Ok(Condition::Present),
-            (Some(tag), None) => version_in(tag)
-                .map(Condition::Version)
-                .ok_or_else(|| Problem::malformed("`If-Match` takes one `ETag`, such as \"17\", or *")),
-            _ => Err(Problem::malformed("send either `If-Match`, or `If-None-Match: *`")),
+            (Some(tag), None) => version_in(tag).map(Condition::Version).ok_or_else(|| {
+                Problem::malformed("`If-Match` must be * or a single `ETag` in quotes, such as \"17\"")
+            }),
+            _ => Err(Problem::malformed(
+                "a write accepts either `If-Match` or `If-None-Match: *`, but not both, and no other \
+                 `If-None-Match` value",
+            )),
         }
     }
 }
@@ -143,8 +146,12 @@ impl Fence {
     pub(crate) fn parse(text: &str) -> Result<Self> {
         let numbers =
             text.split_once('.').and_then(|(lock, token)| lock.parse().ok().zip(token.parse().ok()));
-        let (lock, token) =
-            numbers.ok_or_else(|| Problem::malformed("a fence is the text `fence` of a grant"))?;
+        let (lock, token) = numbers.ok_or_else(|| {
+            Problem::malformed(
+                "the fence is invalid: use the `fence` string that was returned when you acquired the \
+                 lock",
+            )
+        })?;
         Ok(Fence(FencingToken { lock: ResourceId(lock), token: Index(token) }))
     }
 }
@@ -169,6 +176,8 @@ pub(crate) fn single<'a>(headers: &'a HeaderMap, name: &HeaderName) -> Result<Op
     match (values.next().map(|value| value.to_str()), values.next()) {
         (None, _) => Ok(None),
         (Some(Ok(text)), None) => Ok(Some(text.trim())),
-        _ => Err(Problem::malformed(format!("send the header `{name}` once, in ASCII"))),
+        _ => Err(Problem::malformed(format!(
+            "the `{name}` header must appear only once and contain only ASCII characters"
+        ))),
     }
 }

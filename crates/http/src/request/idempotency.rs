@@ -87,7 +87,7 @@ pub(super) fn undecided(problem: Problem) -> Response {
     // Released Python clients match on this text, so never reword it.
     let mut detail = format!("{}; an earlier request with this key may have taken effect", problem.detail);
     if matches!(problem.code, Code::Unauthenticated | Code::Forbidden) {
-        detail += ", and a retry with another token would be a new write";
+        detail += ", so don't retry with a different access token, which would count as a new write";
     }
     Problem::new(problem.code, detail).with_fields(json!({ "effect": Outcome::Unknown }))
 }
@@ -141,7 +141,11 @@ async fn answer(shared: &Shared, request: Request, next: Next) -> Result<Respons
             return answer;
         }
     }
-    Err(Problem::new(Code::Deleted, "a resource of the first request was replaced, so its answer is missing"))
+    Err(Problem::new(
+        Code::Deleted,
+        "the response to the original request is no longer available, because a resource that it used \
+         was replaced",
+    ))
 }
 
 /// Returns whether a problem is the answer to a request, and no reason to repeat it.
@@ -158,19 +162,22 @@ fn conclusion(finding: Finding, response: Response) -> Option<Result<Response>> 
         Finding::Noted(note) => Ok(replayed(response_of(&note))),
         Finding::Applied => return None,
         Finding::Reused => {
-            let detail =
-                "not done: another request has used this `Idempotency-Key`; make a new key for each write";
+            let detail = "not done: this `Idempotency-Key` was already used for a different request; generate a \
+                new key for each write";
             Ok(Problem::new(Code::KeyReused, detail).into_response())
         }
         Finding::Full => {
             let (minutes, mebibytes) = (KEPT_FOR.as_secs() / 60, MOST_BYTES >> 20);
-            let detail =
-                format!("the receipts of the last {minutes} minutes have {mebibytes} MiB: retry later");
+            let detail = format!(
+                "the idempotency records for the last {minutes} minutes have reached their limit \
+                 of {mebibytes} MiB: retry later"
+            );
             Err(Problem::new(Code::Limit, detail))
         }
         Finding::Unsupported => Err(Problem::new(
             Code::NeedsUpgrade,
-            "the cluster has no idempotency keys yet: upgrade all servers, or finish a held upgrade",
+            "this cluster doesn't support idempotency keys yet: upgrade all servers, and run `atomix \
+             upgrade finish` if the upgrade is on hold",
         )),
     })
 }
@@ -182,7 +189,7 @@ fn key_of(parts: &Parts) -> Result<&str> {
         return Ok(key);
     }
     Err(Problem::malformed(format!(
-        "`Idempotency-Key` has 1 to {MAX_KEY} visible ASCII characters: send a UUID, for example"
+        "`Idempotency-Key` must have 1 to {MAX_KEY} visible ASCII characters: use a UUID, for example"
     )))
 }
 
@@ -200,15 +207,24 @@ fn keyed_request(caller: &Caller, key: &str, parts: &Parts, body: &[u8]) -> Keye
 async fn note_of(response: Response) -> Result<Bytes> {
     let status = response.status().as_u16().to_be_bytes();
     let body = to_bytes(response.into_body(), NOTE_BYTES - status.len()).await;
-    let body =
-        body.map_err(|error| Problem::new(Code::Refused, format!("the answer can't be kept: {error}")))?;
+    let body = body.map_err(|error| {
+        Problem::new(
+            Code::Refused,
+            format!("can't store the response for retries with this `Idempotency-Key`: {error}"),
+        )
+    })?;
     Ok([&status[..], &body].concat().into())
 }
 
 fn response_of(note: &Bytes) -> Response {
     let status = note.first_chunk().and_then(|status| StatusCode::from_u16(u16::from_be_bytes(*status)).ok());
     match status {
-        None => Problem::new(Code::Unreadable, "the first request has made no write").into_response(),
+        None => Problem::new(
+            Code::Unreadable,
+            "the original request with this `Idempotency-Key` made no write, so it has no stored \
+             response",
+        )
+        .into_response(),
         Some(status) if note.len() == 2 => status.into_response(),
         Some(status) => {
             let kind = if status.is_success() { "application/json" } else { PROBLEM_JSON };

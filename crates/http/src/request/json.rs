@@ -57,12 +57,12 @@ pub(crate) fn parse<T: DeserializeOwned>(what: &str, text: &str) -> Result<T> {
         && let Some(integer) = too_long_integer(text)
     {
         return Err(Problem::malformed(format!(
-            "the integer {} has more than 128 bits: send text",
+            "the integer {} has more than 128 bits: send it as a string",
             brief(integer)
         )));
     }
     let parsed = with_whole_numbers(text).map_err(|error| {
-        let remedy = if error.is_data() { "" } else { "; send JSON, in which text has double quotes" };
+        let remedy = if error.is_data() { "" } else { "; send JSON, with strings in double quotes" };
         Problem::malformed(format!("{what} can't be read: {error}{remedy}"))
     })?;
     if text.contains('{')
@@ -104,8 +104,9 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
         let max = limits.body_bytes;
         let max_command = shared.reception.command_bytes();
         let detail = format!(
-            "the body has {bytes} bytes or more; a body may have {max} bytes, and {max_command} after encoding \
-            (`max-command-bytes`): send less"
+            "the request body is too large (at least {bytes} bytes): a body may have up to {max} \
+             bytes, and up to {max_command} after encoding (`max-command-bytes`), so send less data \
+             per request"
         );
         Problem::new(Code::TooLarge, detail)
     };
@@ -122,8 +123,12 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
                 return Err(too_large((bytes.len() + chunk.len()) as u64));
             }
             let permit = shared.arriving.try_acquire_many(u32::try_from(chunk.len()).unwrap_or(u32::MAX));
-            let permit =
-                permit.map_err(|_| Problem::new(Code::Limit, "too many bodies arrive at once: retry"))?;
+            let permit = permit.map_err(|_| {
+                Problem::new(
+                    Code::Limit,
+                    "this server is receiving too much request data at the same time: retry shortly",
+                )
+            })?;
             match &mut held {
                 Some(earlier) => earlier.merge(permit),
                 None => held = Some(permit),

@@ -121,7 +121,8 @@ fn guest(request: &Request, peer: &Peer) -> Result<Guest> {
         }
         _ => Err(Problem::new(
             Code::Unauthenticated,
-            "send one header `Authorization: Bearer TOKEN`, with a token from `atomix permit token add`",
+            "the `Authorization` header is invalid: send it once, as `Authorization: Bearer TOKEN`, \
+             with a token from `atomix permit token add`",
         )),
     }
 }

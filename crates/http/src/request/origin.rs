@@ -33,10 +33,11 @@ impl Hosts {
         {
             return Ok(());
         }
-        let remedy = "use its IP address, or add the name with `--http-host` or `GatewayBuilder::host`";
+        let remedy = "use the server's IP address, or allow the name with `--http-host` or \
+            `GatewayBuilder::host`";
         Err(Problem::new(
             Code::UnknownHost,
-            format!("this server does not answer as `{}`: {remedy}", brief(&host)),
+            format!("this server does not answer requests for the host name `{}`: {remedy}", brief(&host)),
         ))
     }
 
@@ -50,16 +51,18 @@ impl Hosts {
             (Some(_), _) => String::new(),
             (None, Some(page)) if self.is_own(page, host) => return Ok(()),
             (None, Some(page)) => format!(
-                ". The page is at `{}`, and the header `Host` is `{}`: a proxy must pass that header on",
+                ". The page is at `{}`, but the `Host` header is `{}`: if there is a proxy in between, \
+                 make it forward the original `Host` header",
                 brief(page),
                 brief(host)
             ),
             (None, None) if !may_be_foreign_stream(request) => return Ok(()),
-            (None, None) => {
-                ". A page of this origin must send the header `X-Requested-With: XMLHttpRequest`".into()
-            }
+            (None, None) => ". If the page has the same origin, it must send the header `X-Requested-With: \
+                XMLHttpRequest`"
+                .into(),
         };
-        let detail = format!("pages of other origins can't use this API: call it from a server{detail}");
+        let detail =
+            format!("web pages from other origins can't use this API: call it from a server{detail}");
         Err(Problem::new(Code::ForeignOrigin, detail))
     }
 

@@ -42,7 +42,9 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self> {
         // The parser would replace such bytes, so that different keys became one.
         if !is_text(parts.uri.query().unwrap_or_default()) {
-            return Err(Problem::malformed("the query is not UTF-8: percent-encode the bytes of UTF-8"));
+            return Err(Problem::malformed(
+                "the query string is not UTF-8: encode parameters as UTF-8 before percent-encoding them",
+            ));
         }
         let Query::<Vec<(String, String)>>(pairs) =
             Query::try_from_uri(&parts.uri).map_err(Problem::malformed)?;
@@ -68,7 +70,7 @@ struct Parameter<'a> {
 
 impl Parameter<'_> {
     fn wrong(&self, wanted: &str) -> value::Error {
-        value::Error::custom(format!("`{}` is `{}`: write {wanted}", self.name, brief(self.text)))
+        value::Error::custom(format!("`{}` is `{}`, but must be {wanted}", self.name, brief(self.text)))
     }
 
     fn name_in(&self, error: value::Error) -> value::Error {

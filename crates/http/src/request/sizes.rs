@@ -25,8 +25,8 @@ pub(super) fn note_body(bytes: usize) {
 pub(crate) fn advice() -> Option<String> {
     let advice = SIZES.try_with(|sizes| {
         format!(
-            "the body has {} bytes; encoded, and with its keys, it must fit into this server's {} bytes, and into \
-            the leader's: send less, or raise `max-command-bytes` on all servers",
+            "the body has {} bytes; encoded, and with its keys, it must fit into this server's {} \
+             bytes and the leader's limit: send less data, or raise `max-command-bytes` on all servers",
             sizes.body.get(),
             sizes.max_command
         )

@@ -129,7 +129,10 @@ async fn serve_requests(
         (End::Finished(Err(error)), _) if owes_refusal && error.is_parse_too_large() => {
             meters.refused(Limit::HeadBytes);
             let max = limits.head_bytes;
-            let detail = format!("a request may have 100 headers, and {max} bytes with its line: send less");
+            let detail = format!(
+                "the request headers are too large: a request may have up to 100 headers and {max} \
+                 bytes, including the request line"
+            );
             Problem::new(Code::HeadTooLarge, detail)
         }
         (End::Finished(Err(error)), _) if owes_refusal || error.is_parse_version_h2() => {

@@ -56,7 +56,11 @@ pub(super) async fn serve(listener: TcpListener, context: Arc<Context>) {
     drop(listener);
     let finishing = async { while connections.join_next().await.is_some() {} };
     if timeout(context.limits.stop_time, finishing).await.is_err() {
-        warn!(connections = connections.len(), "the HTTP server stops without the end of some responses");
+        warn!(
+            connections = connections.len(),
+            "the HTTP server is closing connections whose responses didn't finish within the shutdown \
+             timeout"
+        );
         connections.shutdown().await;
     }
 }
@@ -78,7 +82,8 @@ async fn accept(
             Err(error) => {
                 if warned.is_none_or(|at| at.elapsed() >= WARNING_PAUSE) {
                     *warned = Some(Instant::now());
-                    warn!(%error, "can't accept HTTP connections; if this continues, raise the limit of open files");
+                    warn!(%error, "can't accept HTTP connections; if this continues, raise the open file limit \
+                        (`ulimit -n`)");
                 }
                 context.connections.evict_oldest();
                 sleep(PAUSE).await;

@@ -45,10 +45,16 @@ pub(super) struct Meters {
 
 impl Meters {
     pub(super) fn new(name: &str) -> Self {
-        metrics::describe_counter!(REQUESTS, "HTTP requests that were answered.");
-        metrics::describe_histogram!(DURATION, "Time from the head of a request to that of its response.");
+        metrics::describe_counter!(REQUESTS, "HTTP requests that received a response.");
+        metrics::describe_histogram!(
+            DURATION,
+            "Time from receiving a request's headers to sending the response's headers, in seconds."
+        );
         metrics::describe_gauge!(CONNECTIONS, "Open HTTP connections.");
-        metrics::describe_counter!(REFUSALS, "HTTP requests and connections that a limit has ended.");
+        metrics::describe_counter!(
+            REFUSALS,
+            "HTTP requests and connections that were rejected or closed because of a limit."
+        );
         let name = || name.to_owned();
         Meters {
             connections: gauge!(CONNECTIONS, "listener" => name()),

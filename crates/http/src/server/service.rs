@@ -68,8 +68,10 @@ pub(super) fn overloaded(activity: &Activity, request: &Request<Incoming>) -> Re
         return refusal(request.headers());
     }
     let max = activity.context.connections.max_requests;
-    let detail =
-        format!("this server is at its maximum of {max} requests and streams: retry, or use another");
+    let detail = format!(
+        "this server has reached its limit of {max} concurrent requests and streams: retry, or use \
+         another server"
+    );
     RefusalForm::of(request).refuse(Problem::new(Code::Limit, detail))
 }
 

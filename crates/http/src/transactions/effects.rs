@@ -84,7 +84,7 @@ fn submit(part: &Fields<'_>) -> Parsed<Effect> {
     }
     if part.optional("rerun", Fields::flag)? == Some(true) {
         if !part.has("key") {
-            return Err("\"rerun\" is about a task with the same key: add \"key\"".into());
+            return Err("\"rerun\" only applies to a task that has a key: add \"key\"".into());
         }
         options = options.rerun();
     }
@@ -101,7 +101,7 @@ fn cancel(part: &Fields<'_>) -> Parsed<Effect> {
     match (part.has("id"), part.has("key")) {
         (true, false) => part.index("id").map(CancelById),
         (false, true) => key_of_task(part).map(CancelByKey),
-        _ => Err("name the task with either \"id\" or \"key\"".into()),
+        _ => Err("identify the task with either \"id\" or \"key\", but not both".into()),
     }
 }
 
@@ -114,7 +114,7 @@ pub fn task_key(text: &str) -> Result<String, String> {
         // An unset variable of a script would give all its tasks the same key.
         0 => Err("it is empty".into()),
         1..=NAME_BYTES => Ok(text.into()),
-        _ => Err(format!("a key or a group has at most {NAME_BYTES} bytes")),
+        _ => Err(format!("a key or a group can have at most {NAME_BYTES} bytes")),
     }
 }
 

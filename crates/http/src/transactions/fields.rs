@@ -114,7 +114,11 @@ impl Fields<'_> {
 
     pub(super) fn version(&self) -> Parsed<Version> {
         match self.index("version")? {
-            Index::ZERO => Err("no write has the version 0: use \"map absent\" or \"value absent\"".into()),
+            Index::ZERO => {
+                Err("no write has the version 0: to require that nothing is stored, use \"map absent\" or \
+                    \"value absent\""
+                    .into())
+            }
             index => Ok(index.into()),
         }
     }
@@ -140,7 +144,7 @@ impl Fields<'_> {
     /// Returns the fields of an object whose values are texts.
     pub(super) fn texts(&self, name: &str) -> Parsed<Vec<(&str, &str)>> {
         let json = self.get(name)?;
-        let not_texts = || wrong(name, json, "an object whose values are texts");
+        let not_texts = || wrong(name, json, "an object with string values");
         let Any::Map(fields) = json else { return Err(not_texts()) };
         let texts = fields.iter().map(|field| match field {
             (Any::Text(name), Any::Text(value)) => Ok((&name[..], &value[..])),

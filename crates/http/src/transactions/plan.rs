@@ -88,7 +88,7 @@ impl Plan {
                 return Err(format!("the transaction has {}", unknown("list", name, &[IF, READ, THEN])));
             }
             if lists[..position].iter().any(|(earlier, _)| earlier == name) {
-                return Err(format!("the transaction has \"{name}\" twice: join both lists"));
+                return Err(format!("the transaction has \"{name}\" twice: merge the two lists"));
             }
         }
         let plan = Plan {
@@ -143,7 +143,9 @@ fn refuse_repeated_tasks(effects: &[(Place, Effect)]) -> Parsed<()> {
         if let Effect::TaskDone(token) = effect
             && !completed.insert((&place.path, token))
         {
-            return Err(format!("{place}: an earlier part completes the same task: remove one"));
+            return Err(format!(
+                "{place}: an earlier part already completes the same task: remove one of them"
+            ));
         }
     }
     Ok(())
@@ -188,7 +190,7 @@ fn find<'a, T>(name: &str, table: &'a [Operation<T>]) -> Parsed<&'a Operation<T>
     let lists = [(IF, names(CONDITIONS)), (READ, names(READS)), (THEN, names(EFFECTS))];
     if let Some((list, _)) = lists.iter().find(|(_, names)| names.contains(&name)) {
         return Err(format!(
-            "\"{name}\" belongs into the list \"{list}\": move it, or see `atomix txn --help`"
+            "\"{name}\" belongs in the \"{list}\" list: move it there, or see `atomix txn --help`"
         ));
     }
     let mut known = names(table);

@@ -38,7 +38,7 @@ class Feed:
         self._query = query
         self._pid = os.getpid()
         self._error: Exception | None = None
-        self._obstacle = "no answer"
+        self._obstacle = "no response"
         self._last_id: str | None = None
         self._silent_at: float | None = None
         self._task: asyncio.Task[None] | None = None
@@ -61,7 +61,9 @@ class Feed:
         self.check()
         self._task = spawn(self._follow())
         if not await happens(self._opened, self._transport.settings.timeout):
-            raise Unavailable(f"no server has opened {self._route} in time ({self._obstacle})")
+            raise Unavailable(
+                f"couldn't open the event stream {self._route} on any server in time ({self._obstacle})"
+            )
         self.check()
 
     async def wait(self, timeout: float) -> bool:
@@ -130,7 +132,7 @@ class Feed:
             elif self._is_silent():
                 attempt_time = min(attempt_time * 1.5, SILENCE)
             if now() > warn_at:
-                log.warning("still reconnecting %s (%s)", self._route, self._obstacle)
+                log.warning("still trying to reconnect the event stream %s (%s)", self._route, self._obstacle)
                 warn_at = now() + SILENCE
             self.is_connected = False
             await asyncio.sleep(next(pauses))
@@ -155,7 +157,7 @@ class Feed:
         try:
             while not reading.done():
                 if self._is_silent():
-                    raise TimeoutError("the server is silent, or has no leader")
+                    raise TimeoutError("the server is unresponsive or has no leader")
                 await asyncio.wait([reading], timeout=1)
             reading.result()
         finally:

@@ -145,7 +145,7 @@ class Grants:
             opening = self._opening
             await asyncio.wait([opening], timeout=min(deadline - now(), POLL_TIME) + LEEWAY / 2)
             if not opening.done():
-                raise Unavailable("no server has opened a session in time")
+                raise Unavailable("couldn't open a session on any server in time")
             opening.result()
 
     async def _open(self, deadline: float) -> None:
@@ -207,7 +207,8 @@ class Grants:
         await asyncio.wait([reporting], timeout=self._transport.settings.timeout)
         if not reporting.done():
             raise Unknown(
-                f"the cluster has not confirmed the result of {holding}; the client keeps sending it"
+                f"the cluster hasn't confirmed the result that you reported for {holding}; the client "
+                "will keep sending it in the background"
             )
         reporting.result()
 
@@ -224,7 +225,7 @@ class Grants:
         request = session.request(method, route + holding.slot.path, query, body, is_write=True)
         reply = await session.send(request, now() + self._transport.settings.timeout)
         if reply.data.get("member") != holding.grant.get("member"):
-            holding.lose("another client has removed the member", "withdrawn")
+            holding.lose("another client removed the member", "withdrawn")
         holding.confirm(reply.data, reply.sent, session.valid_until)
 
     async def refresh(self, holding: Holding) -> None:
@@ -238,7 +239,7 @@ class Grants:
     def _owner(self, holding: Holding) -> Session:
         session = None if holding.is_inherited or holding.is_ended else self._session_of(holding)
         if session is None:
-            raise Lost(f"lost {holding}: {holding.loss() or 'it was given back'}")
+            raise Lost(f"lost {holding}: {holding.loss() or 'it was already released'}")
         return session
 
     async def close(self) -> None:

@@ -31,8 +31,8 @@ class HangDetector:
         path = next(iter(tasks)).slot.path
         ids = ", ".join(sorted({str(task.grant["task"]) for task in tasks}))
         state = (
-            f"the worker of {path} takes no task, because all its handlers still run "
-            f"{now() - self._since:.0f} s after the validity of their tasks ({ids})"
+            f"the worker for {path} can't take new tasks, because all of its handlers are still "
+            f"running {now() - self._since:.0f} s after their tasks ({ids}) expired"
         )
         if self._asked == self._since:
             log.warning("%s", state)
@@ -50,4 +50,7 @@ class HangDetector:
         # After the patience, a result still counts until another worker gets the task.
         if not any(task.loss() for task in self._late):
             return None
-        return f"{state}. They hang, so the worker ends: restart the process, and give their calls timeouts"
+        return (
+            f"{state}. They appear to hang, so the worker is stopping: restart the process, and add "
+            "timeouts to the calls that the handlers make"
+        )

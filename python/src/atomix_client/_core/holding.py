@@ -79,11 +79,13 @@ class Holding:
     def loss(self) -> str | None:
         """Returns why the grant is lost. It reads the clock, so it does not depend on another thread."""
         if self.is_inherited:
-            return "it belongs to the process that has forked this one"
+            return "it belongs to the parent process, and can't be used after a fork"
         with self._lock:
             if self.grant and (late := now() - self.kept_until) >= 0:
-                stall = "no server answered, the process was paused, or calls into C kept the GIL too long"
-                self.lose(f"its validity ended {late:.1f} s ago without a renewal: {self.obstacle or stall}")
+                stall = (
+                    "no server responded, the process was paused, or a C extension held the GIL for too long"
+                )
+                self.lose(f"it expired {late:.1f} s ago without a renewal: {self.obstacle or stall}")
             return self._loss
 
     def valid_for(self) -> float:

@@ -11,7 +11,10 @@ T = TypeVar("T")
 
 LEEWAY = 0.5
 """Seconds that a caller waits once it has seen the deadline pass. The whole process may have been paused."""
-STALLED = "the client's I/O thread is overloaded, or blocked by a log handler or a file of the credentials"
+STALLED = (
+    "the client's background I/O thread didn't respond in time: it is overloaded, or blocked by a log "
+    "handler or by reading a token or certificate file"
+)
 
 
 class Job(Generic[T]):

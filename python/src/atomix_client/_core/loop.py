@@ -76,7 +76,9 @@ class _Loop(asyncio.SelectorEventLoop):
                 except BaseException:
                     # The error may come from a log handler, which would raise it again.
                     with suppress(BaseException):
-                        log.exception("the I/O thread goes on after an error")
+                        log.exception(
+                            "the client's background I/O thread hit an unexpected error and will keep running"
+                        )
                     native.sleep(0.1)
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
@@ -127,7 +129,7 @@ def spawn(work: Coroutine[Any, Any, T], wake: Callable[[], object] | None = None
         if wake:
             wake()
         elif error:
-            log.debug("a background step has failed: %r", error)
+            log.debug("a background operation failed: %r", error)
 
     task = asyncio.create_task(work)
     _tasks.add(task)
@@ -141,7 +143,7 @@ async def within(timeout: float, work: Coroutine[Any, Any, T]) -> T:
     try:
         await asyncio.wait([task], timeout=None if timeout == math.inf else timeout)
         if not task.done():
-            raise TimeoutError("no answer in time")
+            raise TimeoutError("no response in time")
         return task.result()
     finally:
         task.cancel()
@@ -166,7 +168,7 @@ def _in_parent() -> None:
         if loop := _loops.get(os.getpid()):
             loop.selector.busy.release()
     except RuntimeError:
-        log.debug("the process has forked while the I/O thread was busy")
+        log.debug("the process forked while the I/O thread was busy")
 
 
 def _in_child() -> None:

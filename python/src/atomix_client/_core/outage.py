@@ -21,10 +21,10 @@ class Outage:
         self._last_failure = at
         if at - self._since >= PATIENCE:
             self._is_reported = True
-            log.warning("no server has served the client for %.0f s (%s)", at - self._since, cause)
+            log.warning("the client's requests have been failing for %.0f s (%s)", at - self._since, cause)
 
     def served(self, at: float) -> None:
         if self._is_reported and self._since is not None:
-            log.info("a server serves the client again, after %.0f s", at - self._since)
+            log.info("the client's requests are succeeding again after %.0f s", at - self._since)
         self._since = None
         self._is_reported = False

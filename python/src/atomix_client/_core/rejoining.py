@@ -79,7 +79,7 @@ class Rejoining:
                 log.info("rejoined the group at %s as %s", self._path, self.holding.grant["member"])
         except Lost as error:
             self._end_cause = str(error)
-            log.warning("the member of %s won't rejoin: %s", self._path, error)
+            log.warning("this member won't rejoin the group at %s: %s", self._path, error)
         except Closed:
             self._end_cause = "its client was closed"
         finally:

@@ -43,7 +43,7 @@ class Session:
             return await self._transport.send(request, deadline, min(attempt_time, self.validity / 5))
         except AtomixError as error:
             if error.code == "session-ended":
-                self._end("its session has expired, or an operator has ended it")
+                self._end("its session expired or was ended by an operator")
             raise
 
     def asking(self, holding: Holding, wait: float = 0, until: float = 0) -> Request:

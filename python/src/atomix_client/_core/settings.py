@@ -15,10 +15,13 @@ File: TypeAlias = str | os.PathLike[str]
 
 def full_path(path: str) -> str:
     if not isinstance(path, str):
-        raise TypeError(f"{path!r} is no path: give a text such as '/jobs/nightly'")
+        raise TypeError(f"{path!r} is not a valid path: pass a string such as '/jobs/nightly'")
     names = path.removeprefix("/").split("/")
     if any(name in ("", ".", "..") for name in names):
-        raise ValueError(f"{path!r} is no path: give names between single slashes, as in '/jobs/nightly'")
+        raise ValueError(
+            f"{path!r} is not a valid path: use names separated by single slashes, as in '/jobs/nightly', "
+            "and don't use '.' or '..' as a name"
+        )
     return "/" + "/".join(names)
 
 
@@ -36,13 +39,17 @@ def parse_urls(given: str | Iterable[str], has_tls: bool) -> list[str]:
     urls = []
     for word in (given if isinstance(given, str) else ",".join(given)).replace(",", " ").split():
         if "@" in word:
-            raise ValueError("a URL must have no user or password: give `token` or `token_file`")
+            raise ValueError(
+                "the URL must not contain a user name or password: pass `token` or `token_file` instead"
+            )
         url = word if "://" in word else f"{'https' if has_tls else 'http'}://{word}"
         if not _is_address(url):
-            raise ValueError(f"{word!r} is no address of the HTTP API: write it as http://HOST:PORT")
+            raise ValueError(f"{word!r} is not a valid server URL: use the form http://HOST:PORT")
         urls.append(urlsplit(url).geturl().rstrip("/"))
     if not urls:
-        raise ValueError("no address: give the URLs of the servers' --http, or set ATOMIX_URL")
+        raise ValueError(
+            "no address to connect to: pass the URLs of the servers' --http addresses, or set ATOMIX_URL"
+        )
     # Failover would never get past an address that is given twice in a row.
     return list(dict.fromkeys(urls))
 
@@ -72,9 +79,13 @@ class Credentials:
                 self._stamps = stamps
                 self._identity = self._load()
         except FileNotFoundError:
-            log.debug("a file of the credentials is missing, so the earlier ones stay in use")
+            log.debug(
+                "a token or certificate file is missing, so the client keeps using the previous credentials"
+            )
         except (OSError, ValueError) as error:
-            log.warning("the new credentials can't be read, so the earlier ones stay in use: %s", error)
+            log.warning(
+                "can't read the new credentials, so the client keeps using the previous ones: %s", error
+            )
         return self._identity
 
     def _stamp(self) -> list[tuple[int, int, int]]:
@@ -88,7 +99,8 @@ class Credentials:
             token = token.strip()
             if not (token and token.isascii() and token.isprintable()):
                 raise ValueError(
-                    "the token is empty or malformed: give what `atomix permit token add` prints"
+                    "the access token is empty or malformed: use the token that `atomix permit token "
+                    "add` printed"
                 )
         if not tls:
             return Identity(token, None)
@@ -99,7 +111,10 @@ class Credentials:
             if cert:
                 context.load_cert_chain(cert, key, password="")
         except ssl.SSLError as error:
-            raise ValueError(f"`ca`, `cert` and its unencrypted `key` must be PEM files: {error}") from error
+            raise ValueError(
+                "can't load the TLS files: `ca`, `cert` and `key` must be in PEM format, and the key must "
+                f"not be encrypted: {error}"
+            ) from error
         return Identity(token, context)
 
 

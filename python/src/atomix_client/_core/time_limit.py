@@ -96,7 +96,12 @@ class TimeLimits:
             except Unavailable:
                 since = now()
             except AtomixError as error:
-                log.debug("only a renewal can report the time limit of %s: %s", task, error)
+                log.debug(
+                    "can't read the time limit for %s, so the client will only notice it at a session "
+                    "renewal: %s",
+                    task,
+                    error,
+                )
                 break
             else:
                 return None if limit_ms is None else float(limit_ms / 1000)

@@ -141,15 +141,20 @@ class Transport:
                     raise request.refusal(reply)
                 causes[url] = reply.detail
                 code = reply.code
-            log.debug("%s %s has failed at %s: %s", request.method, request.route, url, causes[url])
+            log.debug("%s %s failed at %s: %s", request.method, request.route, url, causes[url])
             following = self.avoid(url, request.address)
             rejections = rejections or self.track_rejections(sent)
             if rejected := rejections.add(url, request.address, failure):
                 self._give_up(request, url, rejected)
             url = following
             await asyncio.sleep(min(next(pauses), deadline - now()))
-        tried = "; ".join(f"{url}: {cause}" for url, cause in causes.items()) or "no time was left to send it"
-        raise request.failure(Unavailable, f"no server's HTTP address has served it in time ({tried})", code)
+        tried = (
+            "; ".join(f"{url}: {cause}" for url, cause in causes.items())
+            or "the timeout expired before the request could be sent"
+        )
+        raise request.failure(
+            Unavailable, f"the request didn't succeed on any server in time ({tried})", code
+        )
 
     def _give_up(self, request: Request, url: str, rejected: Rejected) -> None:
         """Raises the error for a request that every server rejects, unless the request should keep trying."""
@@ -176,7 +181,7 @@ class Transport:
                 wire.close()
         reply = Reply(wire.status, content, wire.headers.get(b"etag", b"").decode("latin-1"), sent)
         if reply.is_ok and content and b"json" not in wire.headers.get(b"content-type", b""):
-            raise ConnectionError("the answer is not that of Atomix's HTTP API")
+            raise ConnectionError("the response isn't from the Atomix HTTP API")
         if reply.is_ok or (reply.problem and reply.code != "no-route"):
             self.has_reached_cluster = True
         else:
@@ -189,7 +194,7 @@ class Transport:
         endpoint = self._endpoints[url]
         target = endpoint.prefix + request.target
         if len(target) > TARGET_BYTES:
-            raise request.failure(NotDone, "the path or the key does not fit into a URL")
+            raise request.failure(NotDone, "the path or key is too long to fit in a URL")
         identity = request.identity = self._identity(request)
         headers = [("Host", endpoint.authority), *_HEADERS, *request.headers.items()]
         if identity.token:
@@ -213,7 +218,7 @@ class Transport:
             request.is_in_doubt = True
             if now() >= deadline:
                 request.is_in_doubt = was_in_doubt
-                raise TimeoutError("no time was left to send it")
+                raise TimeoutError("the timeout expired before the request could be sent")
             wire.send(request.method, target, headers, request.content)
         except BaseException:
             wire.close()

@@ -58,7 +58,7 @@ class Wire(asyncio.BufferedProtocol):
         try:
             data = self._http.send(h11.Request(method=method, target=target, headers=headers))
         except h11.LocalProtocolError as error:
-            raise ConnectionError(f"the request is no valid HTTP: {error}") from None
+            raise ConnectionError(f"the request isn't valid HTTP: {error}") from None
         if content:
             data += self._http.send(h11.Data(content))
         self._transport.write(data + self._http.send(_END))
@@ -90,7 +90,7 @@ class Wire(asyncio.BufferedProtocol):
         return True
 
     def expire(self) -> None:
-        self._fail(TimeoutError("no answer in time"))
+        self._fail(TimeoutError("no response in time"))
 
     def close(self) -> None:
         # A forked child comes here when it finalises the coroutines of its parent.
@@ -110,7 +110,7 @@ class Wire(asyncio.BufferedProtocol):
             try:
                 event = self._http.next_event()
             except h11.RemoteProtocolError as error:
-                raise self._error or ConnectionError(f"the answer is no valid HTTP: {error}") from None
+                raise self._error or ConnectionError(f"the response isn't valid HTTP: {error}") from None
             if event is not h11.NEED_DATA:
                 return event
             if self._error:
@@ -160,7 +160,7 @@ class Wire(asyncio.BufferedProtocol):
     def eof_received(self) -> None:
         if not self._error:
             self._http.receive_data(b"")
-        self._fail(ConnectionError("the server has closed the connection"))
+        self._fail(ConnectionError("the server closed the connection"))
 
     def connection_lost(self, exc: Exception | None) -> None:
         self._transport = None

@@ -14,7 +14,7 @@ from .._time import now
 
 T = TypeVar("T")
 
-_NEEDS_ASYNCIO = "this client can't run an `async` function: use AsyncClient"
+_NEEDS_ASYNCIO = "the synchronous client can't run an `async` function: use AsyncClient"
 
 
 def run(job: Job[T]) -> T:
@@ -39,7 +39,7 @@ def sleep(seconds: float) -> None:
 
 def check_function(function: object) -> None:
     if not callable(function):
-        raise TypeError(f"{function!r} is no function")
+        raise TypeError(f"{function!r} is not callable: pass a function")
     if inspect.iscoroutinefunction(function):
         raise TypeError(_NEEDS_ASYNCIO)
 

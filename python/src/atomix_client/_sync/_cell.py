@@ -75,7 +75,7 @@ class Cell(Generic[V]):
 
         def parse(reply: Reply) -> V:
             if not reply.is_ok:
-                raise Conflict(f"other clients have changed {self.handle.path} during the update")
+                raise Conflict(f"another client changed {self.handle.path} during the update")
             if stored and written:
                 self.erased_fields.check(self.handle.path, self.codec, stored, written)
             return value

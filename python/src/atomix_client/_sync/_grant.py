@@ -83,7 +83,8 @@ class Grant:
             "the queue's timeouts and `session_timeout`" if self._holding.slot.take else "`session_timeout`"
         )
         raise Lost(
-            f"{self._holding} has {left:.1f} s left, and the step needs {seconds(need):g} s: see {limit}"
+            f"{self._holding} has only {left:.1f} s left, but you asked for {seconds(need):g} s: ask "
+            f"for less time, or check {limit}"
         )
 
     def lost(self, timeout: Duration | None = None) -> bool:
@@ -111,7 +112,9 @@ class Grant:
 
     def __enter__(self: G) -> G:
         if self._interruption:
-            raise RuntimeError(f"{self._holding} has had its block: acquire it again")
+            raise RuntimeError(
+                f"{self._holding} was already used in a `with` block: acquire it again for each block"
+            )
         self._interruption = _bridge.Interruption(self._holding)
         if self._holding.is_ended or self._holding.loss():
             self._interruption.end(None)
@@ -139,7 +142,7 @@ class Grant:
             raise self._lost()
 
     def _lost(self) -> Lost:
-        return Lost(f"lost {self._holding}: {self._holding.loss() or 'it was given back'}")
+        return Lost(f"lost {self._holding}: {self._holding.loss() or 'it was already released'}")
 
     def _acquire(self, timeout: Duration | None) -> bool:
         try:
@@ -202,7 +205,9 @@ class Claim(Generic[G]):
         wait = self._timeout if timeout is None else seconds(timeout)
         grant = self._make()
         if not grant._acquire(wait):
-            raise NotAcquired(f"another holder still has {grant._holding} after {wait:g} s", "held")
+            raise NotAcquired(
+                f"timed out after {wait:g} s waiting for {grant._holding}, which is still held", "held"
+            )
         return grant
 
     def try_acquire(self) -> G | None:
@@ -245,7 +250,7 @@ class Claim(Generic[G]):
 def fence_of(guard: Guard) -> str:
     if not isinstance(guard, Guard):
         raise TypeError(
-            f"{guard!r} has no fencing token: give the guard of a lock, a leadership or an attempt"
+            f"{guard!r} has no fencing token: pass the guard of a lock, a leadership or a task attempt"
         )
     return str(guard._holding.grant["fence"])
 

@@ -99,7 +99,9 @@ class Transaction:
             # Released servers write this text, so never reword it.
             if error.code == "malformed" and 'no operation "tasks done"' in str(error):
                 raise NotDone(
-                    f"completing a task in a transaction needs servers of 0.1.4: {error}", "needs-upgrade"
+                    "completing a task in a transaction requires servers that run Atomix 0.1.4 or "
+                    f"later: {error}",
+                    "needs-upgrade",
                 ) from None
             raise
 
@@ -124,19 +126,22 @@ class Transaction:
         place = re.fullmatch(r"if\[(\d+)]", reply.problem["unmet"])
         if place is None:
             return Lost(
-                f"the transaction has changed nothing, because its task is lost: {reply.detail}", "lost"
+                "the transaction changed nothing, because this worker no longer holds the task: "
+                f"{reply.detail}",
+                "lost",
             )
         position = int(place[1])
         if position < len(self._seen):
             return Conflict(
-                f"{self._seen[position]['path']} has changed since the read; `transact` retries that"
+                f"{self._seen[position]['path']} changed after the transaction read it: use `transact` "
+                "to retry conflicts automatically"
             )
         is_fence = self._conditions[position - len(self._seen)]["op"] in _HELD.values()
         return Fenced(reply.detail, "fenced") if is_fence else Unmet(reply.detail, reply.code)
 
     def _check_open(self) -> None:
         if self._is_over:
-            raise RuntimeError("the transaction has ended: begin a new one")
+            raise RuntimeError("this transaction has already ended: start a new one")
 
     def _require(self, condition: Part) -> None:
         self._check_open()
@@ -183,7 +188,10 @@ class Within:
 
     def __init__(self, transaction: Transaction, handle: Handle, guard: Guard | None = None) -> None:
         if transaction._link is not handle._link:
-            raise ValueError(f"{handle!r} belongs to another client than the transaction")
+            raise ValueError(
+                f"{handle!r} and the transaction belong to different clients: create both from the same "
+                "client"
+            )
         self._transaction = transaction
         self._path = handle.path
         if guard:

@@ -178,7 +178,7 @@ class Attempt(Guard, Generic[V]):
             try:
                 await self.fail(error)
             except AtomixError as obstacle:
-                log.warning("the failure of task %d at %s is not recorded: %s", self.id, self.path, obstacle)
+                log.warning("couldn't record the failure of task %d at %s: %s", self.id, self.path, obstacle)
 
     def _begin(self) -> None:
         """Notes that the user's code gets the task."""

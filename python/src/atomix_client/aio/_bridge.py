@@ -54,7 +54,7 @@ async def sleep(seconds: float) -> None:
 
 def check_function(function: object) -> None:
     if not callable(function):
-        raise TypeError(f"{function!r} is no function")
+        raise TypeError(f"{function!r} is not callable: pass a function")
 
 
 async def result_of(result: Awaitable[T] | T) -> T:

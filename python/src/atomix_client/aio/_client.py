@@ -73,13 +73,17 @@ class Client:
         label: str | None = None,
     ) -> None:
         if not 0 < seconds(timeout) <= KEY_TIME:
-            raise ValueError(f"`timeout` is {timeout!r}: give more than 0 and at most {KEY_TIME:g} seconds")
+            raise ValueError(
+                f"`timeout` is {timeout!r}, but must be more than 0 and at most {KEY_TIME:g} seconds"
+            )
         if not 0.5 <= seconds(session_timeout) <= 3600:
-            raise ValueError(f"`session_timeout` is {session_timeout!r}: give 0.5 to 3600 seconds")
+            raise ValueError(
+                f"`session_timeout` is {session_timeout!r}, but must be from 0.5 to 3600 seconds"
+            )
         if token is not None and token_file is not None:
-            raise ValueError("give either `token` or `token_file`")
+            raise ValueError("pass either `token` or `token_file`, but not both")
         if key and not cert:
-            raise ValueError("`key` needs its certificate: give `cert`")
+            raise ValueError("`key` was passed without its certificate: pass `cert` as well")
         if token is None and token_file is None:
             token = os.getenv("ATOMIX_TOKEN") or None
             token_file = os.getenv("ATOMIX_TOKEN_FILE")
@@ -88,7 +92,7 @@ class Client:
         addresses = parse_urls(os.getenv("ATOMIX_URL", "") if urls is None else urls, any(tls))
         is_secure = [address.startswith("https:") for address in addresses]
         if (ca or cert) and not all(is_secure):
-            raise ValueError("`ca` and `cert` have no effect at an http:// address: write https://")
+            raise ValueError("`ca` and `cert` can't be used with an http:// URL: use https://")
         credentials = Credentials(token, token_file, tls if any(is_secure) else None)
         settings = Settings(addresses, credentials, seconds(timeout), seconds(session_timeout), label)
         self._link = Link(settings, is_url_implicit=urls is None)

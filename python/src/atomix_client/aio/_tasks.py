@@ -23,7 +23,7 @@ def _options(
     priority: int, key: str | None, rerun: bool, group: str | None, headers: Mapping[str, str] | None
 ) -> dict[str, Any]:
     if key == "" or group == "":
-        raise ValueError("the `key` or `group` of a task is empty: give a text, or None")
+        raise ValueError("a task's `key` or `group` can't be empty: pass a nonempty string or None")
     names = {name: str(text) for name, text in (("key", key), ("group", group)) if text is not None}
     options = {"priority": priority, "rerun": rerun, "headers": dict(headers or {})}
     return {name: value for name, value in options.items() if value} | names
@@ -93,7 +93,10 @@ class TaskQueue(Handle, Generic[V]):
         except NotDone as error:
             # Released servers write this text, so never reword it.
             if error.code == "malformed" and "unknown field `keep_outcome`" in str(error):
-                advice = "the task is not submitted: waiting for an outcome needs servers of 0.1.5"
+                advice = (
+                    "the task wasn't submitted, because waiting for its outcome requires servers that run "
+                    "Atomix 0.1.5 or later"
+                )
                 raise NotDone(advice, "needs-upgrade") from error
             raise
 
@@ -139,10 +142,10 @@ class TaskQueue(Handle, Generic[V]):
             outcome = await self.wait(submitted.id, limit)
         except NotDone as error:
             raise ResultLost(
-                f"{name} is submitted, but its outcome is missing: {error}", error.code
+                f"{name} was submitted, but its outcome couldn't be retrieved: {error}", error.code
             ) from error
         if outcome is None:
-            raise TimeoutError(f"{name} has not ended within {limit:g} s, and stays in the queue")
+            raise TimeoutError(f"{name} didn't finish within {limit:g} s, and remains in the queue")
         return outcome
 
     async def wait(self, id: int, timeout: Duration | None = None) -> Outcome | None:

@@ -73,7 +73,7 @@ class Subscription:
 
     def _opened(self) -> Feed:
         if self._feed is None:
-            raise RuntimeError("the view is not open: enter it as a context manager, or call `open()`")
+            raise RuntimeError("the view is not open: use it as a context manager, or call `open()` first")
         return self._feed
 
     async def _pop(self, deadline: float) -> Any:
@@ -86,7 +86,7 @@ class Subscription:
             feed.check()
             left = deadline - now()
             if not await _bridge.run(Job(feed.wait(left), left, lambda: False)):
-                raise TimeoutError("no event in time")
+                raise TimeoutError("no event arrived in time")
 
 
 class Watch(Subscription, Generic[V]):
@@ -130,7 +130,10 @@ class Watch(Subscription, Generic[V]):
         await self.open()
         while (item := await self._pop(deadline)) is GAP:
             if self._on_gap is None:
-                raise Lagged("messages may be missing after a failover or a backlog: give `on_gap` to go on")
+                raise Lagged(
+                    "messages may have been missed, because of a failover or because this subscriber fell "
+                    "behind: pass `on_gap` to continue after such gaps"
+                )
             await _bridge.result_of(self._on_gap())
         return self._parse(item)
 

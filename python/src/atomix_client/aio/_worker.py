@@ -16,7 +16,7 @@ from .._time import Duration, now, seconds
 from . import _bridge
 from ._attempt import Attempt
 
-_GENERATOR = "the handler is a generator, so a call runs none of its code: remove its `yield`"
+_GENERATOR = "the handler is a generator function, so calling it wouldn't run its code: remove its `yield`"
 _PASSING = ("full", "unreadable")
 """Refusals of a take after which a later one may succeed."""
 
@@ -41,7 +41,7 @@ class Worker(Generic[V]):
         if inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
             raise TypeError(_GENERATOR)
         if not isinstance(concurrency, int) or concurrency < 1:
-            raise ValueError(f"`concurrency` is {concurrency!r}: give a whole number from 1")
+            raise ValueError(f"`concurrency` is {concurrency!r}, but must be an integer of at least 1")
         self._make = make
         self._handler = handler
         self._concurrency = concurrency
@@ -118,7 +118,7 @@ class Worker(Generic[V]):
             if not attempt._holding.is_inherited:
                 if not self._is_stopping:
                     # A program that runs the worker in the background may never look at its result.
-                    log.error("the worker of %s stops: %r", attempt.path, error)
+                    log.error("the worker for %s is stopping because of an error: %r", attempt.path, error)
                 self._error = self._error or error
                 self.stop()
 
@@ -128,7 +128,7 @@ class Worker(Generic[V]):
         except NotDone as error:
             if error.code not in _PASSING:
                 raise
-            log.warning("the worker of %s gets no task, and tries again: %s", attempt.path, error)
+            log.warning("the worker for %s couldn't take a task and will retry: %s", attempt.path, error)
         await _bridge.sleep(1)
         return False
 
@@ -171,4 +171,4 @@ class Worker(Generic[V]):
                 self._error = error
                 self.stop()
             # Unless this counts as a failure, the task goes on to end one worker after another.
-            raise RuntimeError(f"the handler has raised {error!r}") from error
+            raise RuntimeError(f"the handler raised {error!r}") from error

@@ -102,7 +102,7 @@ pub(super) async fn run(call: &Call, txn: &Txn, is_serializable: bool) -> Result
     finished.map_err(|error| {
         refusals::own(
             Code::Unknown,
-            format!("the write was done, but its reply is lost: {}", error.message()),
+            format!("the write succeeded, but its response couldn't be returned: {}", error.message()),
         )
     })
 }
@@ -155,7 +155,8 @@ async fn scan(
     let (finished, _turn) = in_background(move || (read(), turn)).await?;
     match finished {
         Err(Refusal::TooManyKeys) => {
-            let text = format!("a request may read {LONG} keys: use smaller ranges");
+            let text =
+                format!("the request would read more than the limit of {LONG} keys: use smaller ranges");
             Err(refusals::own(Code::ResourceExhausted, text))
         }
         finished => {

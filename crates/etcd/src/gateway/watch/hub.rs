@@ -164,8 +164,10 @@ impl Subscriber {
     pub(in crate::gateway) fn add(&mut self, id: i64, span: Span, start: i64, view: View) -> Result<()> {
         let mut table = self.shared.hub.table.lock();
         if table.watches >= MAX_WATCHES {
-            let text =
-                format!("this server has {MAX_WATCHES} watches: watch prefixes, or use another server");
+            let text = format!(
+                "this server has reached its limit of {MAX_WATCHES} watches: watch prefixes \
+                 instead of single keys, or use another server"
+            );
             return Err(refusals::own(Code::ResourceExhausted, text));
         }
         let resource = view.resource();
@@ -203,7 +205,8 @@ impl Subscriber {
         if inbox.is_void {
             return Err(refusals::own(
                 Code::Aborted,
-                "an operator has deleted the key space: read all keys again",
+                "the watch was canceled because an operator deleted the etcd key space: read all keys \
+                 again",
             ));
         }
         Ok(Some((view.clone(), mem::take(&mut inbox.behind))))

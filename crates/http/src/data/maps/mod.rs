@@ -31,9 +31,9 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Key {
-    /// The key, as text.
+    /// The key. It is treated as a string unless `json_key` is true.
     key: String,
-    /// Reads the key as JSON, for a map whose keys are numbers, tuples or structs.
+    /// Parses the key as JSON. Use this for maps whose keys are numbers, tuples or structs.
     json_key: Option<bool>,
 }
 
@@ -41,9 +41,9 @@ struct Key {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Get {
-    /// The key, as text.
+    /// The key. It is treated as a string unless `json_key` is true.
     key: String,
-    /// Reads the key as JSON, for a map whose keys are numbers, tuples or structs.
+    /// Parses the key as JSON. Use this for maps whose keys are numbers, tuples or structs.
     json_key: Option<bool>,
     #[param(inline)]
     consistency: Option<Freshness>,
@@ -53,11 +53,11 @@ struct Get {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Put {
-    /// The key, as text.
+    /// The key. It is treated as a string unless `json_key` is true.
     key: String,
-    /// Reads the key as JSON, for a map whose keys are numbers, tuples or structs.
+    /// Parses the key as JSON. Use this for maps whose keys are numbers, tuples or structs.
     json_key: Option<bool>,
-    /// Milliseconds until the cluster removes the entry. Without it, the entry stays.
+    /// The entry's time to live in milliseconds. If omitted, the entry never expires.
     #[param(minimum = 1)]
     ttl_ms: Option<u64>,
     /// Converts the new value to the types of the current one, such as bytes or 32-bit floats, and rejects it
@@ -96,10 +96,12 @@ async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -
 
 /// Returns the value of a key.
 #[utoipa::path(get, path = "/v1/maps/entry/{*path}", tag = "maps", params(At, Get, ReadCondition), responses(
-    (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "Its version"))),
-    (status = 304, description = "The `ETag` is one of `If-None-Match`"),
-    (status = 412, description = "The `ETag` is none of `If-Match`"),
-    (status = 404, description = "The key has no value. `detail` tells if it has one with another `json_key`"),
+    (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "The \
+        value's version"))),
+    (status = 304, description = "The current `ETag` matches `If-None-Match`"),
+    (status = 412, description = "The current `ETag` doesn't match `If-Match`"),
+    (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
+        would find it"),
 ))]
 async fn get_entry(
     caller: Caller,
@@ -115,13 +117,15 @@ async fn get_entry(
     condition.answer(entry.version, Json(Data(entry.value)))
 }
 
-/// Sets the value of a key. Creates the map if there is none.
+/// Sets the value of a key, creating the map if it doesn't exist.
 #[utoipa::path(put, path = "/v1/maps/entry/{*path}", tag = "maps", request_body = Data,
     params(At, Put, ConditionHeaders, FenceHeader), responses(
-    (status = 200, description = "The value is replaced", body = Written, headers(("ETag" = String))),
-    (status = 201, description = "The key is new", body = Written, headers(("ETag" = String))),
-    (status = 409, description = "The map has this key only as JSON and `json_key` is missing, or `keep_types` found a different type"),
-    (status = 412, description = "The condition does not hold"),
+    (status = 200, description = "The existing value was \
+        replaced", body = Written, headers(("ETag" = String))),
+    (status = 201, description = "The key was added", body = Written, headers(("ETag" = String))),
+    (status = 409, description = "The key exists only in its JSON form and `json_key` wasn't set, or \
+        `keep_types` found a different type"),
+    (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),
 ))]
 async fn put_entry(
     caller: Caller,
@@ -154,9 +158,10 @@ async fn put_entry(
 /// Removes a key.
 #[utoipa::path(delete, path = "/v1/maps/entry/{*path}", tag = "maps",
     params(At, Key, ConditionHeaders, FenceHeader), responses(
-    (status = 204, description = "The key is removed"),
-    (status = 404, description = "The key had no value. `detail` tells if it has one with another `json_key`"),
-    (status = 412, description = "The condition does not hold"),
+    (status = 204, description = "The key was removed"),
+    (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
+        would find it"),
+    (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),
 ))]
 async fn remove_entry(
     caller: Caller,
@@ -175,10 +180,11 @@ async fn remove_entry(
     if had_value { Ok(StatusCode::NO_CONTENT) } else { Err(absent(&caller, &path, &key).await) }
 }
 
-/// Returns how long an entry will still live.
+/// Returns an entry's remaining time to live.
 #[utoipa::path(get, path = "/v1/maps/ttl/{*path}", tag = "maps", params(At, Key), responses(
-    (status = 200, description = "The time that is left", body = Lifetime),
-    (status = 404, description = "The key has no value. `detail` tells if it has one with another `json_key`"),
+    (status = 200, description = "The remaining time to live", body = Lifetime),
+    (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
+        would find it"),
 ))]
 async fn get_entry_ttl(caller: Caller, At(path): At, Params(params): Params<Key>) -> Result<Json<Lifetime>> {
     let key = &key_of(&params.key, params.json_key)?;
@@ -189,11 +195,12 @@ async fn get_entry_ttl(caller: Caller, At(path): At, Params(params): Params<Key>
     }
 }
 
-/// Lets an entry live for a time from now, or for ever. Value and version stay.
+/// Sets or removes an entry's time to live, without changing its value or version.
 #[utoipa::path(put, path = "/v1/maps/ttl/{*path}", tag = "maps", request_body = Lifetime,
     params(At, Key, FenceHeader), responses(
-    (status = 204, description = "The entry has the new time"),
-    (status = 404, description = "The key has no value. `detail` tells if it has one with another `json_key`"),
+    (status = 204, description = "The time to live was updated"),
+    (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
+        would find it"),
 ))]
 async fn set_entry_ttl(
     caller: Caller,

@@ -35,33 +35,34 @@ pub(super) fn routes() -> Routes {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Range {
-    /// Selects the keys that are text, and begin with this. It excludes `from` and `to`.
+    /// Selects the string keys that start with this prefix. Can't be combined with `from` or `to`.
     prefix: Option<String>,
-    /// The lowest key.
+    /// The start of the key range (inclusive).
     from: Option<String>,
-    /// The key above the highest one.
+    /// The end of the key range (exclusive).
     to: Option<String>,
-    /// Reads `from` and `to` as JSON.
+    /// Parses `from` and `to` as JSON.
     json_key: Option<bool>,
-    /// Begins with the highest key.
+    /// Returns the entries in descending key order.
     backwards: Option<bool>,
     /// Maximum number of entries, 100 by default.
     #[param(minimum = 1, maximum = 10_000)]
     limit: Option<u64>,
-    /// The `next` of the page before. The other parameters stay the same.
+    /// The `next` value from the previous page. Keep the other parameters the same.
     page: Option<String>,
     #[param(inline)]
     consistency: Option<Freshness>,
 }
 
-/// Entries in the order of their keys.
+/// A page of entries, sorted by key.
 #[derive(Default, Serialize, ToSchema)]
 struct EntryPage {
     entries: Vec<Entry>,
-    /// The parameter `page` for the next page. `null` on the last one.
+    /// Pass this as `page` to get the next page. `null` on the last page.
     #[schema(required)]
     next: Option<String>,
-    /// Present on the first page if `json_key` is missing, and the map has the key `from` or `to` only as JSON.
+    /// A hint that you may need `json_key`. It appears on the first page if you didn't set `json_key` and the
+    /// `from` or `to` key exists in the map only in its JSON form.
     #[serde(skip_serializing_if = "Option::is_none")]
     detail: Option<String>,
 }
@@ -87,7 +88,7 @@ impl Range {
         let (mut low, mut high) = match &self.prefix {
             None => (bound(&self.from, Bound::Included)?, bound(&self.to, Bound::Excluded)?),
             Some(prefix) if self.from.is_none() && self.to.is_none() => bounds_of(prefix),
-            Some(_) => return Err(Problem::malformed("give either `prefix`, or `from` and `to`")),
+            Some(_) => return Err(Problem::malformed("`prefix` can't be combined with `from` or `to`")),
         };
         if let Some(page) = &self.page {
             let last = Bound::Excluded(cursor::decode(page)?);
@@ -121,13 +122,19 @@ mod cursor {
         let byte = |digits| u8::from_str_radix(str::from_utf8(digits).ok()?, 16).ok();
         let bytes: Option<Vec<u8>> = text.as_bytes().chunks(2).map(byte).collect();
         let key = bytes.and_then(|bytes| decode_value(&bytes).ok());
-        key.ok_or_else(|| Problem::malformed("`page` takes the `next` of an earlier page"))
+        key.ok_or_else(|| {
+            Problem::malformed("`page` is invalid: pass the `next` value from the previous page")
+        })
     }
 }
 
-/// Returns a page of entries. Pages are no snapshot, but an entry that does not change is on exactly one.
+/// Returns a page of entries.
+///
+/// The pages don't form a consistent snapshot, but an entry that doesn't change while you read them appears
+/// exactly once.
 #[utoipa::path(get, path = "/v1/maps/entries/{*path}", tag = "maps", params(At, Range), responses(
-    (status = 200, description = "The page, which is empty if there is no map", body = EntryPage),
+    (status = 200, description = "A page of entries, which is empty if the map doesn't \
+        exist", body = EntryPage),
 ))]
 async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>) -> Result<Json<EntryPage>> {
     let limit = range.limit.unwrap_or(PAGE_ENTRIES);
@@ -182,7 +189,7 @@ async fn read_page(map: Map, range: &Range, bounds: Bounds, limit: u64) -> Resul
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Clear {
-    /// Must be `true`. So a caller that has mistaken this route for that of one entry loses nothing.
+    /// Must be `true`. This protects you from clearing the map when you meant to remove a single entry.
     all: bool,
 }
 
@@ -197,7 +204,10 @@ async fn clear_map(
     fence: Option<Fence>,
 ) -> Result<StatusCode> {
     if !clear.all {
-        return Err(Problem::malformed("this removes all entries: confirm it with `all=true`"));
+        return Err(Problem::malformed(
+            "this request would remove every entry in the map: to remove one entry, use /v1/maps/entry \
+             instead, or add `all=true` if you do want to remove them all",
+        ));
     }
     let clear = |map: Map| async move { fenced(map, fence).clear().await.map_err(problem) };
     caller.find(&path, clear).await.map(|_| StatusCode::NO_CONTENT)
@@ -207,11 +217,11 @@ async fn clear_map(
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Watch {
-    /// Selects one key.
+    /// Watches only this key.
     key: Option<String>,
-    /// Reads the key as JSON.
+    /// Parses `key` as JSON.
     json_key: Option<bool>,
-    /// Selects the keys that are text, and begin with this.
+    /// Watches only the string keys that start with this prefix.
     prefix: Option<String>,
 }
 
@@ -241,9 +251,11 @@ fn event_of(change: MapChange<Any, Any>) -> Result<Event> {
     Event::new(name, &Change { key, value, old, version: version.index().0 })
 }
 
-/// Streams the changes: `added`, `updated`, `removed` and `cleared`, with `key`, `value`, `old` and `version`.
+/// Streams changes to the map.
 ///
-/// Read the entries after the event `ready`, and again after each `gap`.
+/// The events are `added`, `updated`, `removed` and `cleared`, and use the fields `key`, `value`, `old` and
+/// `version`. To keep a copy of the map, read its entries after the `ready` event and again after each `gap`
+/// event.
 #[utoipa::path(get, path = "/v1/maps/events/{*path}", tag = "maps", params(At, Watch, Resume), responses(
     (status = 200, description = "Server-sent events", content_type = "text/event-stream"),
 ))]
@@ -261,7 +273,9 @@ async fn watch_map(
             (None, None) => map.watch().await?,
             (Some(key), None) => map.watch_key(key).await?,
             (None, Some(prefix)) => map.watch_range(Prefix(prefix)).await?,
-            (Some(_), Some(_)) => return Err(Problem::malformed("give either `key` or `prefix`")),
+            (Some(_), Some(_)) => {
+                return Err(Problem::malformed("`key` and `prefix` can't be used together"));
+            }
         };
         Ok(unfold(changes, |mut changes: MapStream<Any, Any>| async move {
             Some((changes.next().await.map_err(Problem::from).and_then(event_of), changes))

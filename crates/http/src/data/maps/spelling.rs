@@ -19,8 +19,9 @@ pub(super) async fn refuse_twin(map: &Map, path: &str, key: &Any) -> Result<()> 
     let Some(twin) = twin_in(key, |key| map.contains_key(key)).await? else { return Ok(()) };
     let (key, twin) = (brief(key), brief(twin));
     let detail = format!(
-        "not done: {path} has the key {twin}, and this would add the text {key} beside it: \
-        add `json_key=true`, or `json_key=false` if you mean the text"
+        "not done: {path} already has the key {twin}, and this request would add the text {key} as a \
+         separate key: add `json_key=true` to write to the existing key, or `json_key=false` if you do \
+         mean the text"
     );
     Err(Problem::new(Code::Refused, detail))
 }
@@ -54,8 +55,8 @@ pub(super) fn with_comment(events: Response) -> Response {
 /// has its answer already.
 pub(super) async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<String> {
     let (other, remedy) = match key {
-        Any::Text(text) => (serde_json::from_str::<Data>(text).ok()?.0, "send `json_key=true`"),
-        json => (Any::Text(json.to_string()), "send it without quotes, and with `json_key=false`"),
+        Any::Text(text) => (serde_json::from_str::<Data>(text).ok()?.0, "add `json_key=true` to the request"),
+        json => (Any::Text(json.to_string()), "send it without quotes and with `json_key=false`"),
     };
     let other = &other;
     let has_only_other = |map: Map| async move {
@@ -68,5 +69,5 @@ pub(super) async fn hint(caller: &Caller, path: &str, key: &Any) -> Option<Strin
     };
     let client = caller.client().await.ok()?;
     let is_misspelled = client.find(path, has_only_other).await.ok()??;
-    is_misspelled.then(|| format!("the map has the key {}: for that one, {remedy}", brief(other)))
+    is_misspelled.then(|| format!("the map does have the key {}: to use that key, {remedy}", brief(other)))
 }

@@ -28,15 +28,16 @@ pub(super) fn routes() -> Routes {
     Routes::new().routes(routes!(run_transaction))
 }
 
-/// The results of a transaction. A part without a result has `null`.
+/// The results of a transaction. Operations that return nothing have `null` as their result.
 #[derive(Serialize, ToSchema)]
 struct TransactionResult {
     /// Always `true`.
     done: bool,
-    /// The version of all writes. `null` if there are no effects.
+    /// The version shared by all of the transaction's writes, or `null` if it has no `then` operations.
     #[schema(required)]
     version: Option<u64>,
-    /// The state before the effects. In a replay it is `null` if it had more than 256 KiB.
+    /// The results of the `read` operations, which see the state before the transaction's writes. In a
+    /// replayed response, this is `null` if the results were larger than 256 KiB.
     #[schema(required, value_type = Option<Vec<Data>>)]
     read: Option<Box<RawValue>>,
     #[schema(value_type = Vec<Data>)]
@@ -56,15 +57,18 @@ struct Run<'a> {
     keyed: Option<&'a KeyedRequest>,
 }
 
-/// Checks conditions, reads, and applies effects on several resources: all in one step, or nothing.
+/// Runs an atomic transaction across several resources.
 ///
-/// The effect `tasks done` completes a task, if its `token` is the `token_text` of the take. So the other
-/// effects happen exactly once.
+/// The transaction checks its conditions, performs its reads and applies all of its writes, or else changes
+/// nothing. To process a task exactly once, include a `tasks done` operation and set its `token` to the
+/// `token_text` that you received with the task.
 #[utoipa::path(post, path = "/v1/transactions", tag = "transactions", params(FenceHeader),
     request_body = TransactionBody, responses(
-    (status = 200, description = "The transaction is done", body = TransactionResult),
-    (status = 409, description = "A part is refused, or the grant of `Atomix-Fence` is not held"),
-    (status = 412, description = "A condition does not hold, or the task of `tasks done` is lost. `unmet` names the part, as in `if[0]`"),
+    (status = 200, description = "The transaction was committed", body = TransactionResult),
+    (status = 409, description = "An operation was rejected, or the lock or leadership in `Atomix-Fence` \
+        is no longer held"),
+    (status = 412, description = "A condition wasn't met, or the task in `tasks done` was lost. `unmet` \
+        identifies the part, such as `if[0]`"),
 ))]
 async fn run_transaction(
     caller: Caller,
@@ -79,7 +83,8 @@ async fn run_transaction(
         Ok(Outcome::Done(report)) => done(&report, keyed),
         Ok(Outcome::Unmet(place)) => {
             let cause = if place.completes_task() {
-                "names a task that is lost or has ended, or has a rounded `token`: send the `token_text` of the take"
+                "refers to a task that is lost or has ended, or its `token` was rounded (send the \
+                 `token_text` that you received with the task)"
             } else {
                 "does not hold"
             };
@@ -112,7 +117,8 @@ fn done(report: &Report, keyed: Option<&KeyedRequest>) -> Response {
 /// Names a part in its problem.
 fn blame(place: &Place, problem: Problem) -> Problem {
     if problem.code == Code::NeedsUpgrade && place.completes_task() {
-        let remedy = "this effect needs 0.1.4: upgrade all servers, and finish the upgrade";
+        let remedy = "completing a task in a transaction requires Atomix 0.1.4 or later: upgrade all servers, \
+            and finish the upgrade";
         return Problem::new(problem.code, format!("{place}: {remedy}"));
     }
     Problem::new(problem.code, format!("{place}: {}", problem.detail))
@@ -149,9 +155,10 @@ impl<'a> Run<'a> {
             };
             let Some(place) = error.part().and_then(|part| self.plan.place_of(part)) else {
                 return Err(match error {
-                    TransactionError::Unmet(_) => {
-                        Problem::new(Code::Fenced, "not done: the grant of `Atomix-Fence` is not held")
-                    }
+                    TransactionError::Unmet(_) => Problem::new(
+                        Code::Fenced,
+                        "not done: the lock or leadership in `Atomix-Fence` is no longer held",
+                    ),
                     error => error.into(),
                 });
             };
@@ -161,8 +168,8 @@ impl<'a> Run<'a> {
                 TransactionError::Conflict(_) if Instant::now() < give_up => continue,
                 TransactionError::Conflict(_) => Problem::new(
                     Code::Contended,
-                    "not done: other clients have changed its result again and again; retry, or move \
-                     this read into a transaction without effects",
+                    "not done: this read kept conflicting with concurrent writes; retry, or move it to \
+                     a read-only transaction",
                 ),
                 TransactionError::Refused(_, reason) => {
                     Problem::new(Code::Refused, format!("not done: {reason}; nothing was changed"))

@@ -20,8 +20,8 @@ impl ToSchema for TransactionBody {
 
 impl PartialSchema for TransactionBody {
     fn schema() -> RefOr<Schema> {
-        let summary =
-            "Conditions (`if`), reads of the state before the effects (`read`), and effects (`then`).";
+        let summary = "A transaction consists of conditions (`if`), reads (`read`) and writes (`then`). The \
+            reads see the state before the writes.";
         let mut transaction = closed().description(Some(summary)).min_properties(Some(1));
         for (list, forms) in forms() {
             let parts = forms.iter().fold(OneOfBuilder::new(), |parts, form| parts.item(part(form)));
@@ -60,13 +60,14 @@ fn part(form: &Form) -> ObjectBuilder {
 fn field(operation: &str, name: &str) -> ObjectBuilder {
     let integer = || {
         of_type(SchemaType::from_iter([Type::Integer, Type::String]))
-            .description(Some("A whole number. It may have quotes."))
+            .description(Some("An integer, written as a number or a string."))
     };
     match name {
-        "token" if operation.starts_with("tasks") => {
-            integer().description(Some("The `token_text` of the take. JavaScript may round its `token`."))
-        }
-        "id" => integer().description(Some("The `id_text` of the task. JavaScript may round its `id`.")),
+        "token" if operation.starts_with("tasks") => integer().description(Some(
+            "The `token_text` that you received with the task. Avoid `token`, which JavaScript may \
+             round.",
+        )),
+        "id" => integer().description(Some("The task's `id_text`. Avoid `id`, which JavaScript may round.")),
         "version" | "token" | "priority" => integer(),
         "value" if operation.starts_with("long") => integer(),
         "ttl" | "delay" => {

@@ -147,11 +147,17 @@ impl Polling<'_> {
             Answer::Deleted => ResourceError::Deleted.into(),
             Answer::OtherTerms => refusals::other_terms(self.path),
             Answer::KeyUsed => refusals::key_used(),
-            Answer::Full(Shortage::Bytes) => {
-                Problem::new(Code::Limit, "the grants of this session have too many headers: release one")
-            }
+            Answer::Full(Shortage::Bytes) => Problem::new(
+                Code::Limit,
+                "the headers of the tasks that this session holds have reached their size limit: \
+                 complete or release a task first",
+            ),
             Answer::Full(_) => refusals::too_many_grants(self.max_grants()),
-            Answer::Lost => Problem::new(Code::Lost, "the session has lost the grant meanwhile: ask again"),
+            Answer::Lost => Problem::new(
+                Code::Lost,
+                "the session lost what it had acquired before the response was sent: send the request \
+                 again",
+            ),
             _ => unexpected(),
         }
     }
@@ -164,8 +170,12 @@ impl Contact<'_> {
         // The answers to renewals would wait behind this query.
         let session = self.session_request.caller.client().await?.atomix.session().await?;
         let delivered = timeout(max_wait, delegation::await_delivery(&*session, index)).await;
-        Ok(delivered
-            .map_err(|_| Problem::new(Code::OutcomeUnknown, "not all clients know of the member yet"))??)
+        Ok(delivered.map_err(|_| {
+            Problem::new(
+                Code::OutcomeUnknown,
+                "the member joined, but not all clients have been notified yet: retry the request",
+            )
+        })??)
     }
 
     /// Describes a grant. An item or a task whose value does not decode returns to its queue.

@@ -164,7 +164,7 @@ impl Poll<'_> {
                 _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return Err(Problem::stopping()),
                 _ = self.ticket.changes.changed() => {}
                 () = session.cluster.sleep_until(give_up) => {
-                    let silence = Problem::new(Code::Unavailable, "the cluster has not answered in time: retry");
+                    let silence = Problem::new(Code::Unavailable, "the cluster didn't respond in time: retry the request");
                     return if is_waiting { Ok(false) } else { Err(silence) };
                 }
             }

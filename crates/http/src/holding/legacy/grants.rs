@@ -319,8 +319,11 @@ impl SessionRequest {
         match self.in_time(report.answer()).await {
             Err(problem) if problem.code != Code::Deleted => {
                 // The client sends a release again, so it is never certain that it has no effect.
-                let detail =
-                    format!("the grant is given back at the latest with the session: {}", problem.detail);
+                let detail = format!(
+                    "the release wasn't confirmed, but it will happen no later than when the \
+                     session ends: {}",
+                    problem.detail
+                );
                 Err(Problem::new(Code::OutcomeUnknown, detail).into())
             }
             _ => Ok(()),

@@ -174,7 +174,11 @@ impl Held {
     /// have ended the caller's process.
     pub(super) fn abandon(self) {
         if let Held::Task(claim, _) = self {
-            drop(claim.into_task().fail(Failure::new("the worker has lost its session, or its contact")));
+            drop(
+                claim
+                    .into_task()
+                    .fail(Failure::new("the worker's session ended, or the worker stopped renewing it")),
+            );
         }
     }
 }

@@ -39,7 +39,12 @@ impl Items {
         let taking = self.requests.request(&Take { wait: Wait::Milliseconds(milliseconds(wait)) }, None);
         let (hold, item) = match taking.await {
             Ok((hold, Given::Item(item))) => (hold, item),
-            Ok(_) => return Err(Problem::new(Code::Unreadable, "the queue has not answered with an item")),
+            Ok(_) => {
+                return Err(Problem::new(
+                    Code::Unreadable,
+                    "the queue responded with something other than an item",
+                ));
+            }
             Err(Denied::Refused(Refusal::Held | Refusal::TimedOut)) => return Ok(None),
             Err(denied) => return Err(QueueError::from(denied).into()),
         };

@@ -211,9 +211,10 @@ impl SessionRequest {
     async fn in_time<T>(&self, write: impl Future<Output = Result<T>>) -> Result<T> {
         match timeout(self.shared.limits.operation_time, write).await {
             Ok(answer) => answer.map_err(|problem| self.explain(problem)),
-            Err(_) => {
-                Err(Problem::new(Code::OutcomeUnknown, "the cluster has not answered in time: ask again"))
-            }
+            Err(_) => Err(Problem::new(
+                Code::OutcomeUnknown,
+                "the cluster didn't respond in time: retry the request",
+            )),
         }
     }
 
@@ -227,7 +228,8 @@ impl SessionRequest {
     pub(super) async fn close(&self) -> Result<()> {
         self.session.end(&mut self.session.state.lock());
         let closed = timeout(self.shared.limits.operation_time, self.session.close()).await;
-        let detail = "the cluster has not answered: it ends the session at the latest at its timeout";
+        let detail = "the cluster didn't confirm that the session was closed; if it wasn't, it will expire \
+            after its timeout";
         closed.map_err(|_| Problem::new(Code::OutcomeUnknown, detail))
     }
 }

@@ -48,7 +48,8 @@ struct Server {
     statuses: Option<watch::Receiver<Status>>,
 }
 
-/// What was done to a server. A `frozen` one stands still, and an `isolated` one has no network.
+/// The simulated condition of a server. A `frozen` server is paused, and an `isolated` one is cut off from
+/// the network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, ToSchema)]
 #[serde(rename_all = "kebab-case")]
 #[schema(as = DevCondition)]
@@ -129,7 +130,10 @@ impl Controls {
                 cluster.kill(place).await.and(cluster.restart(place).await)
             }
             (Condition::Killed, _) => {
-                return Err(Problem::new(Code::Refused, format!("server {id} is killed: let it run first")));
+                return Err(Problem::new(
+                    Code::Refused,
+                    format!("server {id} was killed: set it to `running` before you freeze or isolate it"),
+                ));
             }
             (_, Condition::Running) => cluster.heal(place),
             (_, Condition::Frozen) => cluster.freeze(place),

@@ -31,7 +31,7 @@ struct DevServers {
 
 #[derive(Serialize, ToSchema)]
 struct DevServer {
-    /// Its id, as in `/v1/cluster/status`. `null` until it has one.
+    /// The server's ID, as in `/v1/cluster/status`. `null` until it has been assigned one.
     #[schema(required)]
     server: Option<u64>,
     address: String,
@@ -42,14 +42,15 @@ struct DevServer {
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
 struct Change {
-    /// The server's id.
+    /// The server's ID.
     server: u64,
-    /// `running` restarts a killed server, and heals a frozen or isolated one.
+    /// The condition to put the server in. `running` restarts a killed server, and restores a frozen or
+    /// isolated one to normal.
     #[param(inline)]
     condition: Condition,
 }
 
-/// Returns the condition of each server. It needs the right `manage` at `/`.
+/// Returns the condition of each server. Requires the `manage` permission at `/`.
 #[utoipa::path(get, path = "/v1/dev/servers", tag = "dev", responses(
     (status = 200, description = "The servers", body = DevServers),
 ))]
@@ -62,11 +63,14 @@ async fn list_dev_servers(
     Ok(listed(&controls))
 }
 
-/// Kills, freezes, isolates, heals or restarts a server. It needs the right `manage` at `/`, and no leader.
+/// Kills, freezes, isolates, heals or restarts a server.
+///
+/// Requires the `manage` permission at `/`. Works even when the cluster has no leader.
 #[utoipa::path(put, path = "/v1/dev/servers", tag = "dev", params(Change), responses(
     (status = 200, description = "The servers after the change", body = DevServers),
     (status = 404, description = "There is no such server"),
-    (status = 409, description = "No server would run, or a killed one is to be frozen or isolated"),
+    (status = 409, description = "This is the last usable server, or you tried to freeze or isolate a \
+        killed server"),
 ))]
 async fn set_dev_server(
     caller: Caller,
@@ -92,7 +96,12 @@ fn listed(controls: &Controls) -> Json<DevServers> {
 /// Asks a server for its setup, which only a manager may read. The server that has applied most knows the newest
 /// rules. One that has just restarted may know none.
 async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
-    let unavailable = || Problem::new(Code::Unavailable, "no server has confirmed the caller's right: retry");
+    let unavailable = || {
+        Problem::new(
+            Code::Unavailable,
+            "no server could confirm that you have the `manage` permission: retry shortly",
+        )
+    };
     let running = controls.servers().into_iter().filter(Server::is_running);
     let server = running.max_by_key(Server::applied).ok_or_else(unavailable)?;
     let transport = &*caller.transport();
@@ -106,7 +115,8 @@ async fn authorize(caller: &Caller, controls: &Controls) -> Result<()> {
         // A server without a leader closes the connection, and names no denial.
         Err(error) => {
             let detail = format!(
-                "the controls need the right `manage` at /, and the server has not confirmed it: {error}"
+                "controlling servers requires the permission `manage` at /, which the server didn't \
+                 confirm for you: {error}"
             );
             Err(Problem::new(Code::Forbidden, detail))
         }
