@@ -13,7 +13,8 @@ pub(crate) trait Grant {
     /// Whether the client opens a new session, and gets the grant again, when its session has ended.
     const RECOVERS: bool = false;
     /// Probable reasons of a loss, for the error message.
-    const LOSS: &'static str = "it was deleted, the cluster was out of reach, or it was restored from a copy";
+    const LOSS: &'static str =
+        "it was deleted, the cluster was unreachable, or the cluster was restored from a backup or a copy";
 
     /// Returns for how long no other client can have the grant. Zero if that is uncertain.
     fn valid_for(&self) -> Duration;

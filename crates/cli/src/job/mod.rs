@@ -63,7 +63,7 @@ pub(crate) fn ensure_supported() -> Result {
     if !cfg!(target_os = "linux") {
         bail!(
             Usage,
-            "running a program under a grant needs Linux: use a Linux container, or the crate `atomix`"
+            "this command needs Linux to supervise the program that it runs: use a Linux container, or the `atomix` crate"
         );
     }
     Ok(())
@@ -125,9 +125,11 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
     let interrupt = async || Interrupt::PassOn(signals.next().await);
     let result = match watch(job, || grant.valid_for(), grant.lost(), interrupt).await {
         Err(error) => return Err(unsupervised(&error)),
-        Ok(Ending::Lost) => return lost(&format!("and the command ended: {}", reason_of_loss(&grant))),
+        Ok(Ending::Lost) => return lost(&format!("and the command was stopped: {}", reason_of_loss(&grant))),
         Ok(_) if grant.valid_for().is_zero() => {
-            return lost("before the command ended by itself: check what it has done");
+            return lost(
+                "before the command finished, so another client may have held it at the same time: check what the command did",
+            );
         }
         Ok(Ending::Interrupted) => Err(failure!(Interrupted, "interrupted")),
         Ok(Ending::Exited(status)) => Ok(status.code),
@@ -135,7 +137,7 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
     if let Err(error) = grant.give_back(result == Ok(0)).await {
         // The exit code of the command stays.
         stderr::tell(format_args!(
-            "can't give back {path}: {error}; the cluster does so when the session ends"
+            "can't release {path}: {error}; the cluster will release it when the session ends"
         ));
     }
     result
@@ -144,9 +146,9 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
 /// Returns why a grant was lost, or the probable reasons.
 fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
     match grant.loss() {
-        Some(Loss::Revoked) => "an operator has revoked it",
+        Some(Loss::Revoked) => "an operator revoked it",
         Some(Loss::SessionEnded(SessionEnd::EndedByOperator | SessionEnd::RevocationIgnored)) => {
-            "the log of the servers names the operator"
+            "an operator's action ended this client's session, and the servers' logs say who it was"
         }
         _ => G::LOSS,
     }
@@ -154,6 +156,6 @@ fn reason_of_loss<G: Grant>(grant: &G) -> &'static str {
 
 /// Returns the failure for an error of [`watch()`].
 pub(crate) fn unsupervised(error: &io::Error) -> Failure {
-    let advice = "is a limit of processes or open files reached?";
+    let advice = "check the limits on processes and open files (`ulimit -a`)";
     failure!("can't start a process to supervise the command: {error}; {advice}")
 }

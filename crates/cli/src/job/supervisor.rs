@@ -111,7 +111,7 @@ pub(crate) async fn run(command: &[OsString]) -> Result<u8> {
         End::Done | End::Expired => {
             Ok(supervisor.code.unwrap_or(exit_code(None, Some(Signal::KILL.as_raw()))))
         }
-        End::ParentEnded => bail!(Interrupted, "the parent of `supervise` has ended"),
+        End::ParentEnded => bail!(Interrupted, "the `atomix` process that started this command has exited"),
     }
 }
 

@@ -114,8 +114,7 @@ impl Watch<'_> {
                 let held = &self.job.at.path;
                 let signal = if self.job.finishes_at_sigterm { "A second SIGTERM" } else { "SIGTERM" };
                 stderr::tell(format_args!(
-                    "the command has ended, but it started processes that still run: {names}; {held} stays held until they end. \
-                     {signal} ends them, and with --command-only they continue"
+                    "the command has exited, but it started processes that are still running: {names}; {held} stays held until they exit. {signal} to this process stops them. To leave such processes running without waiting for them, use --command-only"
                 ));
             }
         }
@@ -156,8 +155,8 @@ impl Watch<'_> {
                     self.supervised.signal_group(Signal::CONT);
                 } else if !self.suspend().await {
                     // The kernel does the same to processes that no shell can continue.
-                    let reason = "the command reads from a terminal that belongs to other processes";
-                    stderr::tell(format_args!("{reason}: it gets SIGHUP"));
+                    let reason = "the command tried to read from a terminal that belongs to other processes";
+                    stderr::tell(format_args!("{reason}, so it is being sent SIGHUP"));
                     self.supervised.signal_group(Signal::HUP);
                 }
             }

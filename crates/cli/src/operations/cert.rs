@@ -24,7 +24,7 @@ pub(crate) fn run(args: Cert) -> Result {
                 Authority::new(&cluster, Validity::days(days)).map_err(|error| failure!(Usage, "{error}"))?;
             if ["ca.pem", "ca.key"].iter().any(|name| dir.join(name).exists()) {
                 let dir = dir.display();
-                bail!("{dir} contains a CA already, which is never overwritten: choose another --dir");
+                bail!("{dir} already contains a CA, which is never overwritten: choose another --dir");
             }
             save(&dir.join(CA), ca.certificate_pem(), ca.key_pem(), false, json)
         }
@@ -55,7 +55,9 @@ fn issue(
     let stem = out.clone().unwrap_or_else(|| dir.join(file));
     if stem.file_name().is_none_or(|name| name.eq_ignore_ascii_case(CA)) {
         let stem = stem.display();
-        bail!("{stem} can't name these files, and `ca` is reserved for a CA: choose a name with --out");
+        bail!(
+            "can't save the certificate as {stem}: the path must end in a file name other than `ca`, which is reserved for the CA. Choose another name with --out"
+        );
     }
     refuse_shared_files([dir.join(CA), stem.clone()].map(|stem| paths_of(&stem)).as_flattened())?;
     save(&stem, issued.certificate_pem(), issued.key_pem(), true, *json)
@@ -88,7 +90,7 @@ fn save(stem: &Path, certificate: &str, key: &str, replaces: bool, is_json: bool
     let paths = paths_of(stem);
     let failed = |path: &Path, error: io::Error| {
         let cause = files::explain(&error, path, Need::Replace);
-        let advice = cause.as_deref().unwrap_or("check its directory, or choose another place");
+        let advice = cause.as_deref().unwrap_or("check its directory, or choose another location");
         failure!("can't write {}: {error}; {advice}", path.display())
     };
     let mut drafts = Vec::new();

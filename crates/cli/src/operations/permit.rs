@@ -43,11 +43,13 @@ pub(crate) async fn run(args: Permit) -> Result {
         Permit::Token(PermitToken::Add { client, cluster }) => {
             let token = new_token()?;
             let id = with(&cluster, async |_, all| Ok(all.add_token(&client, &token).await?)).await?;
-            note(&format!("token {id} belongs to {client}; the cluster can't show its secret again"));
+            note(&format!(
+                "token {id} belongs to {client}; save its secret now, because it can't be shown again"
+            ));
             if !try_write(format!("{}\n", token.expose()).as_bytes())? {
                 bail!(
                     OutcomeUnknown,
-                    "token {id} was added, but standard output is closed: remove it, and add another one"
+                    "token {id} was added, but its secret couldn't be printed because standard output is closed: remove it with `atomix permit token remove {id}`, and add another one"
                 );
             }
             Ok(())
@@ -69,7 +71,7 @@ async fn with<T>(
 ) -> Result<T> {
     session::with(cluster, async |atomix| match atomix.permissions().await {
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {
-            bail!("permissions need a newer version on all servers: upgrade and start them, or finish a held upgrade; see `atomix upgrade status`")
+            bail!("permissions need a newer version on all servers: run `atomix upgrade status` to see whether a server must be upgraded or started, or a held upgrade must be finished")
         }
         permissions => command(atomix, permissions?).await,
     })
@@ -87,10 +89,10 @@ async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules, added
         added => _ = added?,
     }
     if is_first {
-        note("this is the first rule: from now on, the cluster refuses all that no rule allows");
+        note("this is the first rule: from now on, the cluster rejects every request that no rule allows");
         if all.list().await.is_err() {
             let advice = format!("continue with the certificate or a token of {}", rules.client);
-            note(&format!("that has ended this client's session: {advice}"));
+            note(&format!("the new rule ended this client's session: {advice}"));
         }
     }
     Ok(())
@@ -99,7 +101,7 @@ async fn add(atomix: &Atomix, all: &DistributedPermissions, rules: &Rules, added
 async fn remove(all: &DistributedPermissions, rules: &Rules) -> Result {
     let (Rules { client, rights, prefix, guarded }, removed) = (rules, rules.each());
     guarded.check(all.list().await?, |after| after.rules.retain(|rule| !removed.contains(rule)))?;
-    let missing = format!("{client} has no such right at exactly {prefix}; see `atomix permit list`");
+    let missing = format!("{client} has no such permission at exactly {prefix}; see `atomix permit list`");
     ensure(all.remove(client, rights, prefix).await?, missing)
 }
 
@@ -117,8 +119,7 @@ impl LockoutGuard {
         change(&mut listing);
         match locked_out(&listing) {
             Some(manager) if !was_locked && !self.force && self.cluster.identity.tls()?.is_none() => bail!(
-                "no client could change the rules afterwards, because no manager would have a token: check the name, and first run \
-                 `atomix permit token add {manager}`, or use --force; nothing was changed"
+                "this would lock everyone out of changing the rules, because no client with the `manage` permission would have a token. Check the client's name, and run `atomix permit token add {manager}` first. Use --force only if that client can log in with a TLS certificate; nothing was changed"
             ),
             _ => Ok(()),
         }

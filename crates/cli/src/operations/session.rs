@@ -36,7 +36,7 @@ async fn list(
             tokio::try_join!(atomix.sessions(), atomix.sees_all_sessions()).map_err(explain_version)?;
         if !are_all {
             note(
-                "these are only the sessions of this client's name: all others need the right `manage` at /",
+                "showing only the sessions that have this client's name: to see the others, you need the `manage` permission at /",
             );
         }
         sessions.retain(|summary| summary.client.session != own);
@@ -69,7 +69,8 @@ async fn list(
 async fn show(id: SessionId, ClusterQuery { cluster, json }: &ClusterQuery) -> Result {
     let found =
         session::with(cluster, async |atomix| atomix.session_details(id).await.map_err(explain_version));
-    let causes = "it has ended, or it belongs to another client and this one lacks the right `manage` at /";
+    let causes =
+        "it has ended, or it belongs to another client and you don't have the `manage` permission at /";
     let details = found.await?.ok_or_else(|| failure!("can't show session {id}: {causes}"))?;
     if *json {
         let mut json = as_json(&details.summary);
@@ -112,7 +113,10 @@ fn as_text(SessionDetails { summary, participants, .. }: &SessionDetails) -> Str
         facts.row(["reported version", &text(&reported.version)]);
         facts.row(["reported label", &text(&reported.label)]);
     } else {
-        facts.row(["reported", "nothing: the client has an earlier version, or has not reached this leader"]);
+        facts.row([
+            "reported",
+            "nothing: the client runs an older version, or hasn't connected to this leader yet",
+        ]);
     }
     if participants.is_empty() {
         return format!("{facts}\nThe session holds nothing, waits for nothing, and watches nothing.");

@@ -68,8 +68,9 @@ pub(crate) async fn run(ClusterQuery { cluster, json }: &ClusterQuery) -> Result
         for other in others.iter().filter(|_| answer.status.is_ok()) {
             if let Err(error) = &other.status {
                 let (address, own) = (&answer.address, &other.address);
-                let note =
-                    format!("{address}: its advertised address {own} does not answer from here: {error}");
+                let note = format!(
+                    "{address}: its advertised address {own} can't be reached from this machine: {error}"
+                );
                 text += &format!("{}\n", message(note));
             }
         }
@@ -111,7 +112,8 @@ fn refusals(address: &str, counters: &[(String, u64)]) -> Option<String> {
     let is_refusal = |name: &str| name.contains("_refus") || name.contains("_denied");
     let counted = counters.iter().filter(|(name, count)| *count > 0 && is_refusal(name));
     let counted = Vec::from_iter(counted.map(|(name, count)| format!("{name} {count}")));
-    (!counted.is_empty()).then(|| format!("{address}: since its start: {}\n", counted.join(", ")))
+    (!counted.is_empty())
+        .then(|| format!("{address}: rejections since the server started: {}\n", counted.join(", ")))
 }
 
 /// Queries servers, and all members that they know. Fails if none of these servers answers.
@@ -123,7 +125,7 @@ pub(crate) async fn query_all(
     let servers: Vec<String> = parse_addresses(servers)?.iter().map(ToString::to_string).collect();
     let mut answers = query(transport, &servers, within).await;
     let Some(first) = answers.first() else {
-        bail!(Usage, "--cluster names no server: name one, such as 127.0.0.1:8701")
+        bail!(Usage, "--cluster names no server: pass at least one address, such as 127.0.0.1:8701")
     };
     if let (Err(reason), None) = (&first.status, answered(&answers).next()) {
         let mut failures = answers.iter().filter_map(|answer| answer.status.as_ref().err());
@@ -332,7 +334,7 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
     }
     Some(format!(
         "{corrupt} of {voters} voters have no vote until they are repaired ({addresses}). \
-         Only a leader can repair them, but its election needs {needed} votes: see `atomix log verify`"
+         Only a leader can repair them, but electing one takes {needed} votes. Stop each of these servers and run `atomix log verify` on its data directory to see the damage"
     ))
 }
 

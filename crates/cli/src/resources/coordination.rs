@@ -70,8 +70,8 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
 async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> {
     let lock = match atomix.read_write_lock(&at.path).await {
         Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == "lock" => {
-            let advice = "wait until no client uses it, and then delete it";
-            bail!("{} is a lock of an earlier version, which can't be shared; {advice}", at.path)
+            let advice = "to use --shared, choose another path, or wait until no client uses this lock and then delete it";
+            bail!("{} is a lock that an older version created, so it can't be shared; {advice}", at.path)
         }
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {
             bail!(
@@ -233,7 +233,7 @@ async fn stand(at: &At, data: Option<&Any>, job: &args::Job) -> Result<u8> {
             ended => return ended,
         };
         stderr::tell(format_args!(
-            "{failure}; this process stands for election again when it reaches the cluster"
+            "{failure}; this process will rejoin the election when it can reach the cluster"
         ));
         if tokio::time::timeout(PAUSE, signals.next()).await.is_ok() {
             bail!(Interrupted, "interrupted");
@@ -293,7 +293,7 @@ async fn arrive(look: ResourceQuery, parties: u32, wait: Option<Duration>) -> Re
         let barrier = atomix.barrier(&path, parties).await?;
         let arrival = async {
             let Some(limit) = wait else { return Ok(barrier.wait().await?) };
-            let advice = "all that waited must arrive again";
+            let advice = "every party that was waiting must wait at the barrier again";
             let late = failure!("not all {parties} parties of {path} arrived in time: {advice}");
             barrier.wait_for(limit).await?.ok_or(late)
         };

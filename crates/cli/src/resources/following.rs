@@ -34,7 +34,7 @@ impl At {
                     bail!("{path} was deleted; {again} to wait for a new one")
                 }
                 Err(end) => {
-                    bail!("{doing} {path} has ended: {end}; events may be missing from here on: {again}")
+                    bail!("stopped {doing} {path}: {end}; to receive further events, {again}")
                 }
             };
             tokio::select! {

@@ -25,7 +25,7 @@ type AnyGroup = DistributedMembershipGroup<Any>;
 impl Grant for AnyGroup {
     const RECOVERS: bool = true;
     const LOSS: &'static str =
-        "another process joined as the same member, or the member was removed or lost its rights";
+        "another process joined as the same member, or the member was removed or lost its permissions";
 
     fn valid_for(&self) -> Duration {
         FOR_GOOD

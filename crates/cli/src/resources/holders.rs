@@ -53,7 +53,7 @@ pub(crate) async fn run(Holders { under, look, sort, limit }: &Holders) -> Resul
 pub(crate) fn cut_to<T>(rows: &[T], limit: Option<usize>) -> &[T] {
     let shown = limit.unwrap_or(usize::MAX).min(rows.len());
     if shown < rows.len() {
-        note(&format!("these are the first {shown} of {}", rows.len()));
+        note(&format!("showing the first {shown} of {}", rows.len()));
     }
     &rows[..shown]
 }

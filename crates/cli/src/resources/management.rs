@@ -34,7 +34,7 @@ pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Res
     if folder == "/" {
         bail!(
             Usage,
-            "/ would be all resources, which an empty variable in a script also gives: name a folder"
+            "can't delete / recursively, because that would delete all resources: name a folder instead. If a script built this path, check it for an empty variable"
         );
     }
     session::with(cluster, async |atomix| {
@@ -51,7 +51,7 @@ pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Res
         let deleted = all.len() - failures.len();
         Err(Failure::new(
             exit,
-            format!("{deleted} of {} resources are deleted: {}", all.len(), first.message),
+            format!("{deleted} of {} resources were deleted: {}", all.len(), first.message),
         ))
     })
     .await
@@ -70,8 +70,8 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
     let release = async {
         while atomix.exists(path).await?.is_some() {
             if begin.elapsed() > timeout {
-                let end = "it goes at the end of the holder's session, which `atomix revoke` brings about";
-                bail!(OutcomeUnknown, "{path} is revoked, but its holder has not released it: {end}");
+                let end = "it will be deleted when the holder's session ends. To force the session to end, run `atomix revoke`";
+                bail!(OutcomeUnknown, "{path} was revoked, but its holder has not released it: {end}");
             }
             tokio::time::sleep(POLL).await;
         }
@@ -84,8 +84,7 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
 fn not_deleted(error: Error) -> Failure {
     match error {
         Error::Resource(ResourceError::InUse(path)) if path == permissions::PATH => failure!(
-            "{path} holds the permissions of this cluster: `atomix permit clear` removes them, and opens the \
-             cluster to all clients"
+            "{path} holds the permissions of this cluster and can't be deleted. Only if you want to open the cluster to all clients, remove them with `atomix permit clear`"
         ),
         other => other.into(),
     }
@@ -96,10 +95,10 @@ pub(crate) async fn resume(At { path, cluster }: &At) -> Result {
     let problem = match session::with(cluster, async |atomix| Ok(atomix.resume(path).await?)).await? {
         Resumed::Resumed => return Ok(()),
         Resumed::SameCode => {
-            "has stopped, and not all servers have a later revision of its code: upgrade them, and finish the upgrade if it is held"
+            "can't be resumed yet, because not all servers run a newer revision of the code that stopped it: upgrade them, and finish the upgrade if it is held"
         }
-        Resumed::StoppedAgain => "has stopped again; the error of its next operation names the reason",
-        _ => "is no resource that has stopped",
+        Resumed::StoppedAgain => "has stopped again; to see why, try any operation on it and read the error",
+        _ => "is not a stopped resource, so there is nothing to resume",
     };
     Err(failure!("{path} {problem}"))
 }

@@ -30,11 +30,11 @@ pub(crate) async fn revoke(args: &Revoke) -> Result {
             Revoked::Begun(handover) => handover,
             Revoked::OtherHolder => {
                 let holders = holders().await.unwrap_or_default();
-                bail!("nothing was changed: the named holder has no grant of {shown}, but another one has{holders}")
+                bail!("nothing was changed: {shown} is not held by the holder that you specified, but by another one{holders}")
             }
             Revoked::SeveralHolders => {
                 let holders = holders().await.unwrap_or_default();
-                bail!("several sessions hold {shown}, so name one with --session, or use --all{holders}")
+                bail!("several sessions hold {shown}, so choose one with --session, or use --all{holders}")
             }
             _ => bail!("no client holds {shown}; nothing was changed"),
         };
@@ -44,7 +44,7 @@ pub(crate) async fn revoke(args: &Revoke) -> Result {
         }
         let longest = |holder: &RevokedHolder| holder.grace.saturating_add(holder.session_timeout);
         let longest = handover.holders().iter().map(longest).max().unwrap_or_default();
-        wait(handover.completed(), &format!("{shown} is revoked, but still held"), longest, cluster).await
+        wait(handover.completed(), &format!("{shown} was revoked, but is still held"), longest, cluster).await
     })
     .await
 }
@@ -53,13 +53,13 @@ pub(crate) async fn revoke(args: &Revoke) -> Result {
 pub(crate) async fn end_session(EndSession { session, no_wait, json, cluster }: &EndSession) -> Result {
     session::with(cluster, async |atomix| {
         let Some(ending) = atomix.end_session(SessionId(*session)).await? else {
-            bail!("session {session} is not open; `atomix session list` prints those that are")
+            bail!("session {session} is not open; run `atomix session list` to see the open sessions")
         };
         print_ending(&ending, *json);
         if *no_wait {
             return Ok(());
         }
-        let state = format!("session {session} is ending, but keeps what it holds");
+        let state = format!("session {session} is ending, but hasn't released what it holds yet");
         wait(ending.completed(), &state, ending.timeout(), cluster).await
     })
     .await
@@ -137,7 +137,7 @@ async fn wait(
         tokio::time::sleep(EXPLAIN_AFTER).await;
         let longest = rough(longest);
         stderr::tell(format_args!(
-            "{state}: the cluster waits until the client can't count on it, for about {longest} in all"
+            "{state}: the cluster is waiting until the client can no longer believe that it is the holder, which takes up to about {longest}"
         ));
         std::future::pending().await
     };
@@ -145,12 +145,15 @@ async fn wait(
         completed = timeout(longest.saturating_add(cluster.timeout), completed) => completed,
         never = explain => never,
     };
-    let rest = "the cluster completes this by itself";
+    let rest = "the cluster will finish this automatically";
     match completed {
         Ok(Ok(())) => Ok(()),
-        Ok(Err(_)) => bail!(OutcomeUnknown, "{state}, and the cluster has stopped answering; {rest}"),
+        Ok(Err(_)) => bail!(OutcomeUnknown, "{state}, and the cluster stopped responding; {rest}"),
         Err(_) => {
-            bail!(OutcomeUnknown, "{state}; a new leader waits out the session timeout again, and {rest}")
+            bail!(
+                OutcomeUnknown,
+                "{state}; this is taking longer than expected, probably because a leader change restarted the session timeout; {rest}"
+            )
         }
     }
 }

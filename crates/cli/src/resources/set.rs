@@ -27,7 +27,7 @@ pub(crate) async fn run(args: Set) -> Result {
                 }
                 Ok(ttl.map_or(set.clone(), |ttl| set.with_ttl(ttl)).add(&value).await?)
             };
-            ensure(at.open(add).await?, format!("{} has this value already", at.path))
+            ensure(at.open(add).await?, format!("{} already has this value", at.path))
         }
         Set::Remove(value) => member(&value, async |set, value| Ok(set.remove(value).await?)).await,
         Set::Contains(value) => member(&value, async |set, value| Ok(set.contains(value).await?)).await,
@@ -87,7 +87,7 @@ pub(crate) async fn run_multimap(args: MultiMap) -> Result {
                 }
                 Ok(ttl.map_or(map.clone(), |ttl| map.with_ttl(ttl)).put(&key, &value).await?)
             };
-            ensure(at.open(put).await?, format!("the key of {} has this value already", at.path))
+            ensure(at.open(put).await?, format!("this key in {} already has this value", at.path))
         }
         MultiMap::Get(key) => values(&key, None, async |map, key| Ok(map.get(key).await?)).await,
         MultiMap::Remove { key, value } => {

@@ -19,7 +19,7 @@ pub(crate) async fn run(args: Topic) -> Result {
         Topic::Publish { value: ValueAt { at, value, json, .. }, atomic } => {
             let message = read(value.as_deref(), None, json)?;
             let delivery = if atomic { Delivery::Atomic } else { Delivery::Sequential };
-            let late = "not all subscribers have answered in time; the message may have been sent";
+            let late = "not all subscribers confirmed the message in time; it may still have been delivered";
             let publish = async |atomix: &Atomix| {
                 let topic = atomix.get::<AnyTopic>(&at.path).await?.with(delivery);
                 let sent = async {

@@ -27,10 +27,13 @@ pub(crate) fn typed(text: &str, is_json: bool) -> Result<Any> {
     }
     let text = text_file::without_marks(text);
     if let Some(integer) = too_long_integer(text).map(excerpt) {
-        bail!(Usage, "the integer {integer} has more than 128 bits: use text, as in '\"{integer}\"'");
+        bail!(
+            Usage,
+            "the integer {integer} has more than 128 bits: write it as a string, as in '\"{integer}\"'"
+        );
     }
     let no_json = |error| {
-        failure!(Usage, "`{}` is not JSON: {error}; text needs quotes, as in '\"Ada\"'", excerpt(text))
+        failure!(Usage, "`{}` is not JSON: {error}; a string needs quotes, as in '\"Ada\"'", excerpt(text))
     };
     let mut value = serde_json::from_str(text).map_err(no_json)?;
     restore_integers(&mut value, text);
@@ -53,8 +56,7 @@ where
     if !is_json && let Some(twin) = atomix_http::json::twin_in(key, contains).await? {
         let (key, twin) = (excerpt(&key.to_string()), excerpt(&twin.to_string()));
         bail!(
-            "not done: {path} has {twin}, and this would add the text {key} beside it: add --json; \
-            if you mean the text, write '{key}' with --json"
+            "not done: {path} has {twin}, and this would add the string {key} as a separate entry. Add --json to use the existing one. If you do mean the string, write '{key}' with --json"
         );
     }
     Ok(())

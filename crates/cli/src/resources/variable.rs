@@ -13,7 +13,7 @@ use crate::resources::values::{print_values, read};
 type AnyValue = DistributedValue<Any>;
 
 /// Words for messages of a watch.
-const WATCH: [&str; 2] = ["watching", "watch again, which begins with the present value"];
+const WATCH: [&str; 2] = ["watching", "watch again (a new watch starts with the current value)"];
 
 /// Runs `atomix value`.
 pub(crate) async fn run_value(args: Value) -> Result {
@@ -74,7 +74,7 @@ pub(crate) async fn run_ids(Ids::Next { at, count, quoted, json }: Ids) -> Resul
             say!("{quote}{greatest}{quote}");
         }
         if json && !quoted && greatest > MAX_EXACT {
-            note("warning: JavaScript and jq may round ids of this size, so that they repeat: use --quoted");
+            note("warning: JavaScript and jq may round IDs this large, which can make different IDs look the same: use --quoted");
         }
         Ok(())
     })

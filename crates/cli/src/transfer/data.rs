@@ -56,7 +56,7 @@ pub(super) fn encoded(bytes: &[u8]) -> Any {
 pub(super) fn read_encoded(json: &Any) -> Option<Result<Bytes, String>> {
     let Any::Map(entries) = json else { return None };
     let [(Any::Text(tag), content)] = &entries[..] else { return None };
-    (tag == ENCODED).then(|| base64(content).ok_or_else(|| format!("`{ENCODED}` needs text in Base64")))
+    (tag == ENCODED).then(|| base64(content).ok_or_else(|| format!("`{ENCODED}` needs a Base64 string")))
 }
 
 fn base64(content: &Any) -> Option<Bytes> {
@@ -123,7 +123,7 @@ fn without_tags(json: Any) -> Result<Any, String> {
             (Any::Text(tag), content) => of_tag(&tag, content)?,
             _ => unreachable!("a tag is text"),
         },
-        Any::Map(entries) if !is_plain(&entries) => return Err("an object has a key twice".into()),
+        Any::Map(entries) if !is_plain(&entries) => return Err("an object has the same key twice".into()),
         Any::Map(entries) => {
             let entries = entries.into_iter().map(|(key, value)| Ok((key, without_tags(value)?)));
             Any::Map(entries.collect::<Result<_, String>>()?)
@@ -149,10 +149,10 @@ fn of_tag(tag: &str, content: Any) -> Result<Any, String> {
     };
     data.ok_or_else(|| match tag {
         "$int" | "$f32" | "$f64" => format!("`{tag}` needs a number of that type in quotes"),
-        "$bytes" => "`$bytes` needs text in Base64".into(),
+        "$bytes" => "`$bytes` needs a Base64 string".into(),
         "$map" => "`$map` needs a list of pairs".into(),
         _ => format!(
-            "`{tag}` is no tag here; write an object with only that key as {{\"$map\":[[\"{tag}\",…]]}}"
+            "`{tag}` is not a valid type tag here; if you mean an ordinary object with only that key, write it as {{\"$map\":[[\"{tag}\",…]]}}"
         ),
     })
 }

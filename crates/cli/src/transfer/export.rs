@@ -49,7 +49,7 @@ pub(crate) async fn run(args: &Export) -> Result {
         let place = if args.from.is_some() {
             "in the backup; `atomix backup inspect` lists"
         } else {
-            "now; `atomix list` prints"
+            "in the cluster; `atomix list` shows"
         };
         bail!("there is nothing at {} {place} the resources", args.path);
     }
@@ -192,7 +192,10 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
         }
     };
     if !lasting.is_empty() {
-        let finding = format!("only a backup can hold {}", names(&lasting));
+        let finding = format!(
+            "the export format doesn't support {} (use `atomix backup` to save everything)",
+            names(&lasting)
+        );
         if !allows_incomplete {
             bail!("nothing was exported, because {finding}; to export the rest, add --allow-incomplete");
         }
@@ -200,7 +203,7 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
     }
     if !of_sessions.is_empty() {
         note(&format!(
-            "not exported, because programs create them again when they connect: {}",
+            "not exported, because applications recreate them when they connect: {}",
             names(&of_sessions)
         ));
     }
@@ -211,7 +214,7 @@ fn name_skipped(resources: &[StoredResource], allows_incomplete: bool) -> Result
 fn seekable(source: &Path) -> Result<File> {
     let unreadable = |error: io::Error| backup::refused(source, BackupError::from(error));
     if source.is_dir() {
-        bail!(Usage, "{} is a directory: name a file that `atomix backup` has written", source.display());
+        bail!(Usage, "{} is a directory: pass a file that `atomix backup` wrote", source.display());
     }
     if source.is_file() && source.as_os_str() != "-" {
         return File::open(source).map_err(unreadable);

@@ -19,7 +19,7 @@ use crate::exit::{Failure, failure};
 fn temporary_file_failed(error: impl std::fmt::Display) -> Failure {
     let folder = std::env::temp_dir();
     failure!(
-        "can't use a temporary file in {}: {error}; set TMPDIR to a folder with free space",
+        "can't use a temporary file in {}: {error}; set TMPDIR to a directory with free space",
         folder.display()
     )
 }

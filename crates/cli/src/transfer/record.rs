@@ -148,7 +148,7 @@ impl Record {
             Line::LegacyMap(Entry { path, key, value, ttl_ms }) => {
                 match (data::read_encoded(&key), data::read_encoded(&value), ttl_ms) {
                     (Some(key), Some(value), None) => (path, Kind::LegacyMap, entry(key?, value?, None)),
-                    _ => return Err("a `legacy-map` has only `$encoded` data, and no `ttl_ms`".into()),
+                    _ => return Err("a `legacy-map` line must use `$encoded` for its key and value, and can't have `ttl_ms`".into()),
                 }
             }
             Line::Multimap(Entry { path, key, value, ttl_ms }) => {
@@ -164,7 +164,11 @@ impl Record {
             }
             Line::Long { path, value } => {
                 let number = decode_value(&Form::Value.read(value)?);
-                (path, Kind::Long, Record::Long(number.map_err(|_| "a `long` is an integer of 64 bits")?))
+                (
+                    path,
+                    Kind::Long,
+                    Record::Long(number.map_err(|_| "the value of a `long` must be a 64-bit integer")?),
+                )
             }
             Line::Queue(line) => (line.path.clone(), Kind::Queue, Record::Settings(setup_of(&line))),
             Line::Task(line) => (line.path.clone(), Kind::Queue, task_of(line)?),
@@ -194,7 +198,7 @@ impl Record {
         let key_bytes = if kind == Kind::LegacyMap { limits::KEY_BYTES } else { KEY_BYTES };
         match self {
             Record::Entry { key, .. } if key.len() > key_bytes => {
-                Err(format!("the key has {} bytes, and the maximum is {key_bytes}", key.len()))
+                Err(format!("the key has {} bytes, but the maximum is {key_bytes}", key.len()))
             }
             Record::Queued(record, _) => record.check().map_err(|refusal| refusal.to_string()),
             Record::Latch { count, left } if left > count => Err("`left` is greater than `count`".into()),
@@ -284,7 +288,7 @@ fn task_of(line: line::Task) -> Result<Record, String> {
     let error =
         |line::TaskError { attempt, reason, text, age_ms }| (age_ms, AttemptEnd { attempt, reason, text });
     let value = Form::Value.read(line.value)?;
-    let wrong = "`origin` is not as an export has written it; remove the field";
+    let wrong = "`origin` is not in the format that `atomix export` writes; remove the field";
     let origin = line.origin.map(|text| origin_of(&text).ok_or(wrong)).transpose()?;
     let record = TaskRecord {
         task: NewTask { value, delay_ms: line.delay_ms, priority: line.priority, key: line.key },

@@ -30,8 +30,8 @@ async fn a_voter_replaces_nobody_and_itself_least_of_all() {
     let other = id_of(&cluster, 2).await;
     for (replaced, words) in [
         (own, "a server can't replace itself"),
-        (other, "is a voter already, and replaces no other"),
-        (9, "there has been no server 9"),
+        (other, "is already a voter, so it can't replace another server"),
+        (9, "has never had a server 9"),
     ] {
         member(&cluster, &["add", address, "--replace", &replaced.to_string()]).await.check(1, &[words]);
         assert_eq!(voters(&cluster).await, [1, 2, 3]);
@@ -43,14 +43,14 @@ async fn a_voter_replaces_nobody_and_itself_least_of_all() {
 async fn a_replacement_may_be_asked_for_again() {
     let mut cluster = cluster(3).await;
     let (_, address) = newcomer(&mut cluster).await;
-    member(&cluster, &["add", &address, "--replace", "9"]).await.check(1, &["there has been no server 9"]);
+    member(&cluster, &["add", &address, "--replace", "9"]).await.check(1, &["has never had a server 9"]);
     // In progress: it is a learner.
     json(&cluster, &["add", &address, "--learner"]).await;
-    member(&cluster, &["add", &address, "--replace", "5"]).await.check(1, &["there has been no server 5"]);
+    member(&cluster, &["add", &address, "--replace", "5"]).await.check(1, &["has never had a server 5"]);
     member(&cluster, &["add", &address, "--replace", "4"]).await.check(1, &["replace itself"]);
     let leader = cluster.leader(WAIT).await.expect("a leader");
     let old = id_of(&cluster, (leader + 1) % 3).await.to_string();
-    for told in [format!("server {old} has left for it"), format!("server {old} has left already")] {
+    for told in [format!("server {old} was replaced"), format!("server {old} was already removed")] {
         let added = member(&cluster, &["add", &address, "--replace", &old]).await;
         added.check(0, &[&told]);
         let voters = voters(&cluster).await;
@@ -58,7 +58,7 @@ async fn a_replacement_may_be_asked_for_again() {
     }
     let (_, another) = newcomer(&mut cluster).await;
     let refused = member(&cluster, &["add", &another, "--replace", &old]).await;
-    refused.check(1, &["is not a member any more", "without --replace"]);
+    refused.check(1, &["is no longer a member", "without --replace"]);
     cluster.stop().await.expect("stopped");
 }
 
@@ -67,7 +67,7 @@ async fn a_request_about_a_member_is_done_or_refused() {
     let mut cluster = cluster(3).await;
     let address = cluster.addresses()[0].clone();
     let refused = member(&cluster, &["add", &address, "--learner"]).await;
-    refused.check(1, &["is a voter already", "demote 1 --to learner"]);
+    refused.check(1, &["is already a voter", "demote 1 --to learner"]);
     member(&cluster, &["add", &address, "--expected", "999"]).await.check(1, &["has changed"]);
     let added = json(&cluster, &["add", &address, "--priority", "0"]).await;
     assert_eq!(added["configuration"], json!(0), "nothing to be done");
@@ -81,7 +81,7 @@ async fn a_request_about_a_member_is_done_or_refused() {
     let added = json(&cluster, &["add", &address, "--learner", "--priority", "1"]).await;
     assert_eq!(priority(&added, 4), json!(1));
 
-    member(&cluster, &["promote", "1"]).await.check(1, &["server 1 is a voter already"]);
+    member(&cluster, &["promote", "1"]).await.check(1, &["server 1 is already a voter"]);
     member(&cluster, &["demote", "4"]).await.check(1, &["server 4 is a learner already"]);
     member(&cluster, &["promote", "1", "--to", "learner"]).await.check(1, &["demote 1 --to learner"]);
     json(&cluster, &["demote", "4", "--to", "reserve"]).await;
@@ -101,7 +101,7 @@ async fn a_removed_server_is_not_added_again() {
     until("its end", WAIT, async || cluster.status(victim).await.filter(removed)).await.expect("removed");
     let address = cluster.addresses()[victim].clone();
     for _ in 0..2 {
-        let words = ["has been removed: it can't be added again", "an empty data directory"];
+        let words = ["has been removed: a removed member can't be added again", "an empty data directory"];
         member(&cluster, &["add", &address]).await.check(1, &words);
         member(&cluster, &["plan", "--add", &address]).await.check(1, &words);
         cluster.kill(victim).await.expect("killed");
@@ -110,7 +110,7 @@ async fn a_removed_server_is_not_added_again() {
     }
     assert_eq!(voters(&cluster).await.len(), 2);
     let list = member(&cluster, &["list"]).await;
-    assert!(list.out.contains("is no member: removed from the cluster"), "{}", list.out);
+    assert!(list.out.contains("is not a member: removed from the cluster"), "{}", list.out);
     // It still knows where the others are.
     let through = |arguments: &'static str| run_through(arguments, address.clone());
     through("list").await;

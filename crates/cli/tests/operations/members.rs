@@ -403,7 +403,7 @@ async fn without_a_majority_nothing_is_changed() {
     }
     let list = member(&cluster, &["list"]).await;
     list.check(0, &[]);
-    assert!(list.out.contains("no leader has answered"), "{list:?}");
+    assert!(list.out.contains("no leader responded"), "{list:?}");
     for server in &others {
         cluster.start_server(*server).expect("started");
     }

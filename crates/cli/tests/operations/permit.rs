@@ -48,7 +48,7 @@ async fn denials_exit_with_1() {
         shell.run(&format!("{job} /x --token-file app -- true")).await.check(1, &["no rule allows"]);
     }
     shell.out("permit remove app write /app").await;
-    shell.run("permit remove app write /app").await.check(1, &["no such right"]);
+    shell.run("permit remove app write /app").await.check(1, &["no such permission"]);
     let listing = shell.json("permit list --json").await;
     assert_eq!(listing["rules"][0], json!({ "client": "app", "right": "own", "prefix": "/app" }));
     shell.write("rescue", shell.out("permit token add rescue").await);

@@ -65,7 +65,7 @@ async fn the_stock_binary_names_the_kinds_of_a_backup_that_it_lacks() {
     let file = folder.path().join("backup");
     let name = file.to_str().expect("UTF-8");
     run(&["backup", name, "--cluster", &cluster]).await.check(0, &[]);
-    run(&["backup", "verify", name]).await.check(6, &["the checksums are right", "shop/tally"]);
+    run(&["backup", "verify", name]).await.check(6, &["the checksums are correct", "shop/tally"]);
     let allowed = run(&["backup", "verify", "--allow-unknown-kinds", name]).await;
     allowed.check(0, &[]);
     assert!(allowed.out.contains("shop/tally"), "{allowed:?}");

@@ -176,9 +176,9 @@ async fn a_client_learns_that_its_rights_hide_sessions_and_paths() {
 
     shell.export("ATOMIX_TOKEN_FILE", "billing");
     let own = shell.run("session list").await;
-    own.check(0, &["only the sessions of this client's name"]);
+    own.check(0, &["only the sessions that have this client's name"]);
     assert!(own.out.lines().count() == 2 && !own.out.contains("hidden"), "{own:?}");
-    shell.run(&format!("session show {hidden}")).await.check(1, &["`manage` at /"]);
+    shell.run(&format!("session show {hidden}")).await.check(1, &["`manage` permission at /"]);
     shell.run("holders").await.check(1, &["read"]);
     assert_eq!(shell.out("holders /billing").await.lines().count(), 2);
     cluster.stop().await.expect("stopped");

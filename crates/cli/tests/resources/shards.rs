@@ -83,7 +83,7 @@ async fn mistakes_are_named_and_the_layout_can_change() {
     shell.run("shards owner /s moon").await.check(1, &["no such shard"]);
 
     let mut failing = shell.start("shards run /s --member a -- false");
-    failing.says("the command has exited with 1").await;
+    failing.says("the command exited with code 1").await;
     shell.out("shards set /s --names moon").await;
     let has_only_moon = async || {
         let status = shell.json("shards status /s --json").await;

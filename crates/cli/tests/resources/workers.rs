@@ -43,8 +43,8 @@ async fn exit_codes_can_postpone_delay_or_bury_a_task() {
     let (_cluster, shell) = with_tasks("3 4 5 6", "--backoff 1d").await;
     shell.write("job", "echo $ATOMIX_TASK_ID $ATOMIX_TASK_TOKEN; exit $ATOMIX_TASK");
     let run = "tasks run /t --postpone-on 3=1h --retry-on 4=1h --dead-on 5";
-    shell.run(&format!("{run},4 -- true")).await.check(2, &["exit code 4 twice"]);
-    shell.run("tasks work /t -- ./missing").await.check(2, &["can't run", "given back"]);
+    shell.run(&format!("{run},4 -- true")).await.check(2, &["exit code 4 more than once"]);
+    shell.run("tasks work /t -- ./missing").await.check(2, &["can't run", "returned to the queue"]);
     let mut printed = Vec::new();
     for code in 3..=6 {
         let ended = shell.run(&format!("{run} -- sh job")).await;
@@ -76,7 +76,7 @@ async fn a_late_command_goes_on_until_its_task_is_lost() {
     shell.write("slow", "echo; read x; touch $ATOMIX_TASK_PROGRESS; read x");
     let mut second = shell.start("tasks run /t --extend 1h -- sh slow");
     second.line().await;
-    first.ended().await.check(5, &["was lost and the command ended"]);
+    first.ended().await.check(5, &["was lost and the command was stopped"]);
     gone(&command.pid).await;
     until("the end of the patience", WAIT, async || is_in("waiting").await).await.expect("late");
     second.type_in("\n").await;
@@ -102,13 +102,13 @@ async fn a_stopped_run_uses_up_no_attempt() {
             "group" => kill_process_group(command.supervisor, Signal::TERM).expect("a signal"),
             _ => {}
         }
-        run.ended().await.check(130, &["given back"]);
+        run.ended().await.check(130, &["returned to the queue"]);
     }
     shell.write("deaf", format!("trap '' INT; {JOB}"));
     let mut run = shell.start("tasks run /t --stop-timeout 10ms -- sh deaf");
     begun(&mut run).await;
     run.signal(Signal::INT);
-    run.ended().await.check(130, &["given back"]);
+    run.ended().await.check(130, &["returned to the queue"]);
     let mut run = shell.start("tasks run /t -- sh job");
     begun(&mut run).await;
     run.signal(Signal::TERM);

@@ -99,7 +99,7 @@ async fn the_export_of_a_restored_cluster_stops_only_for_an_id_beyond_reach() {
     let header = r#"{"type":"export","format":1,"path":"/","cluster":"c","index":220000000000000}"#;
     let early = 200_u64 << 12;
     let late = 219_999_999_999_999_u64 << 12;
-    for (id, code, words) in [(late, 1, "may be such an id"), (early, 0, "warning")] {
+    for (id, code, words) in [(late, 1, "may be such an ID"), (early, 0, "warning")] {
         let order = format!(r#"{{"type":"map","path":"/m","key":"order-{id}","value":1798751729000}}"#);
         shell.write("input", [header, &order, r#"{"type":"end"}"#].join("\n"));
         shell.run("import input").await.check(code, &[words]);
@@ -137,7 +137,7 @@ async fn an_export_names_what_it_leaves_out_and_an_import_keeps_ids_rising() {
     second
         .run("import far")
         .await
-        .check(1, &["/team/lock", "--allow-lower-tokens", "is safe if", "atomix restore"]);
+        .check(1, &["/team/lock", "--allow-lower-tokens", "is safe only if", "atomix restore"]);
     second.run("import far --to /other --allow-lower-tokens").await.check(0, &[]);
     second.run("import plain --to /other").await.check(0, &["empty entries"]);
     assert_eq!(second.out("list").await, "/other/count\tlong\n");

@@ -26,22 +26,26 @@ async fn a_fault_in_the_last_line_imports_nothing() {
     let long = "x".repeat(2 << 20);
     for (last, code, words) in [
         (HEADER.into(), 2, "cut off"),
-        (HEADER.replace(":1,", ":2,"), 2, "later atomix"),
-        (GOOD[..30].into(), 2, "line 3: this is no whole JSON object"),
-        (GOOD.into(), 2, "line 3: line 1 has set the same part of /m"),
+        (HEADER.replace(":1,", ":2,"), 2, "newer version of atomix"),
+        (GOOD[..30].into(), 2, "line 3: this JSON object is incomplete"),
+        (GOOD.into(), 2, "line 3: this line sets the same data in /m as line 1"),
         (GOOD.replace("map", "set").replace(r#""key":"b","#, ""), 2, "made /m a map"),
-        (GOOD.replace("/m", "/m//n"), 2, "no valid path"),
+        (GOOD.replace("/m", "/m//n"), 2, "not a valid path"),
         (entry(r#""key":1,"value":1,"ttl":5"#), 2, "the field `ttl` is unknown"),
-        (entry(r#""key":1"#), 2, "lacks the field `value`"),
+        (entry(r#""key":1"#), 2, "is missing the field `value`"),
         (entry(r#""key":1,"value":{"a":1,"a":2}"#), 2, "key twice"),
         (entry(r#""key":1,"value":{"$bytes":"%"}"#), 2, "Base64"),
-        (entry(r#""key":1,"value":{"$ref":1}"#), 2, "`$ref` is no tag"),
+        (entry(r#""key":1,"value":{"$ref":1}"#), 2, "`$ref` is not a valid type tag"),
         (entry(r#""key":1,"value":18446744073709551616"#), 2, "$int"),
         (entry(&format!(r#""key":"{long}","value":1"#)), 2, "the maximum is"),
         (entry(&format!(r#""key":1,"value":"{long}""#)), 1, "max-command-bytes"),
         (entry(&format!(r#""key":1,"value":"{}""#, &long[..1_100_000])), 1, "this cluster's"),
         (format!("{}\n{TASK}", TASK.replace('}', r#","rerun":true}"#)), 2, "line 4: line 3"),
-        (r#"{"type":"multimap","path":"/n","key":{"$encoded":""},"value":1}"#.into(), 2, "is no tag here"),
+        (
+            r#"{"type":"multimap","path":"/n","key":{"$encoded":""},"value":1}"#.into(),
+            2,
+            "is not a valid type tag here",
+        ),
         (r#"{"type":"shards","path":"/s","layout":0}"#.into(), 2, "line 3"),
     ] {
         shell.write("input", format!("{GOOD}\n{}\n{last}\n", entry(r#""key":"c","value":1"#)));
@@ -72,7 +76,7 @@ async fn a_delay_counts_from_the_export() {
     let delayed = r#"{"type":"task","path":"/t","value":"call","delay_ms":86400000}"#;
     let file = |header: &str| [header, delayed, r#"{"type":"end"}"#].join("\n");
     shell.write("input", file(HEADER));
-    shell.run("import input --dry-run").await.check(0, &["warning", "begin anew"]);
+    shell.run("import input --dry-run").await.check(0, &["warning", "are counted from now"]);
     shell.write("input", file(&HEADER.replace('}', r#","time":"2020-01-01T00:00:00Z"}"#)));
     shell.out("import input").await;
     assert_eq!(shell.out("queue pop /t").await, "call\n");

@@ -32,7 +32,7 @@ const INSPECT: &str = "inspect";
 const GUESSED_COMMANDS: &[&str] =
     &["list", "ls", "show", "status", "info", "check", "help", "restore", "delete", "remove", "rm", "prune"];
 /// The remedy for a state that this program can't read.
-const OTHER_PROGRAM: &str = "use the program that the servers ran";
+const OTHER_PROGRAM: &str = "use the same binary that the servers ran";
 
 /// Runs `atomix backup FILE`, `atomix backup verify BACKUP` or `atomix backup inspect BACKUP`.
 pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Registry) -> Result {
@@ -41,15 +41,13 @@ pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Regist
         // A job that has been writing to such a name keeps working.
         (_, Some(word), None) if GUESSED_COMMANDS.contains(&word) && !file.exists() => bail!(
             Usage,
-            "`atomix backup` has no command `{word}`: backups are plain files, which `ls` lists, \
-             `atomix backup inspect FILE` checks and `atomix restore FILE` restores; \
-             to write a backup of that name, use ./{word}"
+            "`atomix backup` has no command `{word}`: backups are plain files. List them with `ls`, check one with `atomix backup inspect FILE`, or restore one with `atomix restore FILE`. To write a backup with that name, use ./{word}"
         ),
         (None, _, None) => write(file, cluster, *json).await,
         (None, _, Some(keep)) => rotation::run(args, *keep, register).await,
         (Some(backup), Some(INSPECT), _) => inspection::run(backup, args, register),
         (Some(_), Some(VERIFY), _) if *json => {
-            bail!(Usage, "for JSON, use `atomix backup inspect FILE --json`")
+            bail!(Usage, "`atomix backup verify` has no JSON output; use `atomix backup inspect FILE --json`")
         }
         (Some(backup), Some(VERIFY), _) => verify(backup, *allow_unknown_kinds, register),
         _ => bail!(Usage, "too many files: use `atomix backup FILE` or `atomix backup verify FILE`"),
@@ -66,7 +64,9 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
     });
     let saved = saved.await?;
     if saved.is_overtaken() {
-        note("another run has written a later backup to the file meanwhile, and that one stays");
+        note(
+            "another `atomix backup` wrote a newer backup to the same file in the meantime, so the newer one was kept",
+        );
     }
     note_set_aside(&saved);
     if let Some(loss) = saved.lost_access() {
@@ -76,7 +76,7 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
         note(&format!("wrote a backup named `{word}`; to check a backup, use `atomix backup {word} FILE`"));
     }
     let (file, index) = (file.display().to_string(), saved.index());
-    let text = format!("{file}: the state through entry {index}\n");
+    let text = format!("{file}: saved the state through entry {index}\n");
     print_report(is_json, serde_json::json!({ "file": file, "index": index.0 }), text);
     Ok(())
 }
@@ -85,7 +85,7 @@ fn note_set_aside(saved: &Saved) {
     if let Some(aside) = saved.set_aside() {
         let aside = aside.display();
         note(&format!(
-            "the earlier backup is of other servers, or reaches further than the log of this cluster, so it is kept as {aside}; is --cluster wrong, or has the cluster lost its state?"
+            "the previous backup was kept as {aside}, because it came from other servers or has newer log entries than this cluster. Check that --cluster is correct and that the cluster hasn't lost data"
         ));
     }
 }
@@ -101,10 +101,9 @@ fn not_written(error: Error) -> Failure {
     match error {
         Error::Settings(reason) if is_full => failure!(
             Usage,
-            "{reason}; this run has made no backup, because a new one needs room beside those that stay: \
-             enlarge the volume, or keep fewer backups. If you remove files, keep the newest backup and never touch a data directory"
+            "{reason}; no backup was made, because the disk must have space for the new backup in addition to the ones that are kept. Enlarge the volume, or keep fewer backups. If you remove files, keep the newest backup and never touch a data directory"
         ),
-        Error::Settings(reason) => failure!(Usage, "{reason}; this run has made no backup"),
+        Error::Settings(reason) => failure!(Usage, "{reason}; no backup was made"),
         error => denial::of_manager(error),
     }
 }
@@ -115,7 +114,7 @@ fn verify(backup: &Path, allows_unknown_kinds: bool, register: impl FnOnce(Regis
         Checked::Restorable(summary) => {
             let (cluster, index, bytes) = (summary.cluster(), summary.index(), summary.state_bytes());
             say!(
-                "{name}: nothing is wrong: the state of cluster {cluster} through entry {index}, {bytes} bytes"
+                "{name}: nothing is wrong: it contains the state of cluster {cluster} through entry {index}, {bytes} bytes"
             );
             say!("{name}: Atomix {} or later can restore it", summary.version());
         }
@@ -133,13 +132,16 @@ fn check(
     if is_directory(backup) {
         bail!(
             DataDirectory,
-            "{name} is a directory, not a backup: `atomix log verify {name}` checks a data directory"
+            "{name} is a directory, not a backup: to check a data directory, run `atomix log verify {name}`"
         );
     }
     match atomix::backup::check(open(backup)?, register).map_err(|error| refused(backup, error))? {
         Checked::UnknownKinds(kinds) if !allows_unknown_kinds => {
             let finding = unknown(&name, &kinds);
-            bail!(DataDirectory, "{finding}; {OTHER_PROGRAM}, or accept that with --allow-unknown-kinds")
+            bail!(
+                DataDirectory,
+                "{finding}; {OTHER_PROGRAM}, or add --allow-unknown-kinds to rely on the checksums alone"
+            )
         }
         checked => Ok(checked),
     }
@@ -148,7 +150,7 @@ fn check(
 fn unknown(name: &str, kinds: &[String]) -> String {
     let kinds = message(kinds.join(", "));
     format!(
-        "{name}: the checksums are right, but this program does not know these kinds of resources: {kinds}"
+        "{name}: the checksums are correct, but this binary can't check the contents, because it doesn't know these resource types: {kinds}"
     )
 }
 
@@ -175,7 +177,7 @@ pub(crate) fn restore(
     let directory = data_dir.display();
     let last = last.index;
     say!(
-        "{directory}: a new cluster with the state through entry {last}; what only other servers had is missing"
+        "{directory}: restored as a new cluster with the state through entry {last}; any later writes are not included"
     );
     say!("{}", atomix::advice::AFTER_RESTORE);
     say!(
@@ -211,10 +213,14 @@ pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
         BackupError::Directory(error) => return not_restored(error, backup),
         BackupError::Io(_) if let Some(cause) = files::explain(&error, backup, Need::Read) => &cause.clone(),
         BackupError::Io(_) => "check the path and its permissions",
-        BackupError::Foreign(_) => "give the bytes that `atomix backup` wrote, in a file or through `-`",
+        BackupError::Foreign(_) => {
+            "pass a file exactly as `atomix backup` wrote it, or pipe one in and pass `-`"
+        }
         BackupError::OtherVersion => "use the version of atomix that wrote it",
         BackupError::Unreadable(_) => OTHER_PROGRAM,
-        _ => "copy it again, or use another backup; `atomix backup verify FILE` checks one",
+        _ => {
+            "copy the file again, or use another backup. You can check a backup with `atomix backup verify FILE`"
+        }
     };
     failure!(DataDirectory, "{}: {error}; {advice}", name_of(backup))
 }
@@ -225,17 +231,17 @@ fn not_restored(error: Error, source: &Path) -> Failure {
     let Error::DataDirectory { path, problem, .. } = &error else { return error.into() };
     let advice = match problem {
         _ if files::is_explained(&error.to_string()) => return error.into(),
-        DirectoryProblem::InUse => "stop the server or the restore that uses it",
+        DirectoryProblem::InUse => "stop the server or the restore that is using it",
         _ if path != source => {
-            "nothing was restored: check the free space on its disk and the rights to it, or choose another --data-dir"
+            "nothing was restored: check the directory's permissions and free space, or choose another --data-dir"
         }
         DirectoryProblem::Corrupt => &format!(
-            "`atomix log verify {}` reports what is wrong; keep this directory, and restore from the directory of another server, or else from a backup, which may be older",
+            "run `atomix log verify {}` for details. Keep this directory, and restore from another server's data directory instead. If there is none, use a backup, which may be older",
             path.display()
         ),
-        DirectoryProblem::Failing => "check its disk, and the rights to its files",
+        DirectoryProblem::Failing => "check its disk and the permissions of its files",
         DirectoryProblem::OtherVersion | DirectoryProblem::Unreadable => OTHER_PROGRAM,
-        _ => "name a backup, or the readable data directory of a stopped server",
+        _ => "pass a backup file, or the readable data directory of a stopped server",
     };
     failure!(DataDirectory, "{error}; {advice}")
 }

@@ -34,7 +34,11 @@ pub(super) async fn run(
     let directory = &args.file;
     // A missing directory may be a volume that is not mounted.
     if !directory.is_dir() {
-        bail!(Usage, "{} is no directory: create it, or name a file without --keep", directory.display());
+        bail!(
+            Usage,
+            "{} is not a directory, and --keep needs one: create it, or leave out --keep to write a single file",
+            directory.display()
+        );
     }
     let _turn = wait_for_turn(directory).await?;
     let unverified = directory.join(UNVERIFIED);
@@ -49,14 +53,16 @@ pub(super) async fn run(
     let new = path_for(&ours, directory, begin);
     fs::rename(&unverified, &new)?;
     File::open(directory)?.sync_all()?;
-    say!("{}: the state through entry {}, verified", new.display(), saved.index());
+    say!("{}: saved the state through entry {}, verified", new.display(), saved.index());
     remove_older(directory, Some(&new), &ours, keep)?;
     let reported = session::with(&args.cluster, async |atomix| {
         atomix.report_backup(cluster).await;
         Ok(())
     });
     if let Err(failure) = reported.await {
-        note(&format!("the backup is complete, but the cluster has not recorded its time: {failure}"));
+        note(&format!(
+            "the backup is complete, but the cluster couldn't record when it was taken: {failure}"
+        ));
     }
     Ok(())
 }
@@ -91,7 +97,10 @@ async fn wait_for_turn(directory: &Path) -> Result<File> {
     // A file system without locks gives another error, and its runs go on.
     while let Err(TryLockError::WouldBlock) = lock.try_lock() {
         if begin.elapsed() > MAX_WAIT {
-            bail!("another run has used {} for {MAX_WAIT:?}: end it if it hangs", directory.display());
+            bail!(
+                "another `atomix backup` is still using {} after {MAX_WAIT:?}: wait for it to finish, or stop it if it is stuck",
+                directory.display()
+            );
         }
         tokio::time::sleep(Duration::from_millis(100)).await;
     }
@@ -130,13 +139,16 @@ fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZe
         }
         match File::open(&path).map_err(Into::into).and_then(Header::read) {
             Ok(theirs) if theirs.cluster() != ours.cluster() => {
-                note(&format!("{} stays, because it is a backup of another cluster", path.display()));
+                note(&format!("{} was kept, because it is a backup of another cluster", path.display()));
             }
             Ok(theirs) if !ours.may_continue(&theirs) => {
-                note(&format!("{} stays, because it reaches further than the new backup", path.display()));
+                note(&format!(
+                    "{} was kept, because it has newer log entries than the new backup",
+                    path.display()
+                ));
             }
             Ok(theirs) => older.push((Reverse(theirs.index()), path, !ours.shares_member(&theirs))),
-            Err(error) => note(&format!("{} stays, because it can't be read: {error}", path.display())),
+            Err(error) => note(&format!("{} was kept, because it can't be read: {error}", path.display())),
         }
     }
     // The names would mislead after a jump of the clock.
@@ -159,12 +171,15 @@ fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZe
                     keeps_other_members |= *has_other_members;
                     if kept > keep.get() {
                         note(&format!(
-                            "{} stays, because it is the last backup of other members",
+                            "{} was kept, because it is the newest backup from a different set of servers",
                             path.display()
                         ));
                     }
                 }
-                Err(error) => note(&format!("{} stays, but does not count: {error}", path.display())),
+                Err(error) => note(&format!(
+                    "{} was kept, but failed its check and doesn't count toward --keep: {error}",
+                    path.display()
+                )),
             }
             continue;
         }
@@ -174,8 +189,11 @@ fn remove_older(directory: &Path, new: Option<&Path>, ours: &Header, keep: NonZe
             Err(error) if error.kind() == ErrorKind::NotFound => {}
             Err(error) => {
                 let path = path.display();
-                let outcome =
-                    if new.is_some() { "the backup is complete, but" } else { "no new backup fits, and" };
+                let outcome = if new.is_some() {
+                    "the backup is complete, but"
+                } else {
+                    "there is no space for a new backup, and"
+                };
                 bail!("{outcome} {path} can't be removed: {error}; check its permissions");
             }
         }

@@ -63,7 +63,7 @@ impl Stream {
 }
 
 fn incomplete(reason: &str) -> Failure {
-    failure!("{reason}; the output is no backup: check the program or the disk that takes it")
+    failure!("{reason}; the output is not a usable backup: check the program or disk that receives it")
 }
 
 /// Refuses a standard output from which no backup could be restored.
@@ -75,7 +75,7 @@ fn check_output(output: &File, found: &Metadata) -> Result {
     } else if Path::new("/dev/null").metadata().is_ok_and(is_null) {
         "is closed or /dev/null"
     } else if found.is_file() && found.len() > 0 {
-        "is a file that has other content already"
+        "is a file that isn't empty"
     } else {
         return Ok(());
     };
@@ -97,7 +97,11 @@ async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
             }
             Err(Errno::NXIO) if begin.elapsed() < limit => sleep(POLL).await,
             Err(Errno::NXIO) => {
-                bail!(Usage, "{} is a pipe without a reader: start one, or name a file", path.display())
+                bail!(
+                    Usage,
+                    "{} is a pipe without a reader: start the program that reads from it, or write to a file instead",
+                    path.display()
+                )
             }
             Err(error) => {
                 let cause = files::explain(&error, path, Need::Write);
@@ -119,7 +123,7 @@ async fn await_reader(pipe: File, limit: Duration) -> io::Result<()> {
     while ioctl_fionread(&pipe)? > 0 && begin.elapsed() < limit {
         let is_closed = timeout(POLL, pipe.ready(Interest::ERROR)).await.is_ok();
         if is_closed && ioctl_fionread(&pipe)? > 0 {
-            return Err(io::Error::other("the reader has closed the pipe before its end"));
+            return Err(io::Error::other("the reader closed the pipe before it had read everything"));
         }
     }
     Ok(())

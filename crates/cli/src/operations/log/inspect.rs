@@ -86,7 +86,7 @@ pub(super) fn as_text(report: &Report) -> String {
     line("reason", report.reason.clone());
     line("next start", report.next_start.clone());
     let incarnation = or_dash(report.identity.map(|own| own.incarnation));
-    let server = report.server.map_or_else(|| "no member yet".into(), |id| format!("server {id}"));
+    let server = report.server.map_or_else(|| "not a member yet".into(), |id| format!("server {id}"));
     line("identity", format!("{incarnation}, {server}, group {}", report.group));
     let vote = report.hard_state.voted_for.map_or("no vote".into(), |id| format!("vote for server {id}"));
     line("term", format!("{}, {vote}", report.hard_state.term));
@@ -95,24 +95,28 @@ pub(super) fn as_text(report: &Report) -> String {
         let member = |of: &Member| format!("{} {} {}", of.id, kind_in_words(of.kind), of.peer_address);
         let joint = if configuration.outgoing_voters.is_some() { " (a change is in progress)" } else { "" };
         let members = configuration.members.iter().map(member).collect::<Vec<_>>().join(", ");
-        line("configuration", format!("of index {}{joint}: {members}", configuration.index));
+        line("configuration", format!("at index {}{joint}: {members}", configuration.index));
     }
     if let Some(until) = report.abstains_until {
-        let until = if until == REACH_UNKNOWN { "its whole log".into() } else { format!("index {until}") };
-        line("abstains", format!("until it has {until} again"));
+        let until = if until == REACH_UNKNOWN {
+            "its whole log".into()
+        } else {
+            format!("the log through index {until}")
+        };
+        line("abstains", format!("can't vote until it has recovered {until}"));
     }
     for (number, copy) in report.manifests.iter().enumerate() {
         let generation = generation(*copy).map_or_else(String::new, |of| format!(", generation {of}"));
         line(&format!("manifest-{number}"), format!("{copy}{generation}"));
     }
-    line("log", format!("behind {} through {}", report.log_base, report.log_last));
+    line("log", format!("entries after {}, through {} (index@term)", report.log_base, report.log_last));
     if let Some(mark) = report.mark {
         let there = format!("segment {} at {}", mark.segment, mark.offset);
         line("synced to", format!("{there}: batch {}, entry {}", mark.batch, mark.last));
     }
     text += &format!("\n{}\n", files(report));
-    text.extend(report.findings.iter().map(|finding| format!("wrong: {}\n", message(finding))));
-    text.extend(report.notes.iter().map(|note| format!("not wrong: {}\n", message(note))));
+    text.extend(report.findings.iter().map(|finding| format!("problem: {}\n", message(finding))));
+    text.extend(report.notes.iter().map(|note| format!("note: {}\n", message(note))));
     text
 }
 

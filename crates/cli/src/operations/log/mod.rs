@@ -47,13 +47,13 @@ fn unreadable(error: Error) -> Failure {
         _ if let Error::DataDirectory { path, .. } = &error
             && path.is_file() =>
         {
-            &format!("if this file is a backup, `atomix backup verify {}` checks it", path.display())
+            &format!("if this file is a backup, check it with `atomix backup verify {}`", path.display())
         }
         Some(DirectoryProblem::InUse) => "stop its server first",
-        Some(DirectoryProblem::Foreign) => "name the --data-dir of a server",
+        Some(DirectoryProblem::Foreign) => "pass the directory that a server uses as its --data-dir",
         Some(DirectoryProblem::OtherVersion) => "use the version of atomix that wrote it",
-        Some(DirectoryProblem::Failing) => "check its disk, and the rights to its files",
-        _ => "name a directory that exists and can be read",
+        Some(DirectoryProblem::Failing) => "check its disk and the permissions of its files",
+        _ => "check that the directory exists and that you can read it",
     };
     failure!(DataDirectory, "{error}; {advice}")
 }
@@ -77,13 +77,13 @@ fn print_findings(report: &Report, is_json: bool) {
         say!("nothing is wrong: {}", summary(report));
     }
     for note in &report.notes {
-        say!("not wrong: {}", message(note));
+        say!("note: {}", message(note));
     }
 }
 
 fn summary(report: &Report) -> String {
     if report.verdict == Verdict::Fresh {
-        return "the directory is new, and a server that starts with it is a new one".into();
+        return "the directory has no data yet, so a server that uses it will start as a new server".into();
     }
     let segments = report.segments.iter().filter(|segment| segment.part == Part::Log).count();
     let entries = if report.log_last.index > report.log_base.index {

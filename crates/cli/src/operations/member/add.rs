@@ -44,7 +44,7 @@ pub(super) async fn run(mut operator: Operator, args: &MemberAdd) -> Result<Conf
     if known.is_none() {
         let change = goal.first(expected, &configuration.members, &new);
         for id in &change.remove {
-            note(&format!("server {id} leaves for {}", args.server));
+            note(&format!("server {id} will be replaced by {}", args.server));
         }
         configuration = enter(&mut operator, &change, &new).await?;
     }
@@ -63,7 +63,9 @@ pub(super) async fn newcomer(address: &str, operator: &Operator) -> Result<Statu
             Ok(status) => return Ok(status),
             Err(denied) if denied.exit == Exit::Refused => return Err(denied),
             Err(_) if operator.may_retry().await => {}
-            Err(error) => bail!(Unreachable, "{address} does not answer: {error}; start the server first"),
+            Err(error) => {
+                bail!(Unreachable, "{address} does not answer: {error}; start the new server first")
+            }
         }
     }
 }
@@ -82,8 +84,11 @@ pub(super) fn fits(address: &str, new: &Status, view: &View) -> Result {
         _ if knows_more || view.configuration.member_by_incarnation(new.incarnation).is_some() => {
             return Ok(());
         }
-        Some(id) => format!("was server {id}, which has been removed: it can't be added again"),
-        None => "has the data directory of a member that has been removed: it can't be added again".into(),
+        Some(id) => format!("was server {id}, which has been removed: a removed member can't be added again"),
+        None => {
+            "has the data directory of a member that has been removed: a removed member can't be added again"
+                .into()
+        }
     };
     bail!(
         "{address} {reason}; if you may still need its old data, move that aside rather than deleting it, and then start it with an empty data directory"
@@ -103,7 +108,7 @@ async fn replaced(
             [member] if member.id == own.id => return Ok(None),
             // Before the server has its vote, this is a mistyped address.
             [] if own.kind == MemberKind::Voter => {
-                note(&format!("no member has the address {name}, so none leaves"));
+                note(&format!("no member has the address {name}, so no member will be removed"));
                 return Ok(None);
             }
             _ => {}
@@ -123,7 +128,7 @@ async fn replaceable(
     if configuration.member(other).is_some() {
         let Some(&Member { id, kind, .. }) = known else { return Ok(()) };
         ensure(id != other, format!("{address} is server {other} itself: a server can't replace itself"))?;
-        let reason = format!("server {id} is a voter already, and replaces no other");
+        let reason = format!("server {id} is already a voter, so it can't replace another server");
         return ensure(
             kind != MemberKind::Voter,
             format!("{reason}; if server {other} should leave anyway, use `atomix member remove {other}`"),
@@ -132,10 +137,13 @@ async fn replaceable(
     // A plan has the id of the next new member. That the leader would refuse the change does not matter.
     let change = Change { expected: configuration.index, remove: vec![other], ..Change::default() };
     let has_existed = other.0 < operator.plan(change).await?.configuration.next_server_id;
-    ensure(has_existed, format!("there has been no server {other}; `atomix member list` shows the members"))?;
-    let reason = format!("server {other} is not a member any more, so no member has to leave");
+    ensure(
+        has_existed,
+        format!("this cluster has never had a server {other}; `atomix member list` shows the members"),
+    )?;
+    let reason = format!("server {other} is no longer a member, so there is nothing to replace");
     ensure(known.is_some(), format!("{reason}: add {address} without --replace"))?;
-    note(&format!("server {other} has left already"));
+    note(&format!("server {other} was already removed"));
     Ok(())
 }
 
@@ -182,18 +190,23 @@ async fn complete(
                 configuration = changed;
             }
             Err(refused @ ChangeRefused::NotCaughtUp { behind, .. }) => {
-                let advice = format!("use `atomix member promote {id}` when it has, or a longer --timeout");
-                ensure(operator.may_retry().await, format!("{refused}; server {id} stays {kind}: {advice}"))?;
+                let advice = format!(
+                    "run `atomix member promote {id}` once it has caught up, or retry with a longer --timeout"
+                );
+                ensure(
+                    operator.may_retry().await,
+                    format!("{refused}; server {id} is still {kind}: {advice}"),
+                )?;
                 if !is_reported {
                     is_reported = true;
-                    note(&format!("server {id} is {behind} entries behind: waiting until it has caught up"));
+                    note(&format!("server {id} is {behind} entries behind: waiting for it to catch up"));
                 }
             }
             // The leader promotes a server that joined by itself.
             Err(ChangeRefused::Changed(_)) if operator.has_time() => {
                 configuration = operator.view().await?.configuration;
             }
-            Err(refused) => bail!("{refused}; server {id} stays {kind}"),
+            Err(refused) => bail!("{refused}; server {id} is still {kind}"),
         }
     }
     Ok(configuration)
@@ -201,7 +214,7 @@ async fn complete(
 
 fn report(Change { remove, set_kind, set_priority, .. }: &Change) {
     for id in remove {
-        note(&format!("server {id} has left for it"));
+        note(&format!("server {id} was replaced and is no longer a member"));
     }
     for (id, kind) in set_kind {
         note(&format!("server {id} is {}", named(*kind)));
@@ -212,7 +225,7 @@ fn report(Change { remove, set_kind, set_priority, .. }: &Change) {
 }
 
 fn removed(server: &impl std::fmt::Display) -> Failure {
-    failure!("{server} has been removed by another change meanwhile; see `atomix member list`")
+    failure!("{server} was removed by another membership change in the meantime; see `atomix member list`")
 }
 
 impl Goal {
@@ -273,7 +286,9 @@ impl Goal {
                 let id = own.id;
                 let present = kind_in_words(present);
                 let wanted = kind_in_words(wanted);
-                bail!("server {id} is a {present} already; use `atomix member demote {id} --to {wanted}`")
+                bail!(
+                    "server {id} is already a {present}; to lower its role, use `atomix member demote {id} --to {wanted}`"
+                )
             }
         }
     }

@@ -102,7 +102,7 @@ pub(super) fn as_text(view: &View, outlooks: &[Outlook]) -> String {
             && strangers.insert((status.incarnation, &status.address))
         {
             notes.push_str(&format!(
-                "{} is no member: {}\n",
+                "{} is not a member: {}\n",
                 message(&answer.address),
                 message(no_member(view, status))
             ));
@@ -112,7 +112,7 @@ pub(super) fn as_text(view: &View, outlooks: &[Outlook]) -> String {
     let joint = if status.joint { ", joint: a change is in progress" } else { "" };
     let cluster = status.cluster.map_or_else(String::new, |cluster| cluster.to_string());
     let stale =
-        if view.leader().is_none() { "no leader has answered: the list may be out of date\n" } else { "" };
+        if view.leader().is_none() { "no leader responded, so the list may be out of date\n" } else { "" };
     format!("cluster {cluster}\nconfiguration {}{joint}\n{stale}\n{table}\n{notes}", view.configuration.index)
 }
 

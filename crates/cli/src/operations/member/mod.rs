@@ -71,7 +71,7 @@ fn check_direction(member: &atomix::Member, to: MemberKind, is_promotion: bool) 
     let id = member.id;
     let present = kind_in_words(member.kind);
     let wanted = kind_in_words(to);
-    ensure(member.kind != to, format!("server {id} is a {present} already; nothing was changed"))?;
+    ensure(member.kind != to, format!("server {id} is already a {present}; nothing was changed"))?;
     let is_greater = rights(to) > rights(member.kind);
     let command = if is_greater { "promote" } else { "demote" };
     let advice = format!("use `atomix member {command} {id} --to {wanted}`");

@@ -16,10 +16,10 @@ pub(super) async fn id_of(name: &str, configuration: &Configuration) -> Result<S
     let staying = configuration.members.iter().filter(|member| member.kind != MemberKind::Leaving);
     match &members_at(&configuration.members, name).await[..] {
         [member] => Ok(member.id),
-        [] => bail!("no member has the address {name}: name one of {}; nothing was changed", listed(staying)),
+        [] => bail!("no member has the address {name}: use one of {}; nothing was changed", listed(staying)),
         several => {
             bail!(
-                "{name} stands for several members: name one of {}; nothing was changed",
+                "{name} matches several members: use one of {}; nothing was changed",
                 listed(several.iter().copied())
             )
         }

@@ -80,7 +80,7 @@ impl Operator {
             (Ok(Ok(status)), _) => Ok(status),
             (Ok(Err(denied @ Error::Denied(_))), _) => Err(denial::of_manager(denied)),
             (Ok(Err(Error::Unreachable { reason, .. })), Some(failure)) => {
-                Err(failure!(Unreachable, "{failure}; and through the leader: {reason}"))
+                Err(failure!(Unreachable, "{failure}; connecting through the leader also failed: {reason}"))
             }
             (_, Some(failure)) => Err(failure),
             (_, None) => direct.await,
@@ -113,7 +113,7 @@ impl Operator {
         {
             let needed = status::version_in_words(needed);
             bail!(
-                "the cluster uses features of Atomix {needed}; start {address} with that version or a later one"
+                "the cluster uses features of Atomix {needed}; start {address} with that version or a newer one"
             );
         }
         Ok(())
@@ -168,7 +168,10 @@ impl Operator {
         let view = self.view().await?;
         if view.leader().is_none() {
             let tried = self.addresses.join(", ");
-            bail!(Unreachable, "no server leads (tried {tried}): is a majority of the servers running?");
+            bail!(
+                Unreachable,
+                "no server leads the cluster (tried {tried}): check that a majority of the voters are running and can reach each other"
+            );
         }
         Ok(view)
     }
@@ -240,9 +243,9 @@ impl Operator {
                 // The transfer may still happen: the wanted server may have got the order.
                 (TransferRefused::TimedOut, _) => return self.look_for_leader(to, before).await,
                 (TransferRefused::Nobody, Some(id)) => {
-                    bail!("server {id} does not answer the leader, which continues to lead")
+                    bail!("server {id} is not responding to the leader, so the leader was not changed")
                 }
-                (reason, _) => bail!("{reason}; the leader continues to lead"),
+                (reason, _) => bail!("{reason}; the leader was not changed"),
             }
         }
     }
@@ -282,7 +285,9 @@ impl Operator {
                     return Ok(view.configuration);
                 }
                 if is_lost(leader, change, self.term, &mut successor) {
-                    bail!("the leader failed before it had made the change: nothing was changed; retry");
+                    bail!(
+                        "the leader failed before it made the change, so nothing was changed; run the command again"
+                    );
                 }
             }
             if !self.may_retry().await {
@@ -335,7 +340,7 @@ fn is_lost(leader: &Status, change: &Change, requested_in: Term, seen: &mut Opti
 /// Checks that the wanted server leads after a transfer.
 fn arrived(to: Option<ServerId>, leader: ServerId) -> Result<ServerId> {
     let Some(to) = to.filter(|to| *to != leader) else { return Ok(leader) };
-    bail!("server {leader} leads now, and not server {to}; retry")
+    bail!("server {leader} became the leader instead of server {to}; run the command again")
 }
 
 /// Returns whether the leader may accept the same change a moment later.
@@ -350,14 +355,14 @@ pub(super) fn refusal(refused: ChangeRefused) -> Failure {
         ChangeRefused::Changed(_) => "check it with `atomix member list`, then retry",
         ChangeRefused::UnknownMember(_) => "`atomix member list` shows the members",
         ChangeRefused::AlreadyMember(_) => {
-            "if `atomix member list` shows it, there is nothing to do; only if it was removed, move its data aside and start it with an empty data directory"
+            "if `atomix member list` shows it, there is nothing to do; only if it was removed should you move its data aside and start it with an empty data directory"
         }
-        ChangeRefused::NotALearner => "make it a learner, and wait until it has caught up",
-        ChangeRefused::NotCaughtUp { .. } => "retry when it has: see `atomix member list`",
+        ChangeRefused::NotALearner => "promote it to learner first, and wait until it has caught up",
+        ChangeRefused::NotCaughtUp { .. } => "retry once `atomix member list` shows that it has caught up",
         ChangeRefused::NoQuorum { .. } => {
-            "start the servers that do not answer, or, only if they are gone for good, remove them instead; a server whose disk hangs counts as one of them"
+            "start the servers that aren't responding (a server with a hung disk counts as one of them). Only if they are gone for good, remove them instead"
         }
-        refused if is_temporary(refused) => "retry",
+        refused if is_temporary(refused) => "retry in a moment",
         _ => "nothing was changed",
     };
     failure!("{refused}; {advice}")
@@ -369,7 +374,9 @@ fn unknown(what: &str, command: &str) -> Failure {
 }
 
 fn unexpected(outcome: &ManageOutcome) -> Failure {
-    let reason = format!("the leader sent an unexpected answer: {outcome:?}; does it have another version?");
+    let reason = format!(
+        "the leader sent an unexpected response: {outcome:?}; check whether it runs a different version of Atomix"
+    );
     Failure::new(Exit::OutcomeUnknown, reason)
 }
 
@@ -455,7 +462,7 @@ mod tests {
         assert_eq!(arrived(Some(ServerId(2)), ServerId(2)), Ok(ServerId(2)));
         let other = arrived(Some(ServerId(3)), ServerId(2)).expect_err("another server leads");
         assert_eq!(other.exit, Exit::Refused);
-        assert!(other.message.contains("server 2 leads now, and not server 3"), "{other}");
+        assert!(other.message.contains("server 2 became the leader instead of server 3"), "{other}");
     }
 
     #[test]

@@ -16,7 +16,7 @@ use crate::output::table::Table;
 /// Runs the command.
 pub(super) async fn run(mut operator: Operator, args: &MemberPlan) -> Result {
     if args.add.is_empty() && args.remove.is_empty() && args.promote.is_empty() && args.demote.is_empty() {
-        bail!(Usage, "the plan has no change: use --add, --remove, --promote or --demote");
+        bail!(Usage, "there is no change to plan: use --add, --remove, --promote or --demote");
     }
     let view = operator.view().await?;
     let mut change = args.options.change(&view.configuration);
@@ -57,7 +57,7 @@ fn as_text(plan: &Plan) -> String {
         stages.mixed_row(&[&name, &voters, &quorum, &failures, &answering]);
     }
     let outcome = plan.refused.as_ref().map_or("made".into(), |refused| format!("refused: {refused}"));
-    format!("{stages}\nafterwards:\n{}\nwould be {outcome}", table(&plan.configuration.members))
+    format!("{stages}\nafterwards:\n{}\nthis change would be {outcome}", table(&plan.configuration.members))
 }
 
 #[cfg(test)]

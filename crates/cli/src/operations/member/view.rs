@@ -47,7 +47,7 @@ impl View {
         let answer = self.answers.iter().find(|answer| answer.address == member.client_address.as_str());
         match answer.map(|answer| &answer.status) {
             Some(Err(failure)) => &failure.message,
-            Some(Ok(_)) => "another server is at its address",
+            Some(Ok(_)) => "a different server responds at its address",
             None => "not queried",
         }
     }
@@ -119,7 +119,7 @@ mod tests {
         assert_eq!(view.of_member(&member).map(|status| status.role.as_str()), Some("leader"));
         member.incarnation = Incarnation(3);
         assert!(view.of_member(&member).is_none());
-        assert_eq!(view.silence_of(&member), "another server is at its address");
+        assert_eq!(view.silence_of(&member), "a different server responds at its address");
         member.client_address = "b:1".into();
         assert_eq!(view.silence_of(&member), "not queried");
     }

@@ -30,7 +30,7 @@ pub(super) async fn run(args: &ShardRun) -> Result {
     if args.job.command_only {
         bail!(
             Usage,
-            "`shards run` can't take --command-only: each process that it left would work on a shard that has moved"
+            "`shards run` doesn't support --command-only, because processes that the command left running would keep working on a shard after it moved to another member"
         );
     }
     let data = args.data.as_ref().map_or(Ok(Any::Null), |data| typed(data, args.json))?;
@@ -51,7 +51,7 @@ pub(super) async fn run(args: &ShardRun) -> Result {
             tokio::select! {
                 _ = signals.next() => {}
                 () = starts.impossible.notified() => {
-                    obstacle = Some(failure!(Usage, "the command can't be started; this member has left"));
+                    obstacle = Some(failure!(Usage, "the command can't be started, so this member has left and gets no more shards"));
                 }
                 failure = job::timeout_becomes_too_short(&atomix, grace) => obstacle = Some(failure),
             }
@@ -116,7 +116,7 @@ async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &S
         return Ok(());
     }
     if shard.valid_for() <= grace {
-        return Err("the cluster has not confirmed the session lately".into());
+        return Err("the command was not started, because the cluster hasn't confirmed this client's session recently".into());
     }
     let environment = vec![
         ("ATOMIX_SHARD", Some(shard.id().to_string())),
@@ -139,7 +139,7 @@ async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &S
     match ending {
         Err(error) => Err(job::unsupervised(&error).message.into()),
         Ok(Ending::Interrupted) => Ok(()),
-        Ok(Ending::Lost) => Err("the command was ended, because the cluster was out of reach".into()),
+        Ok(Ending::Lost) => Err("the command was stopped because the cluster was unreachable".into()),
         Ok(Ending::Exited(status)) if !status.is_started && status.code == Exit::Usage as u8 => {
             if starts.has_worked.load(Relaxed) {
                 return Err("the command could not be started".into());
@@ -150,6 +150,6 @@ async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &S
             Ok(())
         }
         Ok(Ending::Exited(status)) if status.code == 0 => Ok(()),
-        Ok(Ending::Exited(status)) => Err(format!("the command has exited with {}", status.code).into()),
+        Ok(Ending::Exited(status)) => Err(format!("the command exited with code {}", status.code).into()),
     }
 }

@@ -24,7 +24,9 @@ pub(crate) async fn run(args: Shards) -> Result<u8> {
         Shards::Status(query) => status::run(query).await?,
         Shards::Owner { look, key, shard } => owner(look, key.unwrap_or_default(), shard).await?,
         Shards::Set { at, layout } => {
-            let Some(layout) = layout_of(&layout) else { bail!(Usage, "name --shards or --names") };
+            let Some(layout) = layout_of(&layout) else {
+                bail!(Usage, "specify the shards with --shards or --names")
+            };
             session::with(&at.cluster, async |atomix| set(atomix, &at.path, layout).await).await?;
         }
         Shards::Remove { at, member } => {

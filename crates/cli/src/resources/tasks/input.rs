@@ -26,7 +26,7 @@ pub(crate) fn read(file: &Path) -> Result<String> {
         bail!("not done: {source} has more than {} MiB: split it", FILE_BYTES >> 20);
     }
     decode(bytes)
-        .map_err(|line| failure!(Usage, "line {line} of {source} is not text in UTF-8: save it as UTF-8"))
+        .map_err(|line| failure!(Usage, "line {line} of {source} is not valid UTF-8: save it as UTF-8"))
 }
 
 /// Decodes UTF-8, or UTF-16 with a byte order mark. The error is the number of the first line that is not

@@ -60,7 +60,10 @@ pub(super) async fn run(args: &TaskList) -> Result {
         rows.print();
     }
     if !cut.is_empty() {
-        note(&format!("more than {limit} tasks are {}: use --limit or --all", cut.join(", and ")));
+        note(&format!(
+            "more than {limit} tasks are {}: use --limit or --all to see more",
+            cut.join(", and ")
+        ));
     }
     Ok(())
 }

@@ -27,9 +27,9 @@ pub(super) fn absent(chosen: &ChosenTask) -> Failure {
     let path = &chosen.at.path;
     match &chosen.key {
         Some(key) => {
-            failure!("{path} has no task with the key `{}` that waits or is in progress", excerpt(key))
+            failure!("{path} has no task with the key `{}` that is waiting or in progress", excerpt(key))
         }
-        None => failure!("{path} has no task {}: it may be done, or removed", chosen.index()),
+        None => failure!("{path} has no task {}: it may have finished or been removed", chosen.index()),
     }
 }
 
@@ -46,10 +46,10 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
         let Some(Task { id, state, .. }) = chosen.get(&tasks).await? else { return Ok(false) };
         match state {
             TaskState::Dead => bail!(
-                "task {id} is dead: if it never has to run again, remove it with `atomix tasks discard`"
+                "task {id} is dead, so it can't be canceled: if it never has to run again, remove it with `atomix tasks discard`"
             ),
-            TaskState::InHand => bail!("task {id} is in progress: only a task that waits can be cancelled"),
-            _ => bail!("task {id} was not waiting a moment ago: retry"),
+            TaskState::InHand => bail!("task {id} is in progress: only a waiting task can be canceled"),
+            _ => bail!("task {id} changed state while it was being canceled: try again"),
         }
     });
     if is_cancelled.await? { Ok(()) } else { Err(absent(chosen)) }
@@ -63,7 +63,9 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         let (revived, dead) = reviving.await?;
         say!("{revived}");
         if dead > 0 {
-            note(&format!("still dead: {dead}; other tasks have their keys, or they have died since"));
+            note(&format!(
+                "tasks that are still dead: {dead}. Either other tasks are using their keys, or they failed in the meantime"
+            ));
         }
         return Ok(());
     };
@@ -77,7 +79,7 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         let holder = tasks.get_by_key(&key).await.ok().flatten();
         let holder = holder.map_or("another task".into(), |task| format!("task {}", task.id));
         let advice = "retry when that task is done, or cancel it";
-        bail!("task {id} stays dead, because {holder} has its key `{}`: {advice}", excerpt(&key))
+        bail!("task {id} can't be revived, because {holder} is using its key `{}`: {advice}", excerpt(&key))
     });
     ensure(is_there.await?, format!("{} has no dead task {id}", at.path))
 }
@@ -103,7 +105,7 @@ pub(super) async fn pause(at: &At) -> Result {
         )
     };
     if !was_running {
-        note(&format!("{} was paused already", at.path));
+        note(&format!("{} was already paused", at.path));
     }
     Ok(())
 }

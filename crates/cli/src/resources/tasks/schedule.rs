@@ -37,9 +37,9 @@ pub(super) async fn run(args: &TaskSchedule) -> Result {
             let times = schedule.to_string();
             let known = tasks.schedules().await?.into_iter().find(|known| known.name == *name);
             if let Some(known) = known.filter(|known| known.times != times) {
-                let advice = "stop the processes that still run that one";
+                let advice = "stop any processes that still run the old schedule";
                 stderr::tell(format_args!(
-                    "the schedule `{name_shown}` was {} so far: {advice}",
+                    "the schedule `{name_shown}` was previously set to {}: {advice}",
                     known.times
                 ));
             }

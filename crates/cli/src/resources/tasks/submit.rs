@@ -35,7 +35,7 @@ impl Submission {
     /// Fails if the flags contradict each other. `has_keys` tells that the tasks get their keys otherwise.
     pub(super) fn check(&self, has_keys: bool) -> Result {
         if self.rerun && self.key.is_none() && !has_keys {
-            bail!(Usage, "--rerun is about a task with the same key: add --key");
+            bail!(Usage, "--rerun only applies to tasks that have a key: add --key");
         }
         Ok(())
     }
@@ -92,7 +92,7 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
     let text = input::read(file)?;
     let lines = Vec::from_iter(input::lines(&text));
     if lines.is_empty() {
-        note("the input has no task");
+        note("the input has no tasks");
     }
     let (bytes, number) = check_lines(args, &lines)?;
     session::with(&at.cluster, async |atomix| {
@@ -119,7 +119,7 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
                 Err(error) => {
                     bail!(
                         OutcomeUnknown,
-                        "the lines before line {first} were submitted, and later ones may be: {error}"
+                        "the lines before line {first} were submitted, and some later ones may have been too: {error}"
                     )
                 }
             };
@@ -128,7 +128,7 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
             rest = later;
         }
         if !args.long && existing > 0 {
-            note(&format!("{existing} of {} tasks were not added: other tasks have their keys", lines.len()));
+            note(&format!("{existing} of {} tasks were not added: the queue already has tasks with the same keys", lines.len()));
         }
         Ok(())
     })
@@ -154,7 +154,10 @@ fn check_lines(args: &Submit, lines: &[(usize, &str)]) -> Result<(usize, usize)>
 /// Returns the task of a line.
 fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOptions)> {
     if args.unique && line.len() > NAME_BYTES {
-        bail!(Usage, "line {number} is too long for --unique: a key has at most {NAME_BYTES} bytes");
+        bail!(
+            Usage,
+            "line {number} is too long for --unique: the line is used as the task's key, which can have at most {NAME_BYTES} bytes"
+        );
     }
     let in_line = |failure: Failure| Failure::new(Exit::Usage, format!("line {number}: {failure}"));
     let value = typed(line, args.value.json).map_err(in_line)?;

@@ -28,13 +28,13 @@ pub(super) fn parse(text: &str) -> Result<Any> {
     if text.len() > JSON_BYTES {
         let size = text.len();
         bail!(
-            "not done: the transaction is too large; its JSON has {size} bytes, and may have {JSON_BYTES}: split it"
+            "not done: the transaction is too large; its JSON has {size} bytes, but the limit is {JSON_BYTES}: split it"
         );
     }
     if text.trim().is_empty() {
         bail!(
             Usage,
-            "the transaction is empty: give its JSON as the argument, with --file, or on standard input"
+            "the transaction is empty: pass its JSON as the argument, with --file, or on standard input"
         );
     }
     let mut json = serde_json::from_str(text)
@@ -45,7 +45,7 @@ pub(super) fn parse(text: &str) -> Result<Any> {
         let integer = excerpt(integer);
         bail!(
             Usage,
-            "the integer {integer} in line {line} has more than 128 bits: use text, as in \"{integer}\""
+            "the integer {integer} in line {line} has more than 128 bits: write it as a string, as in \"{integer}\""
         );
     }
     restore_integers(&mut json, text);
@@ -61,31 +61,31 @@ fn remedy(text: &str, error: &serde_json::Error) -> &'static str {
     match found {
         _ if error.classify() == Category::Eof => "it ends too early: close each quote, [ and {",
         _ if cause.starts_with("trailing comma") => "remove the comma before this bracket",
-        _ if cause.starts_with("invalid escape") => r"write a backslash in text as \\",
+        _ if cause.starts_with("invalid escape") => r"write a backslash in a string as \\",
         _ if cause.starts_with("control character") => {
             r"close the quote, or write a line break as \n and a tab as \t"
         }
-        _ if cause.contains("number") => "write a number as in 1234.5, or use text",
+        _ if cause.contains("number") => "write a number as in 1234.5, or use a string",
         _ if cause.starts_with("recursion") => "nest the value less deeply",
         Some('`') => "remove the lines with backticks around the JSON",
         Some('N' | 'I') if line.contains("NaN") || line.contains("Infinity") => {
-            "JSON has only finite numbers: use text or null"
+            "JSON has only finite numbers: use a string or null"
         }
         Some('/' | '#') => "JSON has no comments: remove this one",
         Some('\'' | '‘' | '’' | '“' | '”' | '„') => {
-            "names and text need plain double quotes, as in \"ada\""
+            "field names and strings need plain double quotes, as in \"ada\""
         }
         Some(space) if space.is_whitespace() && !space.is_ascii() => {
-            "replace this special space by a plain one"
+            "replace this non-ASCII space with a plain one"
         }
         _ if cause.starts_with("trailing characters") => {
             "one call takes one transaction: remove what follows it"
         }
-        _ if cause.starts_with("expected `,`") => "a comma or a bracket is missing before this place",
+        _ if cause.starts_with("expected `,`") => "a comma or a bracket is missing before this position",
         _ if !text.contains('"') => {
-            "names and text need double quotes; in a shell, put single quotes around the JSON"
+            "field names and strings need double quotes; in a shell, put single quotes around the JSON"
         }
-        _ => "names and text need double quotes, as in {\"key\": \"ada\"}",
+        _ => "field names and strings need double quotes, as in {\"key\": \"ada\"}",
     }
 }
 
@@ -103,7 +103,7 @@ mod tests {
             ("{\n// why\n\"if\": []}", "no comments"),
             ("{'if': []}", "plain double quotes"),
             ("{“if”: []}", "plain double quotes"),
-            ("{\u{a0}\"if\": []}", "special space"),
+            ("{\u{a0}\"if\": []}", "non-ASCII space"),
             ("```json\n{}\n```", "backticks"),
             ("{\"a\": NaN}", "finite numbers"),
             ("{if: []}", "in a shell"),

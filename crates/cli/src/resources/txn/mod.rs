@@ -65,7 +65,7 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
     let lookalikes = plan.lookalikes(&handles).await;
     if let Some((place, found)) = lookalikes.first() {
         note(&format!(
-            "warning: {}: what you wrote has a different type: {} has {}. In JSON, text has quotes and numbers don't",
+            "warning: {}: what you wrote has a different type: {} has {}. In JSON, strings have quotes and numbers don't",
             with_others(place, lookalikes.len()),
             place.path,
             found.describe()
@@ -84,8 +84,7 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
             TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
             TransactionError::Conflict(_) if begin.elapsed() < timeout => continue,
             TransactionError::Conflict(_) => failure!(
-                "not done: other clients have changed its result again and again for {}; retry, or move \
-                 this read into a transaction without effects",
+                "not done: this read kept conflicting with concurrent writes for {}; retry, or move the read into a transaction that changes nothing",
                 exact(timeout)
             ),
             TransactionError::Refused(_, reason) => failure!("not done: {reason}; nothing was changed"),

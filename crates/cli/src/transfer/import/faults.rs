@@ -14,17 +14,17 @@ pub(super) fn explain(text: &str, error: &Error) -> String {
     let fields = match serde_json::from_str::<Value>(text) {
         Ok(Value::Object(fields)) => fields,
         _ if text.starts_with('[') => {
-            return "this is a list; put each object on its own line with `jq -c '.[]'`".into();
+            return "this is a JSON array; put each object on its own line with `jq -c '.[]'`".into();
         }
         Err(error) if text.starts_with('{') => return of_syntax(&error),
-        _ => return format!("this is no JSON object; each line must be one, such as {EXAMPLE}"),
+        _ => return format!("this is not a JSON object; each line must be one, such as {EXAMPLE}"),
     };
     let Some(Value::String(kind)) = fields.get("type") else {
-        return format!("the line needs a field `type` with text, as in {EXAMPLE}");
+        return format!("the line needs a `type` field that holds a string, as in {EXAMPLE}");
     };
     let words = words_of(error);
     if let Some(name) = words.strip_prefix(MISSING) {
-        return format!("this `{kind}` lacks the field {name}; add it");
+        return format!("this `{kind}` is missing the field {name}; add it");
     }
     if let Some(name) = words.strip_prefix("duplicate field ") {
         return format!("the field {name} appears twice; remove one");
@@ -47,7 +47,7 @@ fn words_of(error: &Error) -> String {
 
 fn of_syntax(error: &Error) -> String {
     if error.is_eof() {
-        return "this is no whole JSON object; if the file is not cut off, put each object on one line with `jq -c`".into();
+        return "this JSON object is incomplete; check that the file isn't truncated, and put each object on one line with `jq -c`".into();
     }
     let remedy = match words_of(error).as_str() {
         "trailing characters" => "put each object on its own line, with no comma after it",
@@ -55,9 +55,9 @@ fn of_syntax(error: &Error) -> String {
         "number out of range" => "write a smaller number, or put it in quotes",
         "recursion limit exceeded" => "nest the value less deeply",
         words if words.contains("escape") || words.contains("control character") => {
-            r"in text, write a backslash as \\ and a tab as \t"
+            r"in a string, write a backslash as \\ and a tab as \t"
         }
-        _ => "check the commas and brackets, and put names and text in double quotes",
+        _ => "check the commas and brackets, and put field names and strings in double quotes",
     };
     format!("the JSON is invalid in column {}; {remedy}", error.column())
 }
@@ -72,12 +72,12 @@ fn of_field(name: &str, value: &Value, words: &str) -> String {
     }
     let wanted = match (name, expected) {
         _ if words.starts_with("unknown variant") => expected,
-        ("backoff_ms", _) => "the first and the longest pause, such as [1000,60000]",
+        ("backoff_ms", _) => "the initial and the maximum delay, such as [1000,60000]",
         ("rate_limit", _) => r#"an object such as {"tasks":10,"period_ms":1000}"#,
-        ("headers", _) => r#"a list of pairs of text, such as [["name","value"]]"#,
+        ("headers", _) => r#"a list of pairs of strings, such as [["name","value"]]"#,
         ("errors", _) => r#"a list such as [{"attempt":1,"reason":"Failed","text":"timeout"}]"#,
         ("layout", _) => "a number of shards, or a list of their names",
-        (_, "a string") => "text in double quotes",
+        (_, "a string") => "a string in double quotes",
         (_, "a boolean") => "true or false",
         (_, "i8") => "a whole number from -128 to 127",
         (_, "u32") => "a whole number from 0 to 4294967295",
@@ -94,15 +94,15 @@ mod tests {
     #[test]
     fn a_fault_names_its_field_and_the_remedy() {
         for (line, words) in [
-            ("key,value", "no JSON object"),
-            ("5", "no JSON object"),
-            ("[{}]", "this is a list"),
+            ("key,value", "not a JSON object"),
+            ("5", "not a JSON object"),
+            ("[{}]", "this is a JSON array"),
             ("{'type':'end'}", "column 2; check"),
             (r#"{"type":"end"},"#, "no comma after it"),
-            (r#"{"key":1}"#, "needs a field `type`"),
+            (r#"{"key":1}"#, "needs a `type` field"),
             (r#"{"key":1,"type":"mapp"}"#, r#"`type` is "mapp"; write one of `export`"#),
             (r#"{"type":"map","key":1,"key":2}"#, "`key` appears twice"),
-            (r#"{"type":"map","key":1,"path":5}"#, "`path` is 5; write text"),
+            (r#"{"type":"map","key":1,"path":5}"#, "`path` is 5; write a string"),
             (r#"{"type":"map","ttl_ms":"5s"}"#, r#"`ttl_ms` is "5s"; write a whole number"#),
             (r#"{"type":"task","priority":500}"#, "from -128 to 127"),
             (r#"{"type":"task","dead":1}"#, "true or false"),

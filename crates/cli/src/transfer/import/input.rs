@@ -104,7 +104,7 @@ impl Input {
             if let Some([first, second]) = input.repetition(resource)? {
                 bail!(
                     Usage,
-                    "{name}, line {second}: line {first} has set the same part of {path}; remove one of them; nothing was imported"
+                    "{name}, line {second}: this line sets the same data in {path} as line {first}; remove one of them; nothing was imported"
                 );
             }
         }
@@ -177,10 +177,15 @@ impl<'a> Parser<'a> {
     fn record_of(&mut self, line: Line) -> Result<Option<(String, Record)>, String> {
         match &line {
             Line::Export(header) if header.format != FORMAT => {
-                return Err(format!("the export has format {}, which needs a later atomix", header.format));
+                return Err(format!(
+                    "the export has format {}, which needs a newer version of atomix",
+                    header.format
+                ));
             }
             Line::Export(_) if self.open.is_some() => {
-                return Err("the export before this one is cut off".into());
+                return Err(
+                    "a new export starts here, but the previous one is cut off before its `end` line".into(),
+                );
             }
             Line::Export(header) => {
                 self.facts.index = self.facts.index.max(header.index);
@@ -201,7 +206,7 @@ impl<'a> Parser<'a> {
         let target = self.target_of(&full_path(&path))?;
         match self.resources.get(&target) {
             Some(other) if other.kind != kind => {
-                return Err(format!("an earlier line has made {target} a {}", other.kind.name()));
+                return Err(format!("an earlier line already defined {target} as a {}", other.kind.name()));
             }
             Some(_) => {}
             None => {
@@ -243,14 +248,19 @@ impl<'a> Parser<'a> {
                 format!("{}{rest}", to.trim_end_matches('/'))
             }
             (Some(_), Some(export)) => {
-                return Err(format!("--to moves {}, and {path} is outside", export.path));
+                return Err(format!(
+                    "--to only applies to paths under {}, and {path} is outside it",
+                    export.path
+                ));
             }
-            (Some(_), None) => return Err("--to needs the export's first line, which names its path".into()),
+            (Some(_), None) => {
+                return Err("--to needs the export's first line, which says what path was exported".into());
+            }
         };
         if is_valid_path(&target) {
             Ok(target)
         } else {
-            Err(format!("`{}` is no valid path", excerpt(&target)))
+            Err(format!("`{}` is not a valid path", excerpt(&target)))
         }
     }
 
@@ -279,11 +289,11 @@ impl<'a> Parser<'a> {
         if self.open.is_some() {
             bail!(
                 Usage,
-                "{name} is cut off: it lacks the last line of an export, {{\"type\":\"end\"}}; export it again; nothing was imported"
+                "{name} is cut off: it is missing the line that ends every export, {{\"type\":\"end\"}}; export it again; nothing was imported"
             );
         }
         if self.resources.is_empty() && self.facts.folder.is_none() {
-            bail!(Usage, "{name} is empty: has the export failed? Nothing was imported");
+            bail!(Usage, "{name} is empty: check whether the export failed; nothing was imported");
         }
         let file = self.file.into_inner().map_err(temporary_file_failed)?;
         let records = Stored::new(move |offset, buffer| file.read_exact_at(buffer, offset), 0..self.length);
@@ -294,13 +304,13 @@ impl<'a> Parser<'a> {
 /// Returns `None` for an empty line.
 fn parse(line: &[u8]) -> Result<Option<Line>, String> {
     if line.starts_with(b"atomix backup ") {
-        return Err("this is a backup; use `atomix export PATH --from BACKUP | atomix import -`".into());
+        return Err("this is a backup, not an export; to import from it, use `atomix export PATH --from BACKUP | atomix import -`".into());
     }
     if line.len() > JSON_BYTES {
         return Err(format!("the line has more than {JSON_BYTES} bytes; put each object on its own line"));
     }
     let text = str::from_utf8(line).ok().filter(|text| !text.contains('\0'));
-    let text = text.ok_or("this is not UTF-8; unpack the file, or save it as UTF-8")?;
+    let text = text.ok_or("this is not UTF-8; decompress the file, or save it as UTF-8")?;
     // Files that were joined have a byte order mark in the middle.
     let text = text.trim_start_matches('\u{feff}').trim();
     if text.is_empty() {

@@ -86,7 +86,7 @@ impl<'a> Pass<'a> {
         match atomix.exists(self.path).await? {
             Some(other) if other != kind.name() => {
                 bail!(
-                    "it is a {other}, and the input has a {}; use --to to import elsewhere, or, only if nobody needs its contents, delete it",
+                    "it is a {other} in the cluster, but a {} in the input; use --to to import to another path. Only if nobody needs its contents, delete it instead",
                     kind.name()
                 )
             }
@@ -152,7 +152,7 @@ impl<'a> Pass<'a> {
                 return false;
             }
             Found::Other => {
-                self.keep_existing(1, line, "has another value; add --skip-existing to keep it, or, only if the input's value should replace it, --overwrite");
+                self.keep_existing(1, line, "already has a different value; add --skip-existing to keep it. If you no longer need the existing value, add --overwrite instead");
                 return false;
             }
         }

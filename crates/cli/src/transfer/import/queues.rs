@@ -55,7 +55,7 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     }
     let has_others = imported == 0 && status.overview.tasks.iter().any(|tasks| *tasks > 0);
     if let Some(line) = first_task.filter(|_| has_others && !pass.args.append) {
-        pass.keep_existing(records, line, "has tasks already; add --append or --skip-existing");
+        pass.keep_existing(records, line, "already has tasks; use --append to add the imported tasks to them, or --skip-existing to leave the queue as it is");
         pass.bar.inc(records);
         return Ok(());
     }
@@ -78,13 +78,13 @@ fn tell_of_repeats(pass: &Pass<'_>, imported: u64, counts_tasks: bool) {
     let path = pass.path;
     if imported > 0 {
         note(&format!(
-            "{path} got {imported} of these lines earlier; to import them again, and only if the queue has no other items that you need, delete the queue first"
+            "{imported} of these lines were already imported into {path} and won't be added twice. If you want to import them again, and the queue has no other items that you need, delete the queue first"
         ));
     }
     let is_piped_export = pass.args.file.as_os_str() == "-" && pass.input.facts.folder.is_some();
     if counts_tasks && is_piped_export {
         note(&format!(
-            "warning: a second export may add the tasks of {path} again, because the export or this cluster has a version before 0.1.4; only the import of one file is safe to repeat"
+            "warning: running this export and import again may duplicate the tasks of {path}, because the export or this cluster is from a version before 0.1.4. To retry safely, save the export to a file and import that same file each time"
         ));
     }
 }
@@ -164,7 +164,7 @@ fn summarize(pass: &Pass<'_>) -> Result<Summary> {
     }
     let schedules = records - tasks;
     if schedules > SCHEDULES as u64 {
-        bail!(Usage, "the input has {schedules} schedules, and the maximum is {SCHEDULES}");
+        bail!(Usage, "the input has {schedules} schedules, but the maximum is {SCHEDULES}");
     }
     if !ascends {
         check_origins(pass)?;
@@ -188,7 +188,7 @@ fn check_origins(pass: &Pass<'_>) -> Result {
         if one == next {
             bail!(
                 Usage,
-                "lines {first} and {second} have the same origin; remove `origin` from a copied line, and import exports of one queue one by one"
+                "lines {first} and {second} have the same origin, so they describe the same task; if you copied a line, remove `origin` from the copy. If you joined several exports of one queue, import them separately"
             );
         }
     }
@@ -264,7 +264,9 @@ async fn add_counted(
     if end > progress.counted {
         let total = queue.command(&Import { import: progress.import, first, records }).await?.1;
         if total.map_err(|refusal| failure!("{refusal}"))? < end {
-            bail!("the queue has forgotten this import, because many others ran meanwhile");
+            bail!(
+                "the queue lost track of this import's progress, because too many other imports ran in the meantime"
+            );
         }
     }
     Ok(())

@@ -39,7 +39,7 @@ async fn an_inspection_shows_time_version_and_resources() {
 async fn a_directory_keeps_the_latest_backups_and_those_of_other_clusters() {
     let (_cluster, shell) = served().await;
     let (_other, other) = cluster(1).await;
-    shell.run("backup nights --keep 2").await.check(2, &["is no directory"]);
+    shell.run("backup nights --keep 2").await.check(2, &["is not a directory"]);
     shell.write("nights/atomix-2020-01-01T00-00-00Z.backup", "damaged");
     shell.out(&format!("backup nights/atomix-2020-01-02T00-00-00Z.backup --cluster {other}")).await;
     // The oldest state has the name of a clock that was ahead.
@@ -69,7 +69,10 @@ async fn a_damaged_backup_pushes_no_whole_one_out_and_runs_may_overlap() {
     let mut bytes = fs::read(shell.path(&damaged)).expect("a backup");
     *bytes.last_mut().expect("a byte") ^= 1;
     shell.write(&damaged, bytes);
-    shell.run("backup nights --keep 2").await.check(0, &["02T00-00-00Z.backup stays, but does not count"]);
+    shell
+        .run("backup nights --keep 2")
+        .await
+        .check(0, &["02T00-00-00Z.backup was kept, but failed its check and doesn't count"]);
     assert!(shell.path(&whole).exists());
 
     for run in Vec::from_iter((0..6).map(|_| shell.start("backup nights --keep 2"))) {
@@ -97,7 +100,7 @@ async fn a_copy_of_the_cluster_neither_overwrites_nor_pushes_out_the_last_backup
         fs::copy(place.path("good"), place.path(name)).expect("a copy");
     }
     let ended = place.run("atomix backup nights --keep 1").await;
-    ended.check(0, &["the last backup of other members"]);
+    ended.check(0, &["the newest backup from a different set of servers"]);
     assert_eq!(ended.out.matches(": removed").count(), names.len() - 1, "{ended:?}");
     place.out(&format!("cmp good {}", names[0])).await;
 }
@@ -116,7 +119,7 @@ async fn a_full_volume_loses_only_the_backups_beyond_keep() {
         test $(ls atomix-2020-* | wc -l) = 3
         atomix backup . --keep 1";
     fs::write(place.path("script"), script).expect("a script");
-    place.run("unshare -rm sh -e script").await.check(0, &["keep fewer backups", "does not count"]);
+    place.run("unshare -rm sh -e script").await.check(0, &["keep fewer backups", "doesn't count"]);
 }
 
 async fn report(shell: &Shell) -> Value {

@@ -29,8 +29,7 @@ const SIGNAL_LAG: Duration = Duration::from_millis(250);
 /// it would take and return tasks as fast as it can until the session is renewed.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 /// Probable reasons for the loss of a task.
-const LOSS: &str =
-    "it took longer than the patience or the time limit, it was removed, or the cluster was out of reach";
+const LOSS: &str = "the task exceeded the queue's --patience or --time-limit, the task was removed, or the cluster was unreachable";
 
 /// What all attempts of a worker have in common.
 pub(super) struct Attempts<'a> {
@@ -67,7 +66,7 @@ impl<'a> Attempts<'a> {
         if let Some(code) = handler.dead_on.iter().chain(delayed).find(|code| !codes.insert(**code)) {
             bail!(
                 Usage,
-                "--dead-on, --retry-on and --postpone-on name the exit code {code} twice: remove one"
+                "--dead-on, --retry-on and --postpone-on list exit code {code} more than once: remove the duplicate"
             );
         }
         Ok(Attempts {
@@ -87,7 +86,7 @@ impl<'a> Attempts<'a> {
         let text = shown(&task, false);
         if let Some(misfit) = misfit(&text, Some(task.attempt())) {
             self.report(task.fail(format!("the task {misfit}")), &shutdown).await;
-            let advice = "unless `atomix tasks dead` lists it now or another worker can run it, remove it with `atomix tasks cancel`";
+            let advice = "if it isn't listed by `atomix tasks dead` and no other worker can run it, remove it with `atomix tasks cancel`";
             return Ok(End::Unfit(failure!("task {id} of {path} {misfit}; {advice}")));
         }
         if shutdown.has_begun() {
@@ -109,11 +108,13 @@ impl<'a> Attempts<'a> {
             }
             Ok((Ending::Lost, _)) => {
                 // The cluster may be out of reach, and an answer could take long.
-                drop(task.fail("the worker has ended the command, because the cluster was out of reach"));
-                return Ok(lost(&format!("and the command ended: {LOSS}")));
+                drop(task.fail("the worker stopped the command because the cluster was unreachable"));
+                return Ok(lost(&format!("and the command was stopped: {LOSS}")));
             }
             Ok(_) if task.valid_for().is_zero() => {
-                return Ok(lost("before the command ended by itself: check what it has done"));
+                return Ok(lost(
+                    "before the command finished, so the task may run again: check what the command did",
+                ));
             }
             Ok((Ending::Interrupted, _)) => return Ok(self.interrupt(task, None, &shutdown).await),
             Ok((Ending::Exited(status), last_words)) => (status, last_words),
@@ -230,7 +231,7 @@ impl<'a> Attempts<'a> {
                 if is_last {
                     "that was the last attempt".into()
                 } else {
-                    format!("the task waits for {wait}")
+                    format!("the task will be retried after {wait}")
                 },
             )
         }
@@ -242,13 +243,13 @@ impl<'a> Attempts<'a> {
         let reported = tokio::select! {
             biased;
             reported = report => reported.map_err(|error| error.to_string()),
-            () = shutdown.overdue() => Err("the cluster has not answered before the stop".to_owned()),
+            () = shutdown.overdue() => Err("the cluster didn't respond before the worker had to stop".to_owned()),
         };
         match reported {
             Ok(true) => {}
-            Ok(false) => {
-                stderr::tell(format_args!("a result does not count, because {path} had taken its task back"))
-            }
+            Ok(false) => stderr::tell(format_args!(
+                "a task's result was ignored, because {path} had already taken the task back from this worker"
+            )),
             Err(error) => {
                 stderr::tell(format_args!(
                     "can't report a result to {path}: {error}; the task may run again"
@@ -262,7 +263,7 @@ impl<'a> Attempts<'a> {
 pub(super) fn misfit(text: &str, attempt: Option<&Attempt>) -> Option<String> {
     if text.len() > TASK_BYTES || text.contains('\0') {
         return Some(format!(
-            "does not fit into ATOMIX_TASK: it has more than {TASK_BYTES} bytes, or a zero byte"
+            "does not fit into the ATOMIX_TASK environment variable: it has more than {TASK_BYTES} bytes or contains a zero byte"
         ));
     }
     let names = [("key", attempt?.key()), ("group", attempt?.group())];

@@ -61,12 +61,12 @@ pub(super) async fn run_one(
         let shutdown = Shutdown::of_run(signals, handler.stop_timeout);
         match attempts.make(task, shutdown.clone()).await? {
             End::Exited { code, .. } if shutdown.has_begun() => {
-                let result = if code == 0 { "the task is done" } else { "the attempt has failed" };
+                let result = if code == 0 { "the task is done" } else { "the attempt failed" };
                 bail!(Interrupted, "interrupted; {result}")
             }
             End::Exited { code, .. } | End::NotStarted(code) => Ok(code),
             End::GivenBack(Some(code)) if !shutdown.has_begun() => Ok(code),
-            End::GivenBack(_) => bail!(Interrupted, "interrupted; the task was given back"),
+            End::GivenBack(_) => bail!(Interrupted, "interrupted; the task was returned to the queue"),
             End::Unfit(failure) | End::Lost(failure) => Err(failure),
         }
     };
@@ -105,7 +105,7 @@ pub(super) async fn work(at: &At, concurrency: usize, handler: &Handler, given: 
         if !is_outage || !has_worked {
             return Err(failure);
         }
-        stderr::tell(format_args!("{failure}; this worker goes on when it reaches the cluster"));
+        stderr::tell(format_args!("{failure}; this worker will continue when it can reach the cluster"));
         worker.shutdown.unless_begun(sleep(PAUSE)).await;
     }
 }
@@ -196,8 +196,10 @@ impl Worker<'_> {
         let end = match self.attempts.make(task, self.shutdown.clone()).await? {
             End::Exited { error: None, .. } => return Ok(()),
             End::Exited { error: Some(error), .. } => error,
-            End::GivenBack(_) => "given back".into(),
-            End::NotStarted(_) => bail!(Usage, "the command can't be started; task {id} was given back"),
+            End::GivenBack(_) => "returned to the queue".into(),
+            End::NotStarted(_) => {
+                bail!(Usage, "the command can't be started; task {id} was returned to the queue")
+            }
             End::Unfit(failure) => failure.message,
             End::Lost(failure) => {
                 let mut lost = self.lost.borrow_mut();
@@ -228,7 +230,7 @@ async fn next_task(atomix: &Atomix, tasks: &AnyTasks) -> Result<TakenTask<Any>> 
         if !passes || atomix.session_end().is_some() {
             return Err(error.into());
         }
-        stderr::tell(format_args!("can't take a task: {error}; this worker asks again"));
+        stderr::tell(format_args!("can't take a task: {error}; this worker will try again"));
         sleep(PAUSE).await;
     }
 }

@@ -105,6 +105,6 @@ async fn second_signal(signals: &mut Signals) {
             () = &mut echo => break,
         }
     }
-    stderr::tell("stopping when no command runs any more; a second signal ends each command");
+    stderr::tell("stopping once the running commands finish; send a second signal to stop them now");
     signals.next().await;
 }
