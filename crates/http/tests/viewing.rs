@@ -5,9 +5,10 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use atomix::queue::{Failure, Schedule};
 use atomix::resource::encoding::Any;
-use atomix::{Cluster, DistributedTaskQueue};
+use atomix::{Atomix, Cluster, DistributedTaskQueue};
 use atomix_http::Gateway;
 use serde_json::json;
+use tokio::time::Instant;
 
 use crate::operators::add_rules;
 use crate::support::{World, serve};
@@ -15,6 +16,25 @@ use crate::support::{World, serve};
 pub(crate) async fn named(name: &'static str) -> World {
     let builder = Cluster::dev(1).configure(move |_, server| server.cluster_name(name));
     World::of(builder.await.unwrap(), |gateway| gateway).await
+}
+
+/// Runs `reading`, and checks that it adds at most `allowed` entries to the log.
+///
+/// While any client reads, the leader also logs the cluster time twice a second (Q5). Those entries don't count.
+pub(crate) async fn check_log_growth(atomix: &Atomix, allowed: u64, reading: impl Future<Output = ()>) {
+    let marker = atomix.lock("/marker").await.unwrap();
+    // A fencing token is a log index.
+    let log_index = async || u64::from(marker.lock().await.unwrap().token());
+    let started = Instant::now();
+    let before = log_index().await;
+    reading.await;
+    let entries = log_index().await - before;
+    let (marker_entries, time_entries) = (2, 2 * (started.elapsed().as_secs() + 1));
+    assert!(
+        entries <= allowed + marker_entries + time_entries,
+        "{entries} entries in {:?}",
+        started.elapsed()
+    );
 }
 
 #[tokio::test]
@@ -41,17 +61,15 @@ async fn the_doctor_and_the_list_of_dead_tasks_write_nothing() {
     tasks.submit(&1).await.unwrap();
     tasks.take().await.unwrap().fail(Failure::permanent(Failure::new("no address"))).await.unwrap();
     http.get("/v1/cluster/probe").await.ok();
-    // A fencing token is a log index.
-    let log_index = async || atomix.lock("/marker").await.unwrap().lock().await.unwrap().token();
-    let before = log_index().await;
-    for _ in 0..10 {
-        let findings = http.get("/v1/cluster/doctor").await.ok()["findings"].to_string();
-        assert!(findings.contains("dead-tasks"), "{findings}");
-        let dead = http.get("/v1/cluster/dead-tasks").await.ok();
-        assert_eq!(dead, json!({"queues": [{"path": "/mail", "dead": 1}]}));
-    }
-    let entries = u64::from(log_index().await) - u64::from(before);
-    assert!(entries < 15, "{entries} log entries");
+    let reading = async {
+        for _ in 0..10 {
+            let findings = http.get("/v1/cluster/doctor").await.ok()["findings"].to_string();
+            assert!(findings.contains("dead-tasks"), "{findings}");
+            let dead = http.get("/v1/cluster/dead-tasks").await.ok();
+            assert_eq!(dead, json!({"queues": [{"path": "/mail", "dead": 1}]}));
+        }
+    };
+    check_log_growth(&atomix, 0, reading).await;
 }
 
 #[tokio::test]

@@ -56,9 +56,18 @@ export function clock(time) {
 }
 
 /**
+ * Formats a time in the browser's time zone. The year is omitted if it is the current one.
+ * @param {Date} time
+ */
+export function dateAndTime(time) {
+  const year = time.getFullYear() === new Date().getFullYear() ? undefined : "numeric";
+  return `${time.toLocaleDateString("en", { year, month: "short", day: "numeric" })}, ${clock(time)}`;
+}
+
+/**
  * Returns a text of the API as a sentence.
  * @param {string} text
  */
 export function sentence(text) {
-  return text.charAt(0).toUpperCase() + text.slice(1) + (text.endsWith(".") ? "" : ".");
+  return text.charAt(0).toUpperCase() + text.slice(1) + (/[.?]$/.test(text) ? "" : ".");
 }

@@ -1,6 +1,7 @@
 // Starts the dashboard. Each page is a function from the present data to a description of its elements.
 
 import { access } from "./data/api.js";
+import { useClusterName } from "./data/cluster.js";
 import { render } from "./dom.js";
 import { redraw, start } from "./live.js";
 import { holders } from "./pages/holders.js";
@@ -30,7 +31,8 @@ addEventListener("resize", redraw);
 start(() => {
   const { page, params } = route();
   const { name, title, view } = PAGES.find(({ name }) => name === page) ?? PAGES[0];
-  const wanted = `${access.isAsking ? "Sign in" : title} · Atomix`;
+  const parts = access.isAsking ? ["Sign in"] : [useClusterName(), title];
+  const wanted = [...parts, "Atomix"].filter(Boolean).join(" · ");
   if (document.title !== wanted) document.title = wanted;
   render(root, access.isAsking ? signIn() : [frame(PAGES, name, view(params)), dialog()]);
 });

@@ -5,6 +5,8 @@ type RawJson = string;
 
 interface ClusterStatus {
   cluster: string | null;
+  /** Absent if a proxy passed the request to a server before 0.1.6. */
+  name?: string | null;
   leader: number | null;
   term: number;
   joint: boolean;
@@ -98,7 +100,7 @@ interface Session {
 }
 
 interface EntryPage {
-  entries: { key: RawJson; value: RawJson; version: number; is_lossy?: boolean }[];
+  entries: { key: RawJson; value: RawJson; version: RawJson; is_lossy?: boolean }[];
   next: string | null;
 }
 
@@ -108,6 +110,10 @@ interface Task {
   attempts: number;
   errors: { attempt: number; age_ms: number; text: string }[];
   key: string | null;
+  group: string | null;
+  priority: number;
+  headers: Record<string, string>;
+  unreadable: boolean;
   age_ms: number | null;
   delay_ms: number;
   running_ms: number | null;
@@ -120,6 +126,7 @@ interface TaskSchedule {
   name: string;
   times: string;
   last_tick_ms: number | null;
+  next_tick_ms?: number | null;
 }
 
 interface GroupMember {

@@ -58,7 +58,7 @@ struct ClusterDeadTaskCount {
 
 /// Lists the queues that have dead tasks. Requires the `read` permission at `/`.
 ///
-/// Unlike `/v1/tasks/counts`, this route doesn't open the queues, so it never writes to the log.
+/// Unlike `/v1/tasks/counts`, this route doesn't open the queues, which would add log entries for each of them.
 #[utoipa::path(get, path = "/v1/cluster/dead-tasks", tag = "cluster", responses(
     (status = 200, description = "The queues with at least one dead task", body = ClusterDeadTasks),
 ))]

@@ -131,6 +131,27 @@ impl Browser {
         self.post(&format!("element/{id}/click"), json!({})).await;
     }
 
+    /// Replaces the text of a field in the open dialog.
+    pub(super) async fn fill(&self, label: &str, text: &str) {
+        let field = format!("$({})", json!(format!("dialog [aria-label='{label}']")));
+        self.until(&field).await;
+        self.run(&format!("{field}.select()")).await;
+        self.post("goog/cdp/execute", json!({"cmd": "Input.insertText", "params": {"text": text}})).await;
+    }
+
+    /// Clicks the button with this text, once no dialog covers it.
+    pub(super) async fn choose(&self, label: &str) {
+        let button = format!("all('button').find((button) => button.textContent === {})", json!(label));
+        self.until(&format!("!$('dialog') && {button}")).await;
+        self.run(&format!("{button}.click()")).await;
+    }
+
+    /// Confirms the open dialog, and waits until the page shows the result.
+    pub(super) async fn confirm(&self, result: &str) {
+        self.click("dialog .tools button:last-child").await;
+        self.shows(result).await;
+    }
+
     pub(super) async fn press(&self, keys: &str) {
         let stroke = |key: char| ["keyDown", "keyUp"].map(|kind| json!({"type": kind, "value": key}));
         let strokes = Vec::from_iter(keys.chars().flat_map(stroke));

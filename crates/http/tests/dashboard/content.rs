@@ -55,15 +55,15 @@ async fn markup_is_text_on_each_page() {
         shows_as_text(&browser, &before_escapes(&label)).await;
     }
     browser.click("button[aria-label^=Revoke]").await;
-    shows_as_text(&browser, "Revoke this grant?").await;
+    shows_as_text(&browser, "Revoke this lock?").await;
     browser.click("dialog button").await;
 
     browser.go(&page("tasks", "queue")).await;
     shows_as_text(&browser, &before_escapes(&error)).await;
     browser.click("button[aria-label^=Revive]").await;
     shows_as_text(&browser, "Last error").await;
-    browser.click("dialog [data-tone=danger]").await;
-    browser.shows("waits again.").await;
+    browser.click("dialog [data-tone=primary]").await;
+    browser.shows("revived.").await;
     let counts = queue.counts().await.unwrap();
     assert_eq!(counts.dead, 0);
     browser.close(&[]).await;
@@ -101,8 +101,7 @@ async fn content_is_live_and_exact() {
     number.add_and_get(1).await.unwrap();
     browser.shows("9223372036854775807").await;
     atomix.delete("/number").await.unwrap();
-    browser.shows("The list has nothing at this path.").await;
+    browser.shows("There is no resource at this path").await;
     assert_eq!(atomix.exists("/number").await.unwrap(), None);
-    // The page may ask for the time to live of an entry that has just gone.
-    browser.close(&[404]).await;
+    browser.close(&[]).await;
 }

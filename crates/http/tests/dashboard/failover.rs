@@ -37,7 +37,7 @@ async fn next_leader(controls: Controls, old: u64) -> (u64, u128) {
 async fn a_failover_appears_after_each_button() {
     let (_atomix, controls, http) = controlled(3).await;
     let browser = Browser::open(&http, "/").await;
-    for (fault, undo) in [("Kill", "Restart"), ("Freeze", "Heal"), ("Isolate", "Heal")] {
+    for (fault, undo) in [("Kill", "Restart"), ("Freeze", "Unfreeze"), ("Isolate", "Reconnect")] {
         browser.until("shows('All servers ready') && $('[data-role=leader] footer')").await;
         let old =
             browser.run("return Number($('[data-role=leader]').dataset.server)").await.as_u64().unwrap();
@@ -54,7 +54,7 @@ async fn a_failover_appears_after_each_button() {
             );
         }
         browser.until(&format!("$('[data-server=\"{old}\"][data-role=unreachable]')")).await;
-        browser.shows(&format!("Server {old} has stopped answering.")).await;
+        browser.shows(&format!("Server {old} stopped responding.")).await;
         let undo = format!("{undo} server {old}");
         browser.until(&format!("document.activeElement.ariaLabel === '{undo}'")).await;
         browser.click(&format!("[aria-label='{undo}']")).await;
@@ -62,6 +62,6 @@ async fn a_failover_appears_after_each_button() {
     browser.until("shows('All servers ready') && $('path.curve') && $('line.election')").await;
 
     controls.shutdown().await.unwrap();
-    browser.until("shows('Stale: this is') && shows('No connection') && $('.stale .member')").await;
+    browser.until("shows('Last updated') && shows('Disconnected') && $('.stale .member')").await;
     browser.close(&[503]).await;
 }

@@ -43,11 +43,11 @@ async fn streams_and_actions_work_under_a_host_name() {
         let guard = lock.lock().await.unwrap();
         browser.go("#/holders").await;
         browser.click("button[aria-label^=Revoke]").await;
-        browser.shows(&format!("with token {}", guard.token())).await;
+        browser.shows(&format!("with fencing token {}", guard.token())).await;
         browser.press(&format!("{TAB}{ENTER}")).await;
         guard.lost().await;
         drop(guard);
-        browser.shows("is revoked.").await;
+        browser.shows("Revoked the lock").await;
     }
     browser.close(&[]).await;
 }

@@ -41,14 +41,14 @@ async fn an_http_worker_with_long_names_is_shown_whole_and_described_truly() {
     }
     assert_eq!(browser.run(REVIVE_POSITIONS).await, 1);
 
-    let is_for_http = "shows('until it next renews its session') && !shows('at once')";
+    let is_for_http = "shows('until it next renews its session') && !shows('immediately')";
     browser.go("#/holders").await;
     browser.click("button[aria-label^=Revoke]").await;
     browser.until(is_for_http).await;
     browser.click("dialog button").await;
     browser.until("!$('dialog')").await;
     browser.click("td[data-label=Session] a").await;
-    browser.click("button[aria-label^=End]").await;
+    browser.click("button[aria-label^=Close]").await;
     browser.until(is_for_http).await;
     browser.close(&[]).await;
 }

@@ -3,10 +3,13 @@
 mod actions;
 mod browser;
 mod content;
+mod editing;
 mod failover;
 mod host_names;
 mod layout;
 mod scale;
+mod tasks;
+mod viewing;
 
 use std::path::Path;
 

@@ -44,7 +44,7 @@ async fn thousands_of_resources_in_one_folder_need_few_elements() {
 
     let begun = Instant::now();
     browser.go("#/resources").await;
-    browser.until(&format!("shows('{},000 resources') && shows('listed')", resources / 1_000)).await;
+    browser.until(&format!("shows('{},000 resources') && shows('updated')", resources / 1_000)).await;
     println!("the page has listed them in {:.1?}", begun.elapsed());
     browser.tab_to(".tree").await;
     browser.press(ENTER).await;

@@ -10,7 +10,10 @@ const TOKEN_KEY = `atomix token ${BASE.pathname}`;
 const TIMEOUT_MS = 25_000;
 
 /** @typedef {Record<string, string | number | null | undefined>} Query */
-/** @typedef {{ method?: string, query?: Query, signal?: AbortSignal, raw?: string[], lastEventId?: string, body?: RawJson, version?: number }} Options */
+/**
+ * `version` makes a write conditional on that version, or on there being no value if it is `null`.
+ * @typedef {{ method?: string, query?: Query, signal?: AbortSignal, raw?: string[], lastEventId?: string, body?: RawJson, version?: string | null }} Options
+ */
 
 /** An error of the API. Status 0 means that no answer has arrived. */
 export class Problem extends Error {
@@ -30,7 +33,15 @@ export class Problem extends Error {
   /** @param {unknown} error */
   static from(error) {
     if (error instanceof Problem) return error;
-    return new Problem({ status: 0, detail: "the server of this dashboard does not answer" });
+    return new Problem({ status: 0, detail: "the dashboard can't reach its server" });
+  }
+
+  /**
+   * Returns a problem that the page itself found, and after which nothing has changed.
+   * @param {string} detail
+   */
+  static notDone(detail) {
+    return new Problem({ status: 409, detail, effect: "not-done" });
   }
 }
 
@@ -76,7 +87,8 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
   const headers = new Headers({ "x-requested-with": "atomix-dashboard" });
   if (access.token) headers.set("authorization", `Bearer ${access.token}`);
   if (lastEventId) headers.set("last-event-id", lastEventId);
-  if (version !== undefined) headers.set("if-match", `"${version}"`);
+  if (version === null) headers.set("if-none-match", "*");
+  else if (version !== undefined) headers.set("if-match", `"${version}"`);
   const response = await fetch(url, {
     method,
     body,
@@ -93,7 +105,9 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
   const isProblem = response.headers.get("content-type") === "application/problem+json";
   const { status } = response;
   const problem = new Problem(
-    isProblem ? await response.json() : { status, detail: `a proxy has answered with the status ${status}` },
+    isProblem
+      ? await response.json()
+      : { status, detail: `a proxy in front of Atomix returned HTTP status ${status}` },
   );
   // Each caller with any right may read the status.
   if (status === 401 || (problem.code === "forbidden" && route === "cluster/status")) {

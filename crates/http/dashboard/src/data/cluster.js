@@ -39,7 +39,13 @@ export function useStatus() {
   return usePoll("status", STATUS_PAUSE_MS, load, 0);
 }
 
-/** Returns whether the caller has the right `manage` at `/`. That is unknown until a leader has answered. */
+/** Returns the cluster's name, or the start of its ID if it has no name. */
+export function useClusterName() {
+  const status = useStatus().data;
+  return status?.name ?? (status?.cluster ? `cluster ${status.cluster.slice(0, 8)}` : undefined);
+}
+
+/** Returns whether the caller has the `manage` permission at `/`. That is unknown until a leader has answered. */
 export function useManages() {
   /** @type {(signal: AbortSignal) => Promise<Probe>} */
   const load = async (signal) => {
@@ -107,15 +113,16 @@ function noteChanges(before, now) {
   };
   for (const { server, status } of now.members) {
     const then = before.members.find((member) => member.server === server);
-    if (!then) note(`Server ${server} has joined.`, "good");
-    else if (then.status && !status) note(`Server ${server} has stopped answering.`, "bad");
-    else if (!then.status && status) note(`Server ${server} answers again.`, "good");
+    if (!then) note(`Server ${server} joined the cluster.`, "good");
+    else if (then.status && !status) note(`Server ${server} stopped responding.`, "bad");
+    else if (!then.status && status) note(`Server ${server} is responding again.`, "good");
   }
   for (const { server } of before.members) {
-    if (!now.members.some((member) => member.server === server)) note(`Server ${server} has left.`, "plain");
+    if (!now.members.some((member) => member.server === server))
+      note(`Server ${server} left the cluster.`, "plain");
   }
-  if (now.leader === null && before.leader !== null) note("No server leads.", "warn");
+  if (now.leader === null && before.leader !== null) note("The cluster has no leader.", "warn");
   if (now.leader !== null && (now.leader !== before.leader || now.term !== before.term)) {
-    note(`Server ${now.leader} leads in term ${now.term}.`, "accent", true);
+    note(`Server ${now.leader} became the leader in term ${now.term}.`, "accent", true);
   }
 }

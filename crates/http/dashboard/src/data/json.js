@@ -50,3 +50,12 @@ export function indented(json) {
   }
   return result;
 }
+
+/**
+ * Returns the string that `json` contains, or `undefined` if it is another type.
+ * @param {RawJson} json
+ * @returns {string | undefined}
+ */
+export function stringIn(json) {
+  return json.startsWith('"') ? JSON.parse(json) : undefined;
+}

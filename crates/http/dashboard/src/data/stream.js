@@ -49,7 +49,7 @@ export class Stream {
           // A watch creates its resource, and looking at a deleted one must not bring it back.
           const found = await call("cluster/resources", { query: { under: path, limit: 1 }, signal });
           if (found.resources[0]?.path !== path)
-            throw new Problem({ status: 404, detail: "the resource is gone" });
+            throw new Problem({ status: 404, detail: "the resource no longer exists" });
           await this.#read(
             await send(at(`${noun}/events`, path), { signal, lastEventId: this.#lastEventId }),
           );

@@ -4,7 +4,7 @@ import { at, call, Problem } from "../data/api.js";
 import { useRoute } from "../data/poll.js";
 import { Stream } from "../data/stream.js";
 import { h } from "../dom.js";
-import { bytes, clock, count, counted, sentence } from "../format.js";
+import { bytes, clock, count, counted } from "../format.js";
 import { use, useState } from "../live.js";
 import {
   badge,
@@ -13,6 +13,7 @@ import {
   empty,
   facts,
   filterField,
+  liveCard,
   loaded,
   notice,
   table,
@@ -20,15 +21,18 @@ import {
 } from "../parts/blocks.js";
 import { participantTable } from "../parts/clients.js";
 import { confirm } from "../parts/dialog.js";
-import { jsonBlock, jsonCell, keyCell, message, paragraph, visible } from "../parts/text.js";
+import { jsonCell, keyCell, message, paragraph, visible } from "../parts/text.js";
 import { href } from "../route.js";
-import { entryActions, useTimesToLive } from "./entries.js";
+import { askToAdd, entryActions, ttlButton } from "./entries.js";
 import { groupView, shardsView } from "./groups.js";
+import { counterView, leaderView, valueView } from "./variables.js";
 
 /** @import { View } from "../dom.js" */
 /** @import { Poll } from "../data/poll.js" */
 
 const MAP_PAGE = 50;
+/** The gateway closes a map that nobody reads for 10 seconds, and both closing and opening write to the log. */
+const MAP_PAUSE_MS = 5000;
 const MAX_MESSAGES = 100;
 /** Number of elements in a full sample of a set or a multimap. */
 const SAMPLE = 100;
@@ -36,14 +40,18 @@ const SAMPLE = 100;
 /** @type {Map<string, (path: string) => View>} */
 const VIEWS = new Map([
   ["map", mapView],
-  ["value", (path) => stateView("values", path)],
-  ["long", (path) => stateView("numbers", path)],
+  ["value", valueView],
+  ["long", counterView],
+  ["election", (path) => [leaderView(path), participantView(path)]],
   ["topic", topicView],
   ["group", (path) => [groupView(path), participantView(path)]],
   ["shards", shardsView],
   ["set", sampleView],
   ["multimap", sampleView],
-  ["permissions", () => card("Rules", null, empty(message("`atomix permit list` prints them.")))],
+  [
+    "permissions",
+    () => card("ACL rules", null, empty(message("Run `atomix permit list` to see the rules."))),
+  ],
 ]);
 
 /**
@@ -58,7 +66,7 @@ export function content(node) {
       title,
       null,
       facts([
-        ["Kind", "folder"],
+        ["Type", "folder"],
         ["Resources", count(node.count)],
         ["Size", bytes(node.bytes)],
       ]),
@@ -66,17 +74,19 @@ export function content(node) {
   }
   const { kind, entries, stopped } = resource;
   const actions = [
-    kind === "queue" && h("a", { href: href("tasks", { path }) }, "Show its tasks"),
+    kind === "queue" && h("a", { href: href("tasks", { path }) }, "View tasks"),
     kind !== "permissions" && button("Delete", () => askToDelete(resource)),
   ];
   const sizes = facts([
-    ["Kind", paragraph(kind)],
+    ["Type", paragraph(kind)],
     ["Entries", count(entries)],
     ["Size", bytes(resource.bytes)],
   ]);
   const warning = notice(
     "bad",
-    message("Its code has panicked. After an upgrade, `atomix resume` lets it go on."),
+    message(
+      "This resource is stopped because its code panicked. Deploy a fix to every server, then run `atomix resume`.",
+    ),
   );
   return [
     card(title, actions, sizes, stopped && warning),
@@ -90,41 +100,25 @@ function askToDelete({ path, kind, entries }) {
     title: "Delete this resource?",
     subject: [
       ["Resource", paragraph(visible(path), "mono")],
-      ["Content", paragraph(`${kind} with ${counted(entries, "entry", "entries")}`)],
+      ["Contents", paragraph(`${kind} with ${counted(entries, "entry", "entries")}`)],
     ],
     consequence:
-      "Its content is lost for good, and clients that have it open get errors. Resources below it stay.",
+      "This permanently deletes the resource's data, and clients that have it open will get errors. Resources below this path are kept.",
     verb: "Delete",
     run: async () => {
       // The list may be a minute old. A resource that is in use still changes a little meanwhile.
       const [now] = (await call("cluster/resources", { query: { under: path, limit: 1 } })).resources;
       if (now?.path === path && (now.kind !== kind || now.entries > 2 * entries)) {
         const content = `${now.kind} with ${counted(now.entries, "entry", "entries")}`;
-        throw new Problem({ status: 409, detail: `it is now a ${content}: refresh the list, and ask again` });
+        throw Problem.notDone(
+          `Nothing was deleted, because the resource changed to: ${content}. Check it, then try again.`,
+        );
       }
       await call(at("cluster/resource", path), { method: "DELETE" });
       location.hash = href("resources");
-      return "The resource is deleted.";
+      return "Resource deleted.";
     },
   });
-}
-
-/**
- * Returns a card that tells whether its content is live.
- * @param {string} title
- * @param {Stream} stream
- * @param {View} tools
- * @param {View} body
- */
-function liveCard(title, { state, error }, tools, body) {
-  const tone = { live: "good", connecting: "plain", suspended: "warn", ended: "bad" }[state];
-  const reason = state === "suspended" ? "the gateway has lost its connection to the leader" : error?.message;
-  return card(
-    title,
-    [tools, badge(state, tone)],
-    reason && notice("warn", h("strong", {}, "Not live. "), message(sentence(reason))),
-    h("div", { class: reason && "stale" }, body),
-  );
 }
 
 /**
@@ -136,9 +130,9 @@ function mapView(path) {
   const prefix = keys.filter || null;
   const { page, buttons } = usePages(`${path} ${prefix}`);
   /** @type {Poll<EntryPage>} */
-  const poll = useRoute(at("maps/entries", path), 30_000, {
+  const poll = useRoute(at("maps/entries", path), MAP_PAUSE_MS, {
     query: { prefix, page, limit: MAP_PAGE },
-    raw: ["key", "value"],
+    raw: ["key", "value", "version"],
   });
   const watched = useState(`entries ${path}`, { poll });
   watched.poll = poll;
@@ -146,43 +140,21 @@ function mapView(path) {
   /** @param {EntryPage} found */
   const entries = (found) => {
     if (found.entries.length === 0)
-      return [empty(prefix ? "No key begins with this." : "The map is empty."), buttons(null)];
-    const times = useTimesToLive(path, `${page} ${prefix}`, found.entries);
+      return [empty(prefix ? "No keys start with this prefix." : "The map is empty."), buttons(null)];
     const rows = found.entries.map((entry) => ({
       key: entry.key,
       cells: [
         keyCell(entry.key),
         jsonCell(entry.value),
         entry.version,
-        times?.get(entry.key),
+        ttlButton(path, entry),
         entryActions(path, entry),
       ],
     }));
-    return [
-      table("entries", ["Key", "Value", "#Version", "#Time to live", "!Actions"], rows),
-      buttons(found.next),
-    ];
+    return [table("entries", ["Key", "Value", "#Version", "#TTL", "!Actions"], rows), buttons(found.next)];
   };
-  return liveCard("Entries", stream, filterField("Keys that begin with", keys), loaded(poll, entries));
-}
-
-/**
- * Each event of a value or a number is the whole state, so a gap loses nothing.
- * @param {string} noun
- * @param {string} path
- */
-function stateView(noun, path) {
-  const held = useState(`state ${noun} ${path}`, {
-    json: /** @type {RawJson | null | undefined} */ (undefined),
-  });
-  /** @type {(name: string, data: RawJson) => void} */
-  const listener = (name, data) => {
-    if (name === "value") held.json = data;
-    if (name === "none") held.json = null;
-  };
-  const stream = use(`${noun} ${path}`, () => new Stream(noun, path, listener));
-  const absent = empty(held.json === null ? "There is no value." : "Loading…");
-  return liveCard("Value", stream, null, held.json ? h("div.padded", {}, jsonBlock(held.json)) : absent);
+  const add = button("Add entry", () => askToAdd(path, poll.data?.entries[0]));
+  return liveCard("Entries", stream, [filterField("Filter by key prefix", keys), add], loaded(poll, entries));
 }
 
 /** @param {string} path */
@@ -205,7 +177,7 @@ function topicView(path) {
   const hold = () => {
     log.held = log.held ? null : [...log.messages];
   };
-  const gap = badge("Messages may be missing here", "warn");
+  const gap = badge("Some messages may be missing", "warn");
   const rows = (log.held ?? log.messages).map(({ key, time, json }) => ({
     key,
     cells: [clock(time), json ? jsonCell(json) : gap],
@@ -213,7 +185,7 @@ function topicView(path) {
   const body =
     rows.length > 0
       ? table("messages", ["Received", "Message"], rows)
-      : empty("Messages appear here when they are published.");
+      : empty("New messages appear here as they are published.");
   return liveCard("Latest messages", stream, button("Pause", hold, { pressed: log.held !== null }), body);
 }
 
@@ -222,13 +194,16 @@ function sampleView(path) {
   /** @type {Poll<{ elements: { key?: RawJson, value: RawJson }[] }>} */
   const poll = useRoute(at("cluster/sample", path), 2000, { raw: ["key", "value"] });
   const body = loaded(poll, ({ elements }) => {
-    if (elements.length === 0) return empty("It is empty.");
+    if (elements.length === 0) return empty("There are no elements.");
     const rows = elements.map(({ key, value }) => ({
       key: `${key} ${value}`,
       cells: key ? [keyCell(key), jsonCell(value)] : [keyCell(value)],
     }));
     const heads = elements[0]?.key ? ["Key", "Value"] : ["Element"];
-    return [table("elements", heads, rows), rows.length === SAMPLE && h("footer", {}, `The first ${SAMPLE}`)];
+    return [
+      table("elements", heads, rows),
+      rows.length === SAMPLE && h("footer", {}, `Showing the first ${SAMPLE}`),
+    ];
   });
   return card("Elements", null, body);
 }
@@ -240,7 +215,7 @@ function participantView(path) {
   const body = loaded(poll, ({ participants }) =>
     participants.length > 0
       ? participantTable(participants, { hasPaths: false, hasClients: true })
-      : empty("No client holds it or waits for it."),
+      : empty("This resource has no holders or waiters."),
   );
   return card("Holders and waiters", null, body);
 }

@@ -1,37 +1,45 @@
-// The entries of a map: their time to live, and changes, which need the version that was shown.
+// Adding, editing and deleting the entries of a map.
 
-import { at, call, Problem } from "../data/api.js";
-import { indented } from "../data/json.js";
-import { usePoll } from "../data/poll.js";
+import { at, Problem } from "../data/api.js";
+import { stringIn } from "../data/json.js";
 import { h } from "../dom.js";
 import { duration } from "../format.js";
-import { useState } from "../live.js";
+import { redraw, useState } from "../live.js";
 import { button } from "../parts/blocks.js";
-import { confirm } from "../parts/dialog.js";
+import { confirm, explain, report } from "../parts/dialog.js";
+import { Editor, editExisting } from "../parts/editor.js";
 import { paragraph, visible } from "../parts/text.js";
+import { changedMeanwhile, EDIT_ADVICE, timeToLive, writeIf } from "./writes.js";
 
+/** @import { View } from "../dom.js" */
 /** @typedef {EntryPage["entries"][number]} Entry */
 
-/** Each entry's time to live takes a request, so these reads do not follow the map's events. */
-const TTL_PAUSE_MS = 5000;
+/** @param {Entry} entry */
+const keyOf = ({ key }) => ({ key, json_key: "true" });
 
 /**
- * Returns the time to live of the shown entries as text, by key. A new entry lacks it until the next round.
+ * Returns a button that reads an entry's TTL and then counts down. The page can't read TTLs by itself,
+ * because each read writes to the log.
  * @param {string} path
- * @param {string} listing Identifies the page and the filter.
- * @param {Entry[]} entries
+ * @param {Entry} entry
+ * @returns {View}
  */
-export function useTimesToLive(path, listing, entries) {
-  const shown = useState(`shown ${path}`, { entries });
-  shown.entries = entries;
-  const poll = usePoll(`ttl ${path} ${listing}`, TTL_PAUSE_MS, async (signal) => {
-    /** @type {Map<RawJson, string>} */
-    const times = new Map();
-    // One at a time, so that the browser has connections left for the status.
-    for (const entry of shown.entries) times.set(entry.key, duration(await timeToLive(path, entry, signal)));
-    return times;
-  });
-  return poll.error ? undefined : poll.data;
+export function ttlButton(path, entry) {
+  const ttl = useState(`ttl ${path} ${entry.version} ${entry.key}`, { isKnown: false, expires: Infinity });
+  const read = async () => {
+    try {
+      const left = await timeToLive(at("maps/ttl", path), keyOf(entry));
+      ttl.expires = performance.now() + (left ?? Infinity);
+      ttl.isKnown = true;
+      redraw();
+    } catch (error) {
+      report(explain(Problem.from(error)));
+    }
+  };
+  const left = ttl.expires - performance.now();
+  // An entry that is still listed after its time was probably renewed.
+  const label = !ttl.isKnown || left < 0 ? "Show" : left === Infinity ? "None" : duration(left);
+  return button(label, read, { tone: "link", name: `${label} TTL of entry ${visible(entry.key, 80)}` });
 }
 
 /**
@@ -40,12 +48,10 @@ export function useTimesToLive(path, listing, entries) {
  */
 export function entryActions(path, entry) {
   const key = visible(entry.key, 80);
-  const obstacle =
-    entry.is_lossy && "JSON can't keep this value, such as NaN or a tuple as a key. Change it in a program.";
   return h(
     "div.tools",
     {},
-    button("Edit", () => askToEdit(path, entry), { name: `Edit entry ${key}`, obstacle }),
+    button("Edit", () => askToEdit(path, entry), { name: `Edit entry ${key}` }),
     button("Delete", () => askToDelete(path, entry), { name: `Delete entry ${key}` }),
   );
 }
@@ -53,49 +59,72 @@ export function entryActions(path, entry) {
 /**
  * @param {string} path
  * @param {Entry} entry
- * @returns {[string, import("../dom.js").View][]}
+ * @returns {[string, View][]}
  */
 function subject(path, { key, version }) {
   return [
     ["Map", paragraph(visible(path), "mono")],
     ["Key", paragraph(visible(key), "mono")],
-    ["Version", paragraph(String(version))],
+    ["Version", paragraph(version)],
   ];
 }
 
 /**
+ * Writes to an entry only if it still has the version that the user saw.
  * @param {string} path
  * @param {Entry} entry
  * @param {import("../data/api.js").Options} options
  */
-async function write(path, { key, version }, options) {
-  const query = { key, json_key: "true", ...options.query };
-  try {
-    await call(at("maps/entry", path), { ...options, query, version });
-  } catch (error) {
-    if (!(error instanceof Problem && error.code === "condition-failed")) throw error;
-    const detail =
-      "another client has changed or removed the entry, so nothing was done: close this, and look again";
-    throw new Problem({ status: 412, detail, effect: "not-done" });
-  }
+function write(path, entry, options) {
+  const query = { ...keyOf(entry), ...options.query };
+  return writeIf(
+    at("maps/entry", path),
+    { ...options, query, version: entry.version },
+    changedMeanwhile("entry"),
+  );
 }
 
 /**
- * Returns the time that an entry has left. A write without it would let the entry stay for ever.
  * @param {string} path
- * @param {Entry} entry
- * @param {AbortSignal} [signal]
- * @returns {Promise<number | null>}
+ * @param {Entry | undefined} example an existing entry, whose formats the new one starts with
  */
-async function timeToLive(path, { key }, signal) {
-  try {
-    const { ttl_ms } = await call(at("maps/ttl", path), { query: { key, json_key: "true" }, signal });
-    return ttl_ms === null ? null : Math.max(ttl_ms, 1);
-  } catch (error) {
-    // The write reports a missing entry. A map of the first release has no such times.
-    if (error instanceof Problem && error.isFinal) return null;
-    throw error;
-  }
+export function askToAdd(path, example) {
+  const key = new Editor("Key", 1);
+  const value = new Editor("Value", 8);
+  key.isText = !example || stringIn(example.key) !== undefined;
+  value.isText = !example || stringIn(example.value) !== undefined;
+  let seconds = "";
+  /** @param {{ target: HTMLInputElement }} event */
+  const oninput = ({ target }) => {
+    seconds = target.value.trim();
+  };
+  const ttlField = h("input", { inputmode: "numeric", placeholder: "No expiration", oninput });
+  confirm({
+    title: "Add an entry",
+    subject: [["Map", paragraph(visible(path), "mono")]],
+    form: () => [
+      key.view(true),
+      value.view(true),
+      h("label.beside", {}, h("strong", {}, "TTL in seconds"), ttlField),
+    ],
+    consequence: "Use the same types as the map's other entries, or applications may fail to read the map.",
+    verb: "Add entry",
+    tone: "primary",
+    run: async () => {
+      if (key.text === "") throw Problem.notDone("enter a key");
+      if (!/^([1-9]\d{0,11})?$/.test(seconds))
+        throw Problem.notDone(
+          "the TTL must be a positive whole number of seconds, or empty for no expiration",
+        );
+      const query = { key: key.json(), json_key: "true", ttl_ms: seconds ? `${seconds}000` : null };
+      await writeIf(
+        at("maps/entry", path),
+        { method: "PUT", query, body: value.json(), version: null },
+        "The map already has this key. Choose another key, or edit the existing entry.",
+      );
+      return "Entry added.";
+    },
+  });
 }
 
 /**
@@ -103,18 +132,22 @@ async function timeToLive(path, { key }, signal) {
  * @param {Entry} entry
  */
 function askToEdit(path, entry) {
-  const field = { label: "Value as JSON", text: indented(entry.value) };
+  const { form, request } = editExisting(entry.value);
+  const caution = entry.is_lossy
+    ? " This value contains types that JSON doesn't have, such as bytes. They are lost if you allow the type to change."
+    : "";
   confirm({
-    title: "Edit this entry?",
+    title: "Edit entry",
     subject: subject(path, entry),
-    field,
-    consequence:
-      "Programs must still be able to read the value, so keep its fields and types. Its time to live stays.",
+    form,
+    consequence: EDIT_ADVICE + caution,
     verb: "Save",
+    tone: "primary",
     run: async () => {
-      const query = { ttl_ms: await timeToLive(path, entry) };
-      await write(path, entry, { method: "PUT", query, body: field.text });
-      return "The entry is saved.";
+      const { body, query } = request();
+      const ttl_ms = await timeToLive(at("maps/ttl", path), keyOf(entry));
+      await write(path, entry, { method: "PUT", query: { ...query, ttl_ms }, body });
+      return "Entry saved.";
     },
   });
 }
@@ -127,11 +160,11 @@ function askToDelete(path, entry) {
   confirm({
     title: "Delete this entry?",
     subject: [...subject(path, entry), ["Value", paragraph(entry.value, "mono", 300)]],
-    consequence: "Its value is lost for good.",
+    consequence: "You can't undo this.",
     verb: "Delete",
     run: async () => {
       await write(path, entry, { method: "DELETE" });
-      return "The entry is deleted.";
+      return "Entry deleted.";
     },
   });
 }

@@ -34,7 +34,7 @@ export function groupView(path) {
 function shardState({ state, suspension, grace_left_ms }) {
   if (suspension !== null) return [badge("suspended", "bad"), text(suspension, "muted small")];
   if (state === "absent")
-    return [badge(state, "warn"), text(`${duration(grace_left_ms)} left`, "muted small")];
+    return [badge(state, "warn"), text(`${duration(grace_left_ms)} of grace period left`, "muted small")];
   return badge(state, state === "active" ? "good" : "plain");
 }
 
@@ -58,11 +58,14 @@ export function shardsView(path) {
     const more = shards - owned > names.length ? ", …" : "";
     return [
       resizing &&
-        notice("warn", "The number of shards is changing: none is granted until all owners have stopped."),
-      names.length > 0 && notice("warn", `Without an owner: ${names.join(", ")}${more}`),
+        notice(
+          "warn",
+          "The number of shards is changing. Shards will be reassigned once all current owners have stopped.",
+        ),
+      names.length > 0 && notice("warn", `Shards without an owner: ${names.join(", ")}${more}`),
       members.length > 0
         ? firstRows(`owners ${path}`, members, (shown) => table("shards", heads, shown.map(row)))
-        : empty("No member has joined."),
+        : empty("No members have joined yet."),
     ];
   });
   const summary =

@@ -27,11 +27,13 @@ export function holders() {
       total > participants.length &&
         notice(
           "plain",
-          `These are the first ${count(MAX_ROWS)} of ${count(total)}. Enter a folder to see others.`,
+          `Showing the first ${count(MAX_ROWS)} of ${count(total)}. Enter a folder to narrow the list.`,
         ),
       rows.length > 0
         ? participantTable(rows, { hasPaths: true, hasClients: true })
-        : empty(total > 0 ? "No row matches." : "No client holds anything, or waits."),
+        : empty(
+            total > 0 ? "Nothing matches the filter." : "No clients are holding or waiting for anything.",
+          ),
     ];
   };
   /** @param {string} role */

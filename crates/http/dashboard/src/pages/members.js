@@ -15,9 +15,9 @@ import { message, text } from "../parts/text.js";
 
 /** @type {Record<string, string>} */
 const CONDITIONS = {
-  killed: "Killed, as by `kill -9`. It keeps what it has written.",
-  frozen: "Frozen, as by `SIGSTOP`. It notices nothing until it goes on.",
-  isolated: "Cut off from the network, but still running.",
+  killed: "Killed, as if by `kill -9`. Its data is intact.",
+  frozen: "Frozen, as if by `SIGSTOP`.",
+  isolated: "Running, but disconnected from the network.",
 };
 
 /** @param {ClusterStatus} cluster */
@@ -41,8 +41,10 @@ function roleOf({ status, server, kind }, cluster) {
   if (status.role === "leader")
     return server === cluster.leader ? ["leader", "accent"] : ["former leader", "warn"];
   if (kind === "reserve") return [kind, "plain"];
+  // The two phases of an election mean the same to an operator.
+  if (status.role === "pre-candidate") return ["candidate", "warn"];
   return [
-    status.role === "follower" && kind !== "voter" ? kind : status.role,
+    status.role === "follower" && kind !== "voter" ? kind.replace("learner", "standby") : status.role,
     status.ready ? "good" : "warn",
   ];
 }
@@ -67,7 +69,7 @@ function memberCard(member, cluster, conditions) {
     text([address, zone, status?.version && `v${status.version}`].filter(Boolean).join(" · "), "muted small"),
     facts([
       ["Lag", lag === null ? "–" : counted(lag, "entry", "entries")],
-      ["Commit", status ? count(status.commit_index) : "–"],
+      ["Commit index", status ? count(status.commit_index) : "–"],
       ["Term", status ? count(status.term) : "–"],
       ["Disk sync", sync === undefined ? "–" : `${measure(sync / 1000)} ms`],
     ]),
@@ -76,7 +78,7 @@ function memberCard(member, cluster, conditions) {
       {},
       status && disk(status),
       note && h("p.small", {}, message(sentence(note))),
-      next && h("p.small", {}, message(sentence(`it ${next}`))),
+      next && h("p.small", {}, message(sentence(`this server ${next}`))),
     ),
     conditions?.data && !conditions.error?.isFinal && controls(server, condition, conditions),
   );
@@ -85,7 +87,7 @@ function memberCard(member, cluster, conditions) {
 /** @param {ServerStatus} status */
 function disk({ gauges, full }) {
   const { disk_total_bytes: total, disk_free_bytes: free = 0, data_directory_bytes: used = 0 } = gauges;
-  if (!total) return h("p.muted.small", {}, "In memory");
+  if (!total) return h("p.muted.small", {}, "In-memory storage");
   const share = 1 - free / total;
   const tone = full ? "bad" : share > 0.9 ? "warn" : "plain";
   return [
@@ -115,14 +117,18 @@ function controls(server, condition, conditions) {
     (other) => other.server !== server && other.condition === "running",
   );
   const obstacle =
-    isLast && "The last server keeps running, because it checks your right to bring the others back.";
+    isLast && "One server must keep running, because the dashboard needs it to restore the others.";
   /** @type {(label: string, wanted: string, key: string) => View} */
   const control = (label, wanted, key) => {
     const options = wanted === "running" ? { tone: "primary" } : { obstacle };
     return button(label, () => change(wanted), { ...options, key, name: `${label} server ${server}` });
   };
   // The button that undoes a fault has the key of the one that has caused it, so it gets the focus.
-  const undo = control(condition === "killed" ? "Restart" : "Heal", "running", condition);
+  const undo = control(
+    condition === "killed" ? "Restart" : condition === "frozen" ? "Unfreeze" : "Reconnect",
+    "running",
+    condition,
+  );
   const faults = [
     control("Kill", "killed", "killed"),
     control("Freeze", "frozen", "frozen"),

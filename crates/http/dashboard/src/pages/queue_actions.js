@@ -1,4 +1,4 @@
-// What an operator does to a queue and its dead tasks. Each action asks first.
+// What an operator does to a queue and its tasks. Each action asks first.
 
 import { at, call } from "../data/api.js";
 import { counted } from "../format.js";
@@ -26,9 +26,25 @@ function subject(path, task) {
   const rows = [["Queue", paragraph(visible(path), "mono")]];
   if (task) {
     rows.push(["Task", paragraph(task.data, "mono", 300)]);
-    rows.push(["Last error", paragraph(task.errors.at(-1)?.text ?? "none", "", 300)]);
+    const error = task.errors.at(-1);
+    if (error) rows.push(["Last error", paragraph(error.text, "mono", 300)]);
   }
   return rows;
+}
+
+/**
+ * @param {string} path
+ * @param {Task} task
+ */
+export function askToCancel(path, task) {
+  confirm({
+    title: `Cancel task ${task.id}?`,
+    subject: subject(path, task),
+    consequence: "This permanently removes the task from the queue, unless a worker has already started it.",
+    verb: "Cancel task",
+    dismissal: "Keep task",
+    run: post("cancel", path, { id: task.id }, `Task ${task.id} canceled.`),
+  });
 }
 
 /**
@@ -39,9 +55,10 @@ export function askToRevive(path, task) {
   confirm({
     title: `Revive task ${task.id}?`,
     subject: subject(path, task),
-    consequence: "The task returns to its place with all its attempts, and a worker runs it again.",
+    consequence: "The task goes back into the queue with its attempts reset, and a worker will run it again.",
     verb: "Revive",
-    run: post("revive", path, { id: task.id }, `Task ${task.id} waits again.`),
+    tone: "primary",
+    run: post("revive", path, { id: task.id }, `Task ${task.id} revived.`),
   });
 }
 
@@ -53,9 +70,9 @@ export function askToDiscard(path, task) {
   confirm({
     title: `Discard task ${task.id}?`,
     subject: subject(path, task),
-    consequence: "The task and its errors are lost for good.",
+    consequence: "This permanently deletes the task and its errors.",
     verb: "Discard",
-    run: post("discard", path, { id: task.id }, `Task ${task.id} is discarded.`),
+    run: post("discard", path, { id: task.id }, `Task ${task.id} discarded.`),
   });
 }
 
@@ -67,9 +84,11 @@ export function askToReviveAll(path, dead) {
   confirm({
     title: `Revive ${counted(dead, "dead task")}?`,
     subject: subject(path),
-    consequence: "Each task returns to its place with all its attempts, unless another task has its key.",
+    consequence:
+      "The tasks go back into the queue with their attempts reset. A task stays dead if another task has the same deduplication key.",
     verb: "Revive all",
-    run: post("revive", path, { all: "true" }, "The tasks wait again."),
+    tone: "primary",
+    run: post("revive", path, { all: "true" }, "Dead tasks revived."),
   });
 }
 
@@ -81,9 +100,10 @@ export function askToDiscardAll(path, dead) {
   confirm({
     title: `Discard ${counted(dead, "dead task")}?`,
     subject: subject(path),
-    consequence: "All dead tasks are lost for good, also those that have died since this page counted them.",
+    consequence:
+      "This permanently deletes all dead tasks, including any that failed after you opened this dialog.",
     verb: "Discard all",
-    run: post("discard", path, { all: "true" }, "The tasks are discarded."),
+    run: post("discard", path, { all: "true" }, "Dead tasks discarded."),
   });
 }
 
@@ -94,9 +114,10 @@ export function askToPause(path) {
   confirm({
     title: "Pause this queue?",
     subject: subject(path),
-    consequence: "Workers finish what they have, and get no further task. Programs can still submit tasks.",
+    consequence:
+      "Workers finish their current tasks but don't receive new ones. Producers can still submit tasks.",
     verb: "Pause",
-    run: post("pause", path, {}, "The queue is paused."),
+    run: post("pause", path, {}, "Queue paused."),
   });
 }
 
@@ -107,8 +128,9 @@ export function askToResume(path) {
   confirm({
     title: "Resume this queue?",
     subject: subject(path),
-    consequence: "Workers get the tasks that are due.",
+    consequence: "Workers will start receiving tasks again.",
     verb: "Resume",
-    run: post("resume", path, {}, "The queue is resumed."),
+    tone: "primary",
+    run: post("resume", path, {}, "Queue resumed."),
   });
 }

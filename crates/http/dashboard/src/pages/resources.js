@@ -20,21 +20,23 @@ export function resources(params) {
   const selected = params.get("path");
   const order = useState("order of resources", { filter: "", isBySize: false });
   const node = selected ? catalog?.nodes.get(selected) : undefined;
-  const age = catalog?.isComplete ? `listed ${duration(performance.now() - poll.loadedAt)} ago` : "listing…";
+  const age = catalog?.isComplete ? `updated ${duration(performance.now() - poll.loadedAt)} ago` : "loading…";
   const summary =
     catalog && `${counted(catalog.root.count, "resource")} · ${bytes(catalog.root.bytes)} · ${age}`;
   const toggleOrder = () => {
     order.isBySize = !order.isBySize;
   };
   const tools = [
-    filterField("Filter by path or kind", order),
+    filterField("Filter by path or type", order),
     button("Largest first", toggleOrder, { pressed: order.isBySize }),
   ];
-  const absent = catalog?.isComplete ? "The list has nothing at this path." : "Loading…";
+  const absent = catalog?.isComplete
+    ? "There is no resource at this path in the selected folder."
+    : "Loading…";
   const placeholder = h(
     "section.card",
     {},
-    empty(selected ? absent : "Choose a resource to see its content."),
+    empty(selected ? absent : "Select a resource to see its contents."),
   );
   return [
     pageHead(

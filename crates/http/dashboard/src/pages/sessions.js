@@ -61,20 +61,21 @@ function list() {
   /** @param {Session} session */
   const fits = ({ session, client }) =>
     !wanted || [session, verified(client), reported(client)].join("\n").toLowerCase().includes(wanted);
-  const heads = ["Session", "Client", "State", "#Requests/s", "#Commands", "#Age", "!Action"];
+  const heads = ["Session", "Client", "State", "#Requests/s", "#Writes", "#Age", "!Action"];
   const body = loaded(poll, (all) => {
     const rows = all.filter(fits);
     if (state.isByRate) rows.sort((a, b) => b.requests_per_second - a.requests_per_second);
-    if (rows.length === 0) return empty("No session matches.");
+    if (rows.length === 0) return empty("No sessions match the filter.");
     return firstRows("sessions", rows, (shown) => table("sessions", heads, shown.map(rowOf)));
   });
   const toggleOrder = () => {
     state.isByRate = !state.isByRate;
   };
-  const limit = useManages() === false ? " of your name; all others need the right manage at /" : "";
+  const limit =
+    useManages() === false ? " under your name. You need the manage permission at / to see the others." : "";
   const summary = poll.data ? counted(poll.data.length, "open session") + limit : "\u00a0";
   const tools = [
-    filterField("Filter by id or client", state),
+    filterField("Filter by ID or client", state),
     button("Busiest first", toggleOrder, { pressed: state.isByRate }),
   ];
   return [pageHead("Sessions", summary, tools), h("section.card", { key: "list" }, body)];
@@ -96,9 +97,9 @@ function rowOf(session) {
 
 /** @param {Session} session */
 function stateOf({ ending, own, silence_ms, timeout_ms }) {
-  if (ending) return badge("ending", "warn");
-  if (silence_ms === null) return badge("not connected", "warn");
-  if (silence_ms > timeout_ms / 2) return badge(`silent for ${duration(silence_ms)}`, "warn");
+  if (ending) return badge("closing", "warn");
+  if (silence_ms === null) return badge("disconnected", "warn");
+  if (silence_ms > timeout_ms / 2) return badge(`unresponsive for ${duration(silence_ms)}`, "warn");
   return own ? badge("this dashboard") : badge("connected", "good");
 }
 
@@ -106,23 +107,24 @@ function stateOf({ ending, own, silence_ms, timeout_ms }) {
 function endButton({ session, client, timeout_ms, ending, own }) {
   if (ending || own) return null;
   const consequence = isHttpCaller(client)
-    ? "The client uses HTTP, so it may keep working until it next renews its session. The session therefore " +
-      "keeps its grants until their validity has passed. The client can open a new session."
-    : `A connected client learns of the end at once. The session keeps its grants for ${duration(timeout_ms)}, ` +
-      "because a client that is out of reach counts on them. A client that recovers opens a new session.";
+    ? "The client uses HTTP, so it may keep working until it next renews its session. Its locks and other " +
+      "resources are therefore released only when their validity period ends. The client can open a new session."
+    : `A connected client is notified immediately. Its locks and other resources are released after ${duration(timeout_ms)}, ` +
+      "because an unreachable client may still be using them. A client with session recovery opens a new session.";
   const ask = () =>
     confirm({
-      title: `End session ${session}?`,
+      title: `Close session ${session}?`,
       subject: clientFacts(client),
       consequence,
-      verb: "End session",
+      verb: "Close session",
+      dismissal: "Keep session",
       run: async () => {
         await call("cluster/session", { method: "DELETE", query: { id: session } });
-        return `Session ${session} is ending.`;
+        return `Closing session ${session}.`;
       },
     });
-  const obstacle = useManages() === false && "Ending a session needs the right manage at /.";
-  return button("End", ask, { obstacle, name: `End session ${session}` });
+  const obstacle = useManages() === false && "You need the manage permission at / to close a session.";
+  return button("Close session", ask, { obstacle, name: `Close session ${session}` });
 }
 
 /**
@@ -136,19 +138,19 @@ function details(id) {
     const activity = facts([
       ["Age", duration(summary.age_ms, summary.age_is_lower_bound)],
       ["Timeout", duration(summary.timeout_ms)],
-      ["Last heard", summary.silence_ms === null ? "–" : `${duration(summary.silence_ms)} ago`],
+      ["Last contact", summary.silence_ms === null ? "–" : `${duration(summary.silence_ms)} ago`],
       ["Requests/s", measure(summary.requests_per_second)],
-      ["Commands", count(summary.commands)],
+      ["Writes", count(summary.commands)],
     ]);
     const held =
       participants.length > 0
         ? participantTable(participants, { hasPaths: true, hasClients: false })
-        : empty("Nothing.");
+        : empty("This session isn't holding, waiting for or watching anything.");
     return h(
       "div.stack",
       {},
       card("Client", [stateOf(summary), endButton(summary)], facts(clientFacts(summary.client)), activity),
-      card("Holds, waits for and watches", null, held),
+      card("Resources in use", null, held),
     );
   });
   const title = /^\d+$/.test(id) ? `Session ${id}` : "Session";

@@ -4,14 +4,13 @@ import { at } from "../data/api.js";
 import { useCatalog } from "../data/catalog.js";
 import { useRoute } from "../data/poll.js";
 import { h } from "../dom.js";
-import { count, counted, duration } from "../format.js";
+import { count, counted } from "../format.js";
 import { useState } from "../live.js";
 import {
   button,
   card,
   empty,
   filterField,
-  firstRows,
   loaded,
   NAME_A_FOLDER,
   notice,
@@ -20,16 +19,11 @@ import {
   table,
   usePages,
 } from "../parts/blocks.js";
-import { jsonCell, paragraph, text, visible } from "../parts/text.js";
+import { paragraph, text, visible } from "../parts/text.js";
 import { href } from "../route.js";
-import {
-  askToDiscard,
-  askToDiscardAll,
-  askToPause,
-  askToResume,
-  askToRevive,
-  askToReviveAll,
-} from "./queue_actions.js";
+import { askToDiscardAll, askToPause, askToResume, askToReviveAll } from "./queue_actions.js";
+import { queueList } from "./queue_list.js";
+import { clockTime, taskItem } from "./task.js";
 
 /** @import { View } from "../dom.js" */
 /** @import { Poll } from "../data/poll.js" */
@@ -46,21 +40,11 @@ export function tasks(params) {
   // The default stays, so that a new queue does not replace the one in sight.
   state.first ??= poll.data?.queues[0]?.path;
   const selected = params.get("path") ?? state.first;
-  /** @param {Resource} resource */
-  const link = ({ path, entries }) =>
-    h(
-      "a",
-      { key: path, href: href("tasks", { path }), "aria-current": path === selected && "true" },
-      text(path),
-      h("span.muted", {}, count(entries)),
-    );
   /** @param {import("../data/catalog.js").Catalog} catalog */
   const list = ({ queues, isComplete }) => {
     const found = queues.filter(({ path }) => path.toLowerCase().includes(state.filter.trim().toLowerCase()));
-    if (found.length === 0) return empty(isComplete ? "No queue is found." : "Loading…");
-    return firstRows("queues", found, (shown) =>
-      h("nav.queues", { "aria-label": "Queues" }, shown.map(link)),
-    );
+    if (found.length === 0) return empty(isComplete ? "No queues found." : "Loading…");
+    return queueList(found, selected);
   };
   return [
     pageHead("Tasks", poll.data ? counted(poll.data.queues.length, "queue") : "\u00a0", scopeField()),
@@ -78,7 +62,7 @@ export function tasks(params) {
         { key: selected ?? "" },
         selected
           ? queue(selected, params.get("state"))
-          : h("section.card", {}, empty("The tasks of a queue appear here.")),
+          : h("section.card", {}, empty("Select a queue to see its tasks.")),
       ),
     ),
   ];
@@ -105,11 +89,11 @@ function queue(path, chosen) {
       );
     const tabs = [
       tab("waiting", "Waiting", due + delayed + unreadable),
-      tab("in-hand", "Running", in_hand),
+      tab("in-hand", "In progress", in_hand),
       tab("dead", "Dead", dead),
     ];
     return [
-      paused && notice("warn", "The queue is paused: workers get no task."),
+      paused && notice("warn", "This queue is paused, so workers aren't receiving tasks."),
       h("nav.tabs", { "aria-label": "States" }, tabs),
       present === "dead" &&
         dead > 1 &&
@@ -132,15 +116,20 @@ function queue(path, chosen) {
 function schedules(path) {
   /** @type {Poll<{ schedules: TaskSchedule[] }>} */
   const poll = useRoute(at("tasks/schedules", path), 5000);
-  const rows = (poll.data?.schedules ?? []).map(({ name, times, last_tick_ms }) => ({
+  const rows = (poll.data?.schedules ?? []).map(({ name, times, last_tick_ms, next_tick_ms }) => ({
     key: name,
     cells: [
       text(name, "mono"),
-      text(times),
-      last_tick_ms === null ? "never" : new Date(last_tick_ms).toLocaleString(),
+      text(times, "mono"),
+      last_tick_ms === null ? "Never" : clockTime(last_tick_ms),
+      next_tick_ms ? clockTime(next_tick_ms) : "Unknown",
     ],
   }));
-  return rows.length > 0 && card("Schedules", null, table("schedules", ["Name", "Times", "Last tick"], rows));
+  const caveat = h("span.muted.small", {}, "A schedule only submits tasks while a client is running it");
+  return (
+    rows.length > 0 &&
+    card("Schedules", caveat, table("schedules", ["Name", "Schedule", "Last run", "Next run"], rows))
+  );
 }
 
 /**
@@ -154,53 +143,15 @@ function taskList(path, state) {
     query: { state, page, limit: PAGE },
     raw: ["id", "data"],
   });
+  const readAt = Date.now() - (performance.now() - poll.loadedAt);
   return loaded(poll, ({ tasks, next }) => [
     tasks.length > 0
       ? h(
           "ul.tasks",
           {},
-          tasks.map((task) => taskItem(path, task)),
+          tasks.map((task) => taskItem(path, task, readAt)),
         )
-      : empty("No task is in this state."),
+      : empty("There are no tasks in this state."),
     buttons(next),
   ]);
-}
-
-/**
- * @param {string} path
- * @param {Task} task
- */
-function taskItem(path, task) {
-  const { id, key, attempts, age_ms, delay_ms, running_ms } = task;
-  const about = [
-    counted(attempts, "attempt"),
-    age_ms !== null && `submitted ${duration(age_ms)} ago`,
-    delay_ms > 0 && `due in ${duration(delay_ms)}`,
-    running_ms !== null && `running for ${duration(running_ms)}`,
-    key !== null && `key ${key}`,
-  ];
-  const [last, ...earlier] = task.errors
-    .toReversed()
-    .map((error) =>
-      h(
-        "div.error",
-        {},
-        h("span.small", {}, `Attempt ${error.attempt}, ${duration(error.age_ms)} ago`),
-        paragraph(error.text, "mono"),
-      ),
-    );
-  const actions = task.state === "dead" && [
-    button("Revive", () => askToRevive(path, task), { name: `Revive task ${id}` }),
-    button("Discard", () => askToDiscard(path, task), { name: `Discard task ${id}` }),
-  ];
-  return h(
-    "li",
-    { key: id },
-    h("div.beside", {}, h("strong", {}, `Task ${id}`), actions),
-    text(about.filter(Boolean).join(" · "), "muted small"),
-    jsonCell(task.data),
-    last,
-    earlier.length > 0 &&
-      h("details", {}, h("summary.muted.small", {}, counted(earlier.length, "earlier error")), earlier),
-  );
 }

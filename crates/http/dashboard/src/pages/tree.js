@@ -208,7 +208,7 @@ export function tree(catalog, order, selected) {
   state.update(catalog, order, selected);
   if (state.rows.length === 0) {
     state.element = undefined;
-    return empty(state.isFlat ? "No resource matches." : "There are no resources yet.");
+    return empty(state.isFlat ? "No resources match the filter." : "There are no resources yet.");
   }
   const { sight, height, scrolled, top } = state.viewport();
   const first = Math.max(0, Math.floor(top / ROW) - SPARE);

@@ -24,6 +24,24 @@ export const pageHead = (title, summary, ...tools) =>
 export const card = (title, aside, ...content) =>
   h("section.card", {}, h("header", {}, h("h2", {}, title), h("div.tools", {}, aside)), content);
 
+/**
+ * Returns a card that shows whether its content is live.
+ * @param {string} title
+ * @param {import("../data/stream.js").Stream} stream
+ * @param {View} tools
+ * @param {View} body
+ */
+export function liveCard(title, { state, error }, tools, body) {
+  const tone = { live: "good", connecting: "plain", suspended: "warn", ended: "bad" }[state];
+  const reason = state === "suspended" ? "the server lost its connection to the leader" : error?.message;
+  return card(
+    title,
+    [tools, badge(state === "ended" ? "disconnected" : state, tone)],
+    reason && notice("warn", h("strong", {}, "Live updates stopped. "), message(sentence(reason))),
+    h("div", { class: reason && "stale" }, body),
+  );
+}
+
 /** @type {(label: View, tone?: string) => View} */
 export const badge = (label, tone = "plain") => h("span.badge", { "data-tone": tone }, label);
 
@@ -141,7 +159,7 @@ export function firstRows(key, rows, view) {
   const hasMore = rows.length > state.most;
   return [
     view(rows.slice(0, state.most)),
-    hasMore && h("footer", {}, `${count(state.most)} of ${count(rows.length)}`, more),
+    hasMore && h("footer", {}, `Showing ${count(state.most)} of ${count(rows.length)}`, more),
   ];
 }
 
@@ -176,16 +194,16 @@ export function usePages(key) {
  */
 export function loaded(poll, view, ifForbidden = null) {
   const { data, error } = poll;
-  const reason = message(sentence(error?.message ?? "the cluster is slow to answer"));
+  const reason = message(sentence(error?.message ?? "the cluster is responding slowly"));
   if (data === undefined || error?.isFinal) {
     if (!error) return empty("Loading…");
     return notice(error.isFinal ? "plain" : "warn", reason, " ", error.status === 403 && ifForbidden);
   }
   const age = duration(performance.now() - poll.loadedAt);
   return [
-    poll.isStale && notice("warn", h("strong", {}, `Stale: this is ${age} old. `), reason),
+    poll.isStale && notice("warn", h("strong", {}, `Last updated ${age} ago. `), reason),
     h("div.loaded", { class: poll.isStale && "stale" }, view(data)),
   ];
 }
 
-export const NAME_A_FOLDER = "Enter a folder that you may read in the field above.";
+export const NAME_A_FOLDER = "In the Folder field above, enter a path that you have permission to read.";

@@ -11,10 +11,15 @@ import { paragraph, text, visible } from "./text.js";
 
 /** @import { View } from "../dom.js" */
 
-/** The kinds whose grants an operator can revoke. */
-const REVOCABLE = new Set(["lock", "election", "semaphore", "shards"]);
+/** What an operator can revoke, by resource type. */
+const REVOCABLE = new Map([
+  ["lock", "lock"],
+  ["election", "leadership"],
+  ["semaphore", "permit"],
+  ["shards", "shard"],
+]);
 /** @type {Record<string, [string, string]>} */
-const ROLES = { holder: ["holds", "accent"], waiter: ["waits", "plain"], watcher: ["watches", "plain"] };
+const ROLES = { holder: ["holding", "accent"], waiter: ["waiting", "plain"], watcher: ["watching", "plain"] };
 
 /**
  * Returns what the cluster has verified of a client.
@@ -39,7 +44,7 @@ export function reported({ reported }) {
  */
 export function clientCell(client) {
   const own = reported(client);
-  return [text(verified(client)), own && text(`reports ${own}`, "muted small")];
+  return [text(verified(client)), own && text(own, "muted small")];
 }
 
 /**
@@ -49,7 +54,7 @@ export function clientCell(client) {
 export function clientFacts(client) {
   return [
     ["Client", paragraph(verified(client))],
-    ["Reports", paragraph(visible(reported(client)) || "nothing")],
+    ["Self-reported", paragraph(visible(reported(client)) || "Nothing")],
   ];
 }
 
@@ -65,25 +70,26 @@ export function isHttpCaller({ reported }) {
  * @param {Participant} grant
  * @param {string} caveat
  */
-function askToRevoke({ path, detail, token, session, client }, caveat) {
+function askToRevoke({ path, kind, detail, token, session, client }, caveat) {
+  const noun = REVOCABLE.get(kind);
   const handover = isHttpCaller(client)
-    ? "The holder uses HTTP, so it may keep working until it next renews its session. The next client goes " +
-      "on when the holder releases the grant, or when the grant's validity has passed."
-    : "A connected holder learns of the revocation at once. The next client goes on when the holder " +
-      "releases the grant. If the holder keeps the grant, the cluster ends the holder's session.";
+    ? "The holder uses HTTP, so it may keep working until it next renews its session. The next client can " +
+      `acquire the ${noun} once the holder releases it or its validity period ends.`
+    : `A connected holder is notified immediately. The next client can acquire the ${noun} once the holder ` +
+      "releases it. If the holder doesn't, the cluster closes its session.";
   confirm({
-    title: "Revoke this grant?",
+    title: `Revoke this ${noun}?`,
     subject: [
       ["Resource", paragraph(visible(path), "mono")],
-      ["Grant", paragraph(`${visible(detail)}, with token ${token}`)],
+      ["Holds", paragraph(`${visible(detail)}, with fencing token ${token}`)],
       ["Session", session],
       ...clientFacts(client),
     ],
-    consequence: `${handover} The holder also loses its earlier grants of this resource.${caveat}`,
+    consequence: `${handover} The holder also loses anything that it acquired earlier from this resource.${caveat}`,
     verb: "Revoke",
     run: async () => {
       await call(at("cluster/revoke", path), { method: "POST", query: { token, session } });
-      return `The grant of session ${session} is revoked.`;
+      return `Revoked the ${noun} of session ${session}.`;
     },
   });
 }
@@ -94,15 +100,15 @@ function askToRevoke({ path, detail, token, session, client }, caveat) {
  */
 export function participantTable(participants, { hasPaths, hasClients }) {
   // Only a manager of the whole cluster can read the rules, so the cluster decides about other callers.
-  const caveat = useManages() === false ? " You need the right manage at this path." : "";
+  const caveat = useManages() === false ? " You need the manage permission for this path." : "";
   /** @type {(participant: Participant, index: number, all: Participant[]) => Parameters<typeof table>[2][0]} */
   const row = (participant, index, all) => {
     const { path, kind, role, detail, revoked, session, client } = participant;
     const token = participant.token_text ?? participant.token;
-    const [verb, tone] = ROLES[role] ?? ["uses", "plain"];
+    const [verb, tone] = ROLES[role] ?? ["using", "plain"];
     const continues = hasPaths && hasClients && all[index - 1]?.path === path;
     const link = h("a", { href: href("resources", { path }) }, text(path, "mono"));
-    const name = `Revoke the grant of session ${session} at ${visible(path)}`;
+    const name = `Revoke the ${REVOCABLE.get(kind)} of session ${session} at ${visible(path)}`;
     const canRevoke = role === "holder" && REVOCABLE.has(kind) && token !== null && !revoked;
     const cells = [
       hasPaths && [!continues && [link, text(kind, "muted small")]],
@@ -110,7 +116,9 @@ export function participantTable(participants, { hasPaths, hasClients }) {
         h(
           "div.beside",
           {},
-          revoked ? badge("revoked", "warn") : badge(role === "waiter" && detail ? "waits for" : verb, tone),
+          revoked
+            ? badge("revoked", "warn")
+            : badge(role === "waiter" && detail ? "waiting for" : verb, tone),
           text(detail),
         ),
       ],
@@ -128,8 +136,8 @@ export function participantTable(participants, { hasPaths, hasClients }) {
     "State",
     hasClients && "Client",
     hasClients && "#Session",
-    "#Token",
-    "#For",
+    "#Fencing token",
+    "#Duration",
     "!Action",
   ];
   const shown = heads.filter((head) => head !== false);

@@ -1,12 +1,13 @@
 // Asks for a confirmation before an action, and reports its result.
 
 import { Problem } from "../data/api.js";
+import { useClusterName } from "../data/cluster.js";
 import { refreshAll } from "../data/poll.js";
 import { h } from "../dom.js";
 import { sentence } from "../format.js";
 import { redraw } from "../live.js";
 import { button, facts, notice } from "./blocks.js";
-import { message } from "./text.js";
+import { message, text } from "./text.js";
 
 /** @import { View } from "../dom.js" */
 
@@ -15,9 +16,11 @@ import { message } from "./text.js";
  * @typedef {object} Question
  * @property {string} title
  * @property {[string, View][]} subject
- * @property {{ label: string, text: string }} [field] a text that the operator edits in place
+ * @property {() => View} [form] the fields that the user fills in
  * @property {string} consequence
  * @property {string} verb
+ * @property {string} [dismissal] the label of the button that closes the dialog, if "Cancel" would be ambiguous
+ * @property {string} [tone] the color of the button, which is `danger` by default
  * @property {() => Promise<string>} run returns the report of a success
  */
 
@@ -46,7 +49,10 @@ export function report(text) {
 
 /** @param {Problem} problem */
 export function explain(problem) {
-  const doubt = problem.effect === "unknown" ? " The action may have taken effect, or may yet." : "";
+  const doubt =
+    problem.effect === "unknown"
+      ? " The change may still have taken effect, so check before you try again."
+      : "";
   return sentence(problem.message) + doubt;
 }
 
@@ -71,24 +77,14 @@ function close() {
   document.querySelector("dialog")?.close();
 }
 
-/** @param {{ label: string, text: string }} field */
-function editor(field) {
-  /** @param {{ target: HTMLTextAreaElement }} event */
-  const oninput = ({ target }) => {
-    field.text = target.value;
-  };
-  const props = { "aria-label": field.label, value: field.text, rows: 10, spellcheck: "false", oninput };
-  return h("textarea.mono", props);
-}
-
 /** @param {Asked} asked */
 function content(asked) {
   const { question, isRunning, error } = asked;
   const obstacle = isRunning && "The request is in progress.";
   return [
     h("h2", { id: "question" }, question.title),
-    facts(question.subject),
-    question.field && editor(question.field),
+    facts([["Cluster", text(useClusterName() ?? "Unknown")], ...question.subject]),
+    question.form?.(),
     h("p.muted", { id: "consequence" }, question.consequence),
     h("div", { role: "alert" }, error && notice("bad", message(explain(error)))),
     h(
@@ -96,10 +92,13 @@ function content(asked) {
       {},
       h(
         "button",
-        { type: "button", autofocus: true, onclick: close },
-        isRunning || error ? "Close" : "Cancel",
+        { type: "button", autofocus: !question.form, onclick: close },
+        isRunning || error ? "Close" : (question.dismissal ?? "Cancel"),
       ),
-      button(isRunning ? "Working…" : question.verb, () => run(asked), { tone: "danger", obstacle }),
+      button(isRunning ? "Working…" : question.verb, () => run(asked), {
+        tone: question.tone ?? "danger",
+        obstacle,
+      }),
     ),
   ];
 }
@@ -117,7 +116,13 @@ export function dialog() {
     if (!element.hasAttribute("data-shown")) element.showModal();
     element.setAttribute("data-shown", "");
   };
-  const props = { "aria-labelledby": "question", "aria-describedby": "consequence", onclose, drawn };
+  const props = {
+    class: asked?.question.form && "with-form",
+    "aria-labelledby": "question",
+    "aria-describedby": "consequence",
+    onclose,
+    drawn,
+  };
   const isReporting = performance.now() < lastReport.until;
   return [
     asked && h("dialog", props, content(asked)),

@@ -1,13 +1,14 @@
 // What surrounds each page: navigation, the cluster's health, the theme, and the form for a token.
 
 import { access, changeToken } from "../data/api.js";
-import { leaderOf, useManages, useStatus } from "../data/cluster.js";
+import { leaderOf, useClusterName, useManages, useStatus } from "../data/cluster.js";
+import { useDoctor } from "../data/doctor.js";
 import { h } from "../dom.js";
-import { sentence } from "../format.js";
+import { counted, sentence } from "../format.js";
 import { redraw } from "../live.js";
 import { href } from "../route.js";
 import { badge, button, notice } from "./blocks.js";
-import { message } from "./text.js";
+import { message, text } from "./text.js";
 
 /** @import { View } from "../dom.js" */
 
@@ -34,7 +35,7 @@ function brand() {
 
 function health() {
   const { data, error, isStale } = useStatus();
-  if (error || isStale) return badge("No connection", "bad");
+  if (error || isStale) return badge("Disconnected", "bad");
   if (!data) return badge("Connecting…");
   if (data.leader === null) return badge("No leader", "bad");
   const ready = data.members.filter(({ status, kind }) =>
@@ -43,6 +44,17 @@ function health() {
   if (ready < data.members.length || !leaderOf(data))
     return badge(`${ready} of ${data.members.length} servers ready`, "warn");
   return badge("All servers ready", "good");
+}
+
+/** Returns a link to the doctor's findings if any of them need attention. */
+function doctorWarnings() {
+  const findings = useDoctor()?.poll.data?.findings ?? [];
+  /** @type {(severity: string, noun: string, tone: string) => View} */
+  const link = (severity, noun, tone) => {
+    const found = findings.filter((finding) => finding.severity === severity).length;
+    return found > 0 && h("a", { href: href("overview") }, badge(counted(found, noun), tone));
+  };
+  return [link("critical", "critical problem", "bad"), link("warning", "warning", "warn")];
 }
 
 /**
@@ -62,17 +74,17 @@ export function frame(pages, present, content) {
   const isLimited = useManages() === false;
   const skip = () => document.querySelector("main")?.focus();
   return [
-    h("button.skip", { type: "button", onclick: skip }, "Skip to the content"),
+    h("button.skip", { type: "button", onclick: skip }, "Skip to content"),
     h(
       "header.bar",
       {},
-      brand(),
+      h("div.beside", {}, brand(), text(useClusterName() ?? "", "cluster-name")),
       h("nav", { "aria-label": "Pages" }, link),
       h(
         "div.tools",
         {},
-        h("span", { id: "health", role: "status" }, health()),
-        isLimited && badge("Limited rights"),
+        h("span.tools", { id: "health", role: "status" }, health(), doctorWarnings()),
+        isLimited && badge("Limited permissions"),
         button(`Theme: ${theme}`, nextTheme, { tone: "quiet" }),
         access.token
           ? button("Sign out", () => changeToken(null), { tone: "quiet" })
@@ -90,7 +102,7 @@ export function signIn() {
     event.preventDefault();
     const token = String(new FormData(event.target).get("token")).trim();
     if (/^[ -~]+$/.test(token)) return changeToken(token);
-    access.refusal = "a token has only characters of ASCII";
+    access.refusal = "an access token contains only ASCII characters. Check that you copied it correctly";
     redraw();
   };
   /** @param {HTMLInputElement} field */
@@ -107,18 +119,21 @@ export function signIn() {
     h(
       "p.muted",
       {},
-      message("The dashboard has the rights of your token. `atomix permit token add NAME` makes one."),
+      message(
+        "This cluster requires an access token. An operator can create one with `atomix permit token add NAME`.",
+      ),
     ),
     h("div", { role: "alert" }, access.refusal && notice("bad", message(sentence(access.refusal)))),
-    !isSecureContext && notice("warn", "This connection has no HTTPS, so the token travels in the clear."),
-    h("label", {}, "Token", h("input.mono", field)),
+    !isSecureContext &&
+      notice("warn", "This page doesn't use HTTPS, so your token will be sent unencrypted."),
+    h("label", {}, "Access token", h("input.mono", field)),
     h(
       "div.tools",
       {},
       h("button", { "data-tone": "primary" }, "Sign in"),
-      button("Go on without a token", () => changeToken(null), { tone: "quiet" }),
+      button("Continue without a token", () => changeToken(null), { tone: "quiet" }),
     ),
-    h("p.muted.small", {}, "The browser keeps the token until you close this tab."),
+    h("p.muted.small", {}, "Your browser keeps the token until you close this tab."),
   );
   return h("main.sign-in", { key: "sign-in" }, form);
 }

@@ -1,6 +1,6 @@
 // Shows users' text. It can't reorder the text around it, hide characters, or grow without bound.
 
-import { indented } from "../data/json.js";
+import { indented, stringIn } from "../data/json.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
 
@@ -36,21 +36,26 @@ export function line(raw, classes = "") {
 }
 
 /**
- * Returns a text that wraps, and keeps its line breaks.
+ * Returns a text that wraps, and keeps its line breaks and tabs.
  * @param {string} raw
  */
 export function paragraph(raw, classes = "", most = 2000) {
   const lines = raw
     .slice(0, most)
-    .split("\n")
-    .map((line) => visible(line, most));
+    .split(/\r?\n/)
+    .map((line) => line.replace(/[^\t]+/g, (part) => visible(part, most)));
   return h("bdi.wrapped", { class: classes, dir: "ltr" }, lines.join("\n") + visible(raw.slice(most), 0));
 }
 
-/** @param {RawJson} json */
+/**
+ * Shows indented JSON, or the plain text of a string that has several lines.
+ * @param {RawJson} json
+ */
 export function jsonBlock(json) {
   const most = 20_000;
-  return h("pre.json", { tabindex: 0 }, paragraph(json.length > most ? json : indented(json), "", most));
+  const string = stringIn(json);
+  const shown = string?.includes("\n") ? string : json.length > most ? json : indented(json);
+  return h("pre.json", { tabindex: 0 }, paragraph(shown, "", most));
 }
 
 /**

@@ -1,0 +1,36 @@
+// The doctor's findings, which the header and the overview share.
+
+import { useState } from "../live.js";
+import { call } from "./api.js";
+import { history, leaderOf, useManages, useStatus } from "./cluster.js";
+import { usePoll } from "./poll.js";
+
+/** @import { Poll } from "./poll.js" */
+
+/** The doctor lists every resource and session, so it runs rarely. */
+const PAUSE_MS = 60_000;
+/** After a change to the members, the doctor waits this long for further changes before it runs again. */
+const SETTLE_MS = 1500;
+
+/** @type {(signal: AbortSignal, poll: Poll<DoctorReport>) => Promise<DoctorReport>} */
+function load(signal, poll) {
+  // The doctor waits for unresponsive servers, which must not make its last findings look out of date.
+  const waiting = setInterval(() => poll.noteProgress(), 1000);
+  return call("cluster/doctor", { signal }).finally(() => clearInterval(waiting));
+}
+
+/** Returns `undefined` unless the user may run the doctor. `isRunning` means that new findings are due. */
+export function useDoctor() {
+  const manages = useManages();
+  const status = useStatus().data;
+  // Without a leader the permission can't be checked, but that is when the findings matter most.
+  if (manages === false || (manages === undefined && (!status || leaderOf(status)))) return undefined;
+  const poll = usePoll("doctor", PAUSE_MS, load);
+  const changed = history.changes[0]?.at ?? 0;
+  const seen = useState("doctor's last change", { at: changed });
+  if (changed > seen.at && performance.now() - changed > SETTLE_MS) {
+    seen.at = changed;
+    poll.refresh();
+  }
+  return { poll, isRunning: poll.isLoading || changed > seen.at };
+}

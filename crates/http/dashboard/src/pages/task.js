@@ -1,0 +1,118 @@
+// One task in a list: its options, its times, its data and its errors.
+
+import { h } from "../dom.js";
+import { counted, dateAndTime, duration } from "../format.js";
+import { useState } from "../live.js";
+import { badge, button, facts } from "../parts/blocks.js";
+import { jsonCell, paragraph, text } from "../parts/text.js";
+import { askToCancel, askToDiscard, askToRevive } from "./queue_actions.js";
+
+/** @import { View } from "../dom.js" */
+
+/** The delay of a response varies, so a clock time only moves if it is off by more than this. */
+const JITTER_MS = 2500;
+const MAX_TRACE_CHARACTERS = 50_000;
+// biome-ignore lint/suspicious/noControlCharactersInRegex: terminal color codes start with an escape character
+const COLOR_CODES = /\u001b\[[\d;]*m/g;
+
+/**
+ * Shows a clock time along with its distance from now. The API only reports the distance.
+ * @param {string} key
+ * @param {number} estimate in Unix milliseconds
+ * @returns {View}
+ */
+function moment(key, estimate) {
+  const shown = useState(`moment ${key}`, { time: estimate });
+  if (Math.abs(shown.time - estimate) > JITTER_MS) shown.time = estimate;
+  return clockTime(shown.time);
+}
+
+/**
+ * @param {number} time in Unix milliseconds
+ * @returns {View}
+ */
+export function clockTime(time) {
+  const date = new Date(time);
+  if (Number.isNaN(date.getTime())) return "In the distant future";
+  const ahead = time - Date.now();
+  const distance = ahead > 0 ? `in ${duration(ahead)}` : `${duration(-ahead)} ago`;
+  return [
+    h("time", { datetime: date.toISOString(), title: date.toString() }, dateAndTime(date)),
+    h("span.muted.distance", {}, ` (${distance})`),
+  ];
+}
+
+/**
+ * Shows an error's message, with the stack trace folded below it.
+ * @param {string} raw
+ * @returns {View}
+ */
+function errorText(raw) {
+  const plain = raw.replace(COLOR_CODES, "").trim();
+  const lines = plain.split(/\r?\n/);
+  if (lines.length === 1) return paragraph(plain, "mono", MAX_TRACE_CHARACTERS);
+  // Python prints the exception after the stack trace, whereas other languages start with it.
+  const lastFrame = plain.startsWith("Traceback") ? lines.findLastIndex((line) => line.startsWith("  ")) : -1;
+  return [
+    paragraph(lines[lastFrame + 1] ?? lines[0] ?? "", "mono"),
+    h(
+      "details",
+      {},
+      h("summary.muted.small", {}, `Full error (${counted(lines.length, "line")})`),
+      h("pre.trace", { tabindex: 0 }, paragraph(plain, "", MAX_TRACE_CHARACTERS)),
+    ),
+  ];
+}
+
+/**
+ * @param {Task} task
+ * @param {number} readAt
+ */
+function taskFacts({ id, key, group, priority, attempts, age_ms, delay_ms, running_ms }, readAt) {
+  /** @type {([string, View] | false)[]} */
+  const rows = [
+    age_ms !== null && ["Submitted", moment(`${id} submitted`, readAt - age_ms)],
+    delay_ms > 0 && ["Due", moment(`${id} due`, readAt + delay_ms)],
+    running_ms !== null && ["Started", moment(`${id} started`, readAt - running_ms)],
+    ["Attempts", attempts],
+    ["Priority", priority],
+    group !== null && ["Group", text(group, "mono")],
+    key !== null && ["Deduplication key", text(key, "mono")],
+  ];
+  return facts(rows.filter((row) => row !== false));
+}
+
+/**
+ * @param {string} path
+ * @param {Task} task
+ * @param {number} readAt when the task was read, in Unix milliseconds
+ */
+export function taskItem(path, task, readAt) {
+  const { id, state } = task;
+  const [last, ...earlier] = task.errors.toReversed().map(({ attempt, age_ms, text }, index) => {
+    const time = moment(`${id} error ${index}`, readAt - age_ms);
+    return h("div.error", {}, h("p.small", {}, `Attempt ${attempt} · `, time), errorText(text));
+  });
+  const headers = Object.entries(task.headers).map(([name, value]) => text(`${name}: ${value}`, "mono"));
+  return h(
+    "li",
+    { key: id },
+    h(
+      "div.beside",
+      {},
+      h("strong", {}, `Task ${id}`),
+      task.unreadable && badge("a worker couldn't decode it", "warn"),
+      state === "waiting" && button("Cancel", () => askToCancel(path, task), { name: `Cancel task ${id}` }),
+      state === "dead" && [
+        button("Revive", () => askToRevive(path, task), { name: `Revive task ${id}` }),
+        button("Discard", () => askToDiscard(path, task), { name: `Discard task ${id}` }),
+      ],
+    ),
+    jsonCell(task.data),
+    taskFacts(task, readAt),
+    headers.length > 0 && facts([["Headers", headers]]),
+    last,
+    earlier.length > 0 &&
+      h("details", {}, h("summary.muted.small", {}, counted(earlier.length, "earlier error")), earlier),
+  );
+}

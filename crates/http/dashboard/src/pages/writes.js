@@ -1,0 +1,49 @@
+// The requests that map entries and values have in common.
+
+import { call, Problem } from "../data/api.js";
+
+/** @import { Options, Query } from "../data/api.js" */
+
+export const EDIT_ADVICE =
+  "Applications see the new value immediately, so make sure that they can still read it. Saving keeps the TTL.";
+
+/**
+ * Returns the remaining TTL in milliseconds, or `null` if there is none.
+ *
+ * Reading a TTL adds an entry to the cluster's log, so only call this when the user asks for something.
+ * @param {string} route
+ * @param {Query} query
+ * @returns {Promise<number | null>}
+ */
+export async function timeToLive(route, query = {}) {
+  try {
+    const { ttl_ms } = await call(route, { query });
+    return ttl_ms === null ? null : Math.max(ttl_ms, 1);
+  } catch (error) {
+    // Resources created by 0.1.0 have no TTLs. If the value is gone, the write that follows reports that.
+    if (error instanceof Problem && error.isFinal) return null;
+    throw error;
+  }
+}
+
+/**
+ * Sends a conditional write, and explains a failed condition with `conflict`.
+ * @param {string} route
+ * @param {Options} options
+ * @param {string} conflict
+ */
+export async function writeIf(route, options, conflict) {
+  try {
+    await call(route, options);
+  } catch (error) {
+    throw error instanceof Problem && error.code === "condition-failed" ? Problem.notDone(conflict) : error;
+  }
+}
+
+/** @param {string} noun */
+export function changedMeanwhile(noun) {
+  return (
+    `Nothing was changed, because another client updated or removed the ${noun} first. ` +
+    "Close this dialog to see its current state."
+  );
+}

@@ -1,0 +1,102 @@
+//! The page of task queues.
+
+use std::time::Duration;
+
+use atomix::DistributedTaskQueue;
+use atomix::queue::{Failure, Schedule, TaskOptions};
+use serde_json::json;
+
+use super::browser::Browser;
+use crate::operators::add_rules;
+use crate::support::World;
+
+/// Returns an expression for the badges next to a queue in the list.
+fn badges(path: &str) -> String {
+    format!(r#"all(".queues [href$='={path}'] .badge").map((badge) => badge.textContent).join()"#)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn a_queue_is_paused_and_its_dead_tasks_are_discarded() {
+    let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: DistributedTaskQueue<u8> = atomix.get("/mail").await.unwrap();
+    for task in 0..3 {
+        tasks.submit(&task).await.unwrap();
+        tasks.take().await.unwrap().fail(Failure::permanent(Failure::new("no address"))).await.unwrap();
+    }
+    let browser = Browser::open(&http, "/").await;
+    browser.until("shows('In-memory') && shows('3 dead tasks') && !shows('Sign in')").await;
+    browser.click(".findings a[href='#/tasks?path=/mail']").await;
+    browser.shows("In progress").await;
+    let act = async |label: &str, report: &str| {
+        browser.choose(label).await;
+        browser.confirm(report).await;
+    };
+    act("Pause", "workers aren't receiving").await;
+    assert!(tasks.is_paused().await.unwrap());
+    act("Discard", " discarded.").await;
+    assert_eq!(tasks.counts().await.unwrap().dead, 2);
+    act("Discard all", "Dead tasks discarded.").await;
+    act("Resume", "Queue resumed.").await;
+    assert_eq!((tasks.counts().await.unwrap().dead, tasks.is_paused().await.unwrap()), (0, false));
+    browser.close(&[]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn the_list_shows_which_queues_have_dead_tasks_or_no_workers() {
+    let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
+    let open = async |path: &str| atomix.get::<DistributedTaskQueue<u8>>(path).await.unwrap();
+    let (served, dead, awaited) =
+        (open("/shop/a").await, open("/shop/dead").await, open("/shop/awaited").await);
+    dead.submit(&1).await.unwrap();
+    dead.take().await.unwrap().fail(Failure::permanent(Failure::new("no address"))).await.unwrap();
+    tokio::spawn(async move { served.work(async |_: u8| Ok::<(), std::io::Error>(())).await });
+    // A producer that waits for its task isn't a worker.
+    tokio::spawn(async move { awaited.submit_and_wait(&1).await });
+    let browser = Browser::open(&http, "/#/tasks").await;
+    let has_dead = format!("{} === 'no workers,1 dead'", badges("/shop/dead"));
+    let others = format!("{} === 'no workers' && {} === ''", badges("/shop/awaited"), badges("/shop/a"));
+    browser.until(&format!("{has_dead} && {others} && shows('1 worker')")).await;
+
+    // A user who may only read one folder sees the dead tasks too.
+    let [_, reader] = add_rules(&atomix).await;
+    let (token, folder) = (json!(reader.expose()), json!("/shop"));
+    let sign_in =
+        format!("sessionStorage['atomix token /v1/'] = {token}; sessionStorage['atomix folder'] = {folder}");
+    browser.run(&format!("{sign_in}; setTimeout(() => location.reload())")).await;
+    browser.until(&format!("shows('Limited permissions') && {has_dead}")).await;
+    browser.quit().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn a_task_shows_its_details_and_can_be_canceled_while_it_waits() {
+    let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
+    let tasks: DistributedTaskQueue<u8> = atomix.get("/mail").await.unwrap();
+    let trace = "Traceback (most recent call last):\r\n  File \"mail.py\", line 7\r\n  \tsend()\r\n\u{1b}[31mKeyError: 'to'\u{1b}[0m";
+    tasks.submit(&1).await.unwrap();
+    tasks.take().await.unwrap().fail(Failure::permanent(Failure::new(trace))).await.unwrap();
+    let options = TaskOptions::new().group("customer-7").priority(-5).header("traceparent", "00-4bf9");
+    tasks.submit_with(&2, options.delay(Duration::from_hours(2))).await.unwrap();
+    tokio::spawn(tasks.schedule("digest", Schedule::every(Duration::from_hours(24_000)), &3));
+
+    let browser = Browser::open(&http, "/#/tasks?path=/mail").await;
+    browser.until(r#"$('.error > bdi')?.textContent === "KeyError: 'to'""#).await;
+    browser.click(".error summary").await;
+    let shown = browser.run("return $('.trace').innerText").await;
+    assert_eq!(
+        shown,
+        "Traceback (most recent call last):\n  File \"mail.py\", line 7\n  \tsend()\nKeyError: 'to'"
+    );
+    browser.until(r#"Date.parse($("[data-label='Next run'] time")?.dateTime) % 86_400_000_000 === 0"#).await;
+
+    browser.go("#/tasks?path=/mail&state=waiting").await;
+    browser.until("shows('customer-7') && shows('Priority-5') && shows('traceparent: 00-4bf9')").await;
+    let hours = "return all('.tasks time').map((time) => Math.abs(Math.round((Date.parse(time.dateTime) - Date.now()) / 3.6e6)))";
+    assert_eq!(browser.run(hours).await, json!([0, 2]));
+    browser.choose("Cancel").await;
+    browser.confirm("canceled.").await;
+    assert_eq!(tasks.counts().await.unwrap().delayed, 0);
+    browser.close(&[]).await;
+}
