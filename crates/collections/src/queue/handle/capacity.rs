@@ -19,7 +19,8 @@ pub(super) struct Demand {
     without_key: u64,
     /// Tasks with the same key take only one place.
     keys: BTreeSet<String>,
-    removals: u64,
+    /// Whether the transaction completes a task of this queue, which may be the running handler's.
+    completes_task: bool,
 }
 
 impl Demand {
@@ -30,19 +31,31 @@ impl Demand {
         }
     }
 
-    /// Counts a write of the same transaction that may free a place.
-    pub(super) fn remove_one(&mut self) {
-        self.removals += 1;
+    /// Counts a `pop`, which may remove a task that the same transaction added before it. Removing any other
+    /// task makes no difference, because a batch is only oversized if it wouldn't fit into an empty queue.
+    pub(super) fn pop(&mut self) {
+        match self.without_key.checked_sub(1) {
+            Some(fewer) => self.without_key = fewer,
+            None => drop(self.keys.pop_first()),
+        }
+    }
+
+    pub(super) fn cancel_by_key(&mut self, key: &str) {
+        self.keys.remove(key);
+    }
+
+    pub(super) fn complete_task(&mut self) {
+        self.completes_task = true;
     }
 
     pub(super) fn places(&self) -> u64 {
-        (self.without_key + self.keys.len() as u64).saturating_sub(self.removals)
+        self.without_key + self.keys.len() as u64
     }
 
     /// Returns whether the task of the running handler needs a place in `queue` in addition to the batch. A
     /// batch with keys may include that task.
     pub(super) fn competes_with_handler(&self, queue: &Handle<Queue>) -> bool {
-        self.keys.is_empty() && rejections::is_handler_of(queue.path())
+        self.keys.is_empty() && !self.completes_task && rejections::is_handler_of(queue.path())
     }
 }
 

@@ -63,25 +63,8 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
     where
         T: 'static,
     {
-        self.change_demand(Demand::remove_one);
+        change_demand(&self.scope, self.queue, Demand::pop);
         self.scope.effect("pop", &Pop {}).and_then(|item| item.map(|item| decode_value(&item)).transpose())
-    }
-
-    /// Tracks how many places the transaction needs, so that its error can tell if they will never be free.
-    fn change_demand(&self, change: impl FnOnce(&mut Demand)) {
-        let places = self.scope.local(|demand: &mut Demand| {
-            change(demand);
-            demand.places()
-        });
-        let queue = self.queue.clone();
-        self.scope.diagnose_with(move |refusal| {
-            let queue = (refusal.error() == Some(Rejected::Full)).then(|| queue.clone());
-            Box::pin(async move {
-                // A running task doesn't compete for a place, because the transaction may complete it.
-                let oversized = Oversized::check(&queue?, places, false).await?;
-                Some(oversized.to_string())
-            })
-        });
     }
 
     /// A plain `Push` would not do: the id of its item is the index, which all parts share.
@@ -95,7 +78,7 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
             options.for_value(value).map_err(|error| ResourceError::with_effect_of(&error))
         });
         if let Ok((task, _)) = &task {
-            self.change_demand(|demand| demand.add(task));
+            change_demand(&self.scope, self.queue, |demand| demand.add(task));
         }
         let explain = |rejected: Rejected| rejected.to_string();
         let all = match task {
@@ -107,6 +90,19 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
         };
         all.and_then(|mut all| all.pop().ok_or_else(|| EncodingError::new("it names no task")))
     }
+}
+
+/// Tracks how many places a transaction needs in `queue`, so that its error can tell if they will never be free.
+fn change_demand(scope: &Scope<'_, Queue>, queue: &Handle<Queue>, change: impl FnOnce(&mut Demand)) {
+    let (places, competes) = scope.local(|demand: &mut Demand| {
+        change(demand);
+        (demand.places(), demand.competes_with_handler(queue))
+    });
+    let queue = queue.clone();
+    scope.diagnose_with(move |refusal| {
+        let queue = (refusal.error() == Some(Rejected::Full)).then(|| queue.clone());
+        Box::pin(async move { Some(Oversized::check(&queue?, places, competes).await?.to_string()) })
+    });
 }
 
 /// A handle for submitting and canceling tasks as part of a [transaction](atomix_resource::transaction).
@@ -142,14 +138,13 @@ impl<T: Serialize + DeserializeOwned> TaskQueueWithin<'_, T> {
     /// Cancels the waiting task with the given ID when the transaction commits. The result is `false` if the
     /// task is in progress, dead or no longer in the queue.
     pub fn cancel(&self, id: Index) -> Deferred<bool> {
-        self.0.change_demand(Demand::remove_one);
         self.0.scope.effect("cancel", &Cancel { task: Selector::Id(id) })
     }
 
     /// Cancels the waiting task with the given deduplication key when the transaction commits. The result is
     /// `false` if no task with that key is waiting.
     pub fn cancel_by_key(&self, key: &str) -> Deferred<bool> {
-        self.0.change_demand(Demand::remove_one);
+        change_demand(&self.0.scope, self.0.queue, |demand| demand.cancel_by_key(key));
         self.0.scope.effect("cancel_by_key", &Cancel { task: Selector::Key(key.into()) })
     }
 
@@ -198,7 +193,9 @@ impl TakenWithin<'_> {
         const LOST: &str = "this client does not have the task any more";
         let done = match &self.queue {
             Ok(queue) => {
-                queue.within(self.transaction).sure_effect("done", &Done { request: self.request }, LOST)
+                let scope = queue.within(self.transaction);
+                change_demand(&scope, queue, Demand::complete_task);
+                scope.sure_effect("done", &Done { request: self.request }, LOST)
             }
             Err((queue, ended)) => queue.within(self.transaction).fail_effect("done", ended.clone()),
         };

@@ -1,6 +1,9 @@
 //! Which rejections by a full queue postpone a task, and which use up an attempt.
 
+use std::future::pending;
 use std::pin::pin;
+use std::sync::Mutex;
+use std::time::Duration;
 
 use atomix_resource::{Transaction, is_shortage};
 use atomix_testkit::loopback::{Loopback, ready};
@@ -80,6 +83,46 @@ fn a_transaction_is_a_batch_too() {
             Err(error.into())
         };
         check(counted_error(4, batch), size > 4);
+    }
+}
+
+#[test]
+fn canceling_other_tasks_does_not_make_a_transaction_fit() {
+    for size in [4, 5] {
+        let replacing = async |_: &Numbers, parts: &Numbers| {
+            let txn = Transaction::new();
+            for task in 0..size {
+                let key = task.to_string();
+                _ = parts.within(&txn).cancel_by_key(&key);
+                _ = parts.within(&txn).submit_with(&task, TaskOptions::new().key(key));
+            }
+            Ok(txn.commit().await.map(drop)?)
+        };
+        check(counted_error(4, replacing), size > 4);
+    }
+}
+
+#[test]
+fn a_running_task_needs_a_place_unless_the_transaction_completes_it() {
+    for completes in [false, true] {
+        let loopback = loopback();
+        let jobs = numbers(&loopback, defaults().capacity(3));
+        ready(jobs.submit(&1)).unwrap();
+        ready(jobs.submit_with(&2, TaskOptions::new().delay(Duration::from_secs(3_600)))).unwrap();
+        let error = Mutex::new(None);
+        let handler = async |_, attempt: Attempt| {
+            let txn = Transaction::new();
+            (0..3).for_each(|task| _ = jobs.within(&txn).submit(&task));
+            if completes {
+                attempt.within(&txn).done();
+            }
+            *error.lock().unwrap() = txn.commit().await.err();
+            pending().await
+        };
+        let mut worker = pin!(jobs.worker().run(handler));
+        (0..20).for_each(|_| assert!(poll(&mut worker).is_pending()));
+        let error = error.lock().unwrap().take().expect("the queue rejected the transaction");
+        assert_eq!(is_shortage(&error), completes, "{error}");
     }
 }
 
