@@ -90,3 +90,29 @@ async fn a_schedule_shows_its_next_runs_in_its_own_time_zone() {
     schedule.signal(Signal::TERM);
     schedule.ended().await.check(0, &[]);
 }
+
+#[tokio::test]
+async fn a_stored_schedule_gets_a_warning_only_if_versions_disagree_about_it() {
+    let (_cluster, shell) = served().await;
+    let cases = [
+        ("0 9 * * 5#2L in UTC", Some("can't run it")),
+        ("0 9 * * 5LL in Europe/Berlin", Some("can't run it")),
+        ("0 9 * * 5/2 in UTC", Some("write `5-7/2`")),
+        ("*/45 9 * * 5-7/2 in UTC", None),
+        ("every 60s", None),
+    ];
+    for (number, (times, warning)) in cases.into_iter().enumerate() {
+        // An import stores the schedule without parsing it, like the servers do for an older client.
+        let path = format!("/t{number}");
+        let record =
+            json!({"type": "schedule", "path": path, "name": "n", "text": times, "covered": [[1, 2]]});
+        shell.write("import", record.to_string());
+        shell.out("import import").await;
+        for command in ["schedules", "schedules --json", "status"] {
+            let ended = shell.run(&format!("tasks {command} {path}")).await;
+            ended.check(0, warning.as_slice());
+            assert!(ended.out.contains(times), "{command}: {ended:?}");
+            assert_eq!(ended.err.contains("warning"), warning.is_some(), "{command}: {ended:?}");
+        }
+    }
+}

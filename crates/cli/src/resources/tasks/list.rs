@@ -159,6 +159,7 @@ pub(super) async fn status(ResourceQuery { at, json }: &ResourceQuery) -> Result
         is_paused,
         longest_wait,
     ) = found.unwrap_or_default();
+    schedule::warn_of_stored(&schedules);
     if *json {
         let status = json!({
             "due": due,

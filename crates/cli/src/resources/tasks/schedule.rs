@@ -94,6 +94,7 @@ fn schedule(args: &TaskSchedule) -> Result<Schedule> {
 /// Runs `atomix tasks schedules`.
 pub(super) async fn list(ResourceQuery { at, json }: &ResourceQuery) -> Result {
     let schedules = at.find(async |tasks: AnyTasks| Ok(tasks.schedules().await?)).await?;
+    warn_of_stored(&schedules);
     if *json {
         for schedule in &schedules {
             say!("{}", name(&as_json(schedule).to_string()));
@@ -108,6 +109,26 @@ pub(super) async fn list(ResourceQuery { at, json }: &ResourceQuery) -> Result {
 pub(super) async fn forget(at: &At, name: &str) -> Result {
     let was_known = at.find(async |tasks: AnyTasks| Ok(tasks.forget_schedule(name).await?)).await?;
     ensure(was_known, format!("{} has no schedule `{}`", at.path, excerpt(name)))
+}
+
+/// Warns about stored schedules that this version rejects or reads differently than the client that runs them
+/// might. The listing alone would only show a missing or different next tick.
+pub(super) fn warn_of_stored(schedules: &[ScheduleInfo]) {
+    for ScheduleInfo { name, times, .. } in schedules {
+        let about = |problem| format!("the schedule `{}`: {problem}", excerpt(name));
+        warnings::tell(problems(times).into_iter().map(about).collect());
+    }
+}
+
+fn problems(times: &str) -> Vec<String> {
+    let Some((expression, zone)) = times.rsplit_once(" in ") else { return Vec::new() };
+    match Schedule::cron(expression, zone) {
+        Ok(schedule) => schedule.upgrade_warnings(),
+        Err(error) => vec![format!(
+            "this version of Atomix can't run it or compute its next tick, so it only runs as long as a client \
+             that accepts it does: {error}"
+        )],
+    }
 }
 
 pub(super) fn as_text(schedules: &[ScheduleInfo]) -> String {

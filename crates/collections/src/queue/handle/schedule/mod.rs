@@ -197,6 +197,17 @@ impl Schedule {
         }
     }
 
+    /// Returns those [warnings](Schedule::warnings) that are about a difference from older clients.
+    #[cfg(feature = "cron")]
+    #[doc(hidden)]
+    #[must_use]
+    pub fn upgrade_warnings(&self) -> Vec<String> {
+        match &self.times {
+            Times::Every(_) => Vec::new(),
+            Times::Cron(cron) => steps::upgrade_warnings(&cron.expression),
+        }
+    }
+
     /// Returns the span of a tick in local time, if the schedule has a time zone.
     #[cfg_attr(not(feature = "cron"), expect(unused_variables, reason = "only cron has time zones"))]
     fn local(&self, span: Span) -> Option<Span> {

@@ -47,16 +47,24 @@ const LATE_SUNDAY: usize = 7;
 /// Returns a warning for each misleading step in a valid expression. `interval_option` is how the reader can
 /// ask for a fixed interval instead.
 pub(super) fn warnings(expression: &str, interval_option: &str) -> Vec<String> {
-    let texts = Vec::from_iter(expression.split_whitespace());
-    // The optional year is left out because it never starts over.
-    let fields = [SECOND, MINUTE, HOUR, DAY, MONTH, WEEKDAY];
-    let fields = if texts.len() > 5 { &fields[..] } else { &fields[1..] };
-    let entries =
-        fields.iter().zip(texts).flat_map(|(field, text)| text.split(',').map(move |it| (field, it)));
-    let steps = entries.filter_map(|(field, entry)| Step::parse(field, entry));
-    steps
+    steps(expression)
         .filter_map(|step| step.sunday_warning().or_else(|| step.interval_warning(interval_option)))
         .collect()
+}
+
+/// Returns a warning for each step in a valid expression that older clients may run on other days.
+pub(super) fn upgrade_warnings(expression: &str) -> Vec<String> {
+    steps(expression).filter_map(|step| step.sunday_warning()).collect()
+}
+
+fn steps(expression: &str) -> impl Iterator<Item = Step<'_>> {
+    let texts = Vec::from_iter(expression.split_whitespace());
+    // The optional year is left out because it never starts over.
+    let fields: &'static [Field] = &[SECOND, MINUTE, HOUR, DAY, MONTH, WEEKDAY];
+    let fields = if texts.len() > 5 { fields } else { &fields[1..] };
+    let entries =
+        fields.iter().zip(texts).flat_map(|(field, text)| text.split(',').map(move |it| (field, it)));
+    entries.filter_map(|(field, entry)| Step::parse(field, entry))
 }
 
 /// A list entry that has a step, such as `*/15`, `5/2` or `9-17/2`.
@@ -115,6 +123,8 @@ impl<'a> Step<'a> {
         let is_misleading = match self.end {
             // A range such as `9-17/2` has a deliberate gap, so only a step that has no effect is a mistake.
             Some(end) if start > field.first || end < field.last => size > end - start && size != period,
+            // `30/30` leaves out minute 0, because every hour starts at minute 30 again.
+            None if start >= field.first + size && size != period => true,
             // Months differ in length, so no step divides all of them.
             _ if *field == DAY => size > 1,
             _ => !period.is_multiple_of(size),
@@ -155,6 +165,9 @@ mod tests {
             ("/45 * * * *", "minutes 0, 45."),
             ("0-59/45 * * * *", "minutes 0, 45."),
             ("5,10/7 * * * *", "minutes 10, 17, ..., 59."),
+            ("30/30 * * * *", "only minute 30"),
+            ("10/10 * * * *", "minutes 10, 20, 30, 40, 50."),
+            ("0 0 1/1 * * ?", "hours 1, 2, ..., 23."),
             ("*/90 * * * * *", "only second 0"),
             ("0 0 */36 * * * *", "only hour 0"),
             ("0 */5 * * *", "hours 0, 5, 10, 15, 20."),
@@ -182,6 +195,8 @@ mod tests {
             "*/60 */24 * */12 */7",
             "5/20 9-17/3 1-15/7 * *",
             "0-30/60 * * * *",
+            "29/30 6/12 * 3/3 *",
+            "0 0 * * 7/7",
             "0 0 12 1/1 * ? */5",
             "0 0 * * 5-7/2",
             "0 0 * * FRI-SUN/2",
