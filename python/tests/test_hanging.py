@@ -33,7 +33,7 @@ def test_only_a_worker_whose_handlers_all_hang_ends(
         stack.callback(worker.stop)
         runs[name] = pool.submit(worker.run)
     for name in ("alone", "passed-on", "all"):
-        with pytest.raises(RuntimeError, match="They hang"):
+        with pytest.raises(RuntimeError, match="They appear to hang"):
             runs.pop(name).result(WAIT)
-    until(lambda: "result-counts takes no task" in caplog.text)
+    until(lambda: "result-counts can't take new tasks" in caplog.text)
     assert not [name for name, run in runs.items() if run.done()]

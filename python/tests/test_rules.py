@@ -188,6 +188,6 @@ def test_failures_that_are_short_or_far_apart_are_no_outage(caplog: pytest.LogCa
         outage.failed(at, at, "refused")
     outage.served(65)
     outage.failed(66, 66, "refused")
-    assert "no server has served" not in caplog.text
+    assert "have been failing" not in caplog.text
     outage.failed(66, 76, "timeout")
-    assert "no server has served the client for 10 s (timeout)" in caplog.text
+    assert "the client's requests have been failing for 10 s (timeout)" in caplog.text

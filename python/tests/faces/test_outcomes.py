@@ -40,7 +40,7 @@ async def test_a_timeout_leaves_the_task(atomix: Client, path: str) -> None:
     jobs = atomix.task_queue(path, int)
     with pytest.raises(ValueError):
         await jobs.submit_and_wait(1, timeout=-1)
-    with pytest.raises(TimeoutError, match="stays"):
+    with pytest.raises(TimeoutError, match="remains in the queue"):
         await jobs.submit_and_wait(1, timeout=0.05)
     assert (await jobs.counts()).due == 1
     assert await jobs.wait((await jobs.submit(2, keep_outcome=True)).id, 0) is None

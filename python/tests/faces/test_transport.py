@@ -179,4 +179,4 @@ async def test_a_client_that_is_cut_off_warns_once_and_reports_the_end(
                 await far.number(path).get()
         relay.heal()
         await far.number(path).add()
-    assert caplog.text.count("no server has served") == caplog.text.count("serves the client again") == 1
+    assert caplog.text.count("have been failing") == caplog.text.count("are succeeding again") == 1

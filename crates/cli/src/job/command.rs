@@ -126,7 +126,8 @@ impl SupervisedCommand {
         }
         if let Some(names) = self.descendants.names().filter(|names| !names.is_empty()) {
             stderr::tell(format_args!(
-                "SIGKILL did not stop {names}: if these processes belong to another user, you must stop them yourself"
+                "SIGKILL did not stop {names}: if these processes belong to another user, you must stop \
+                 them yourself"
             ));
         }
         // A debugger may hold the supervisor. This process takes over its work.

@@ -63,7 +63,8 @@ pub(crate) fn ensure_supported() -> Result {
     if !cfg!(target_os = "linux") {
         bail!(
             Usage,
-            "this command needs Linux to supervise the program that it runs: use a Linux container, or the `atomix` crate"
+            "this command needs Linux to supervise the program that it runs: use a Linux container, or the \
+             `atomix` crate"
         );
     }
     Ok(())
@@ -128,7 +129,8 @@ pub(crate) async fn hold<G: Grant>(grant: G, job: &Job<'_>, signals: &mut Signal
         Ok(Ending::Lost) => return lost(&format!("and the command was stopped: {}", reason_of_loss(&grant))),
         Ok(_) if grant.valid_for().is_zero() => {
             return lost(
-                "before the command finished, so another client may have held it at the same time: check what the command did",
+                "before the command finished, so another client may have held it at the same time: check \
+                 what the command did",
             );
         }
         Ok(Ending::Interrupted) => Err(failure!(Interrupted, "interrupted")),

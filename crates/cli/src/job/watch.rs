@@ -114,7 +114,9 @@ impl Watch<'_> {
                 let held = &self.job.at.path;
                 let signal = if self.job.finishes_at_sigterm { "A second SIGTERM" } else { "SIGTERM" };
                 stderr::tell(format_args!(
-                    "the command has exited, but it started processes that are still running: {names}; {held} stays held until they exit. {signal} to this process stops them. To leave such processes running without waiting for them, use --command-only"
+                    "the command has exited, but it started processes that are still running: {names}; \
+                     {held} stays held until they exit. {signal} to this process stops them. To leave such \
+                     processes running without waiting for them, use --command-only"
                 ));
             }
         }

@@ -56,7 +56,8 @@ fn issue(
     if stem.file_name().is_none_or(|name| name.eq_ignore_ascii_case(CA)) {
         let stem = stem.display();
         bail!(
-            "can't save the certificate as {stem}: the path must end in a file name other than `ca`, which is reserved for the CA. Choose another name with --out"
+            "can't save the certificate as {stem}: the path must end in a file name other than `ca`, which \
+             is reserved for the CA. Choose another name with --out"
         );
     }
     refuse_shared_files([dir.join(CA), stem.clone()].map(|stem| paths_of(&stem)).as_flattened())?;

@@ -49,7 +49,8 @@ pub(crate) async fn run(args: Permit) -> Result {
             if !try_write(format!("{}\n", token.expose()).as_bytes())? {
                 bail!(
                     OutcomeUnknown,
-                    "token {id} was added, but its secret couldn't be printed because standard output is closed: remove it with `atomix permit token remove {id}`, and add another one"
+                    "token {id} was added, but its secret couldn't be printed because standard output is \
+                     closed: remove it with `atomix permit token remove {id}`, and add another one"
                 );
             }
             Ok(())
@@ -71,7 +72,10 @@ async fn with<T>(
 ) -> Result<T> {
     session::with(cluster, async |atomix| match atomix.permissions().await {
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {
-            bail!("permissions need a newer version on all servers: run `atomix upgrade status` to see whether a server must be upgraded or started, or a held upgrade must be finished")
+            bail!(
+                "permissions need a newer version on all servers: run `atomix upgrade status` to see \
+                whether a server must be upgraded or started, or a held upgrade must be finished"
+            )
         }
         permissions => command(atomix, permissions?).await,
     })
@@ -119,7 +123,10 @@ impl LockoutGuard {
         change(&mut listing);
         match locked_out(&listing) {
             Some(manager) if !was_locked && !self.force && self.cluster.identity.tls()?.is_none() => bail!(
-                "this would lock everyone out of changing the rules, because no client with the `manage` permission would have a token. Check the client's name, and run `atomix permit token add {manager}` first. Use --force only if that client can log in with a TLS certificate; nothing was changed"
+                "this would lock everyone out of changing the rules, because no client with the `manage` \
+                 permission would have a token. Check the client's name, and run `atomix permit token add \
+                 {manager}` first. Use --force only if that client can log in with a TLS certificate; \
+                 nothing was changed"
             ),
             _ => Ok(()),
         }

@@ -36,7 +36,8 @@ async fn list(
             tokio::try_join!(atomix.sessions(), atomix.sees_all_sessions()).map_err(explain_version)?;
         if !are_all {
             note(
-                "showing only the sessions that have this client's name: to see the others, you need the `manage` permission at /",
+                "showing only the sessions that have this client's name: to see the others, you need the \
+                 `manage` permission at /",
             );
         }
         sessions.retain(|summary| summary.client.session != own);

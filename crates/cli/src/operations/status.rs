@@ -334,7 +334,8 @@ fn too_few_votes(answers: &[Answer]) -> Option<String> {
     }
     Some(format!(
         "{corrupt} of {voters} voters have no vote until they are repaired ({addresses}). \
-         Only a leader can repair them, but electing one takes {needed} votes. Stop each of these servers and run `atomix log verify` on its data directory to see the damage"
+         Only a leader can repair them, but electing one needs {needed} votes. Stop each of these servers \
+         and run `atomix log verify` on its data directory to see the damage"
     ))
 }
 

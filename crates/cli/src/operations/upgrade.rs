@@ -27,7 +27,8 @@ pub(crate) async fn run(args: Upgrade) -> Result {
     let mut status = asked.await.map_err(explain)?;
     if action == UpgradeAction::Finish && status.switched_on.is_empty() && !status.waiting_for.is_empty() {
         bail!(
-            "not done: the upgrade is waiting for {}; start each of these servers with the new version. Remove a server instead only if it is gone for good",
+            "not done: the upgrade is waiting for {}; start each of these servers with the new version. \
+             Remove a server instead only if it is gone for good",
             list(&status.waiting_for)
         );
     }
@@ -46,7 +47,8 @@ pub(crate) async fn run(args: Upgrade) -> Result {
 fn explain(error: Error) -> Failure {
     match error {
         Error::Resource(ResourceError::NotUnderstood { .. }) => failure!(
-            "not done: the leader runs a version older than 0.1.3, which doesn't support upgrade holds; to hold the upgrade, start the new servers with ATOMIX_HOLD_UPGRADES=manual"
+            "not done: the leader runs a version older than 0.1.3, which doesn't support upgrade holds; to \
+             hold the upgrade, start the new servers with ATOMIX_HOLD_UPGRADES=manual"
         ),
         error if error.is_unknown() => {
             failure!(OutcomeUnknown, "{error}; before you roll back, see `atomix upgrade status`")

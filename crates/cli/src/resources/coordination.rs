@@ -70,7 +70,8 @@ pub(crate) async fn run_lock(args: Lock) -> Result<u8> {
 async fn share(atomix: &Atomix, at: &At, wait: &WaitLimit) -> Result<ReadGuard> {
     let lock = match atomix.read_write_lock(&at.path).await {
         Err(Error::Resource(ResourceError::WrongKind { found, .. })) if found == "lock" => {
-            let advice = "to use --shared, choose another path, or wait until no client uses this lock and then delete it";
+            let advice = "to use --shared, choose another path, or wait until no client uses this lock and \
+                then delete it";
             bail!("{} is a lock that an older version created, so it can't be shared; {advice}", at.path)
         }
         Err(Error::Resource(ResourceError::UnknownKind(_))) => {

@@ -34,7 +34,8 @@ pub(crate) async fn delete_folder(At { path, cluster }: &At, force: bool) -> Res
     if folder == "/" {
         bail!(
             Usage,
-            "can't delete / recursively, because that would delete all resources: name a folder instead. If a script built this path, check it for an empty variable"
+            "can't delete / recursively, because that would delete all resources: name a folder instead. If \
+             a script built this path, check it for an empty variable"
         );
     }
     session::with(cluster, async |atomix| {
@@ -70,7 +71,8 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
     let release = async {
         while atomix.exists(path).await?.is_some() {
             if begin.elapsed() > timeout {
-                let end = "it will be deleted when the holder's session ends. To force the session to end, run `atomix revoke`";
+                let end = "it will be deleted when the holder's session ends. To force the session to end, \
+                    run `atomix revoke`";
                 bail!(OutcomeUnknown, "{path} was revoked, but its holder has not released it: {end}");
             }
             tokio::time::sleep(POLL).await;
@@ -84,7 +86,8 @@ async fn delete_one(atomix: &Atomix, path: &str, force: bool, timeout: Duration)
 fn not_deleted(error: Error) -> Failure {
     match error {
         Error::Resource(ResourceError::InUse(path)) if path == permissions::PATH => failure!(
-            "{path} holds the permissions of this cluster and can't be deleted. Only if you want to open the cluster to all clients, remove them with `atomix permit clear`"
+            "{path} holds the permissions of this cluster and can't be deleted. Only if you want to open \
+             the cluster to all clients, remove them with `atomix permit clear`"
         ),
         other => other.into(),
     }
@@ -95,7 +98,8 @@ pub(crate) async fn resume(At { path, cluster }: &At) -> Result {
     let problem = match session::with(cluster, async |atomix| Ok(atomix.resume(path).await?)).await? {
         Resumed::Resumed => return Ok(()),
         Resumed::SameCode => {
-            "can't be resumed yet, because not all servers run a newer revision of the code that stopped it: upgrade them, and finish the upgrade if it is held"
+            "can't be resumed yet, because not all servers run a newer revision of the code that stopped \
+             it: upgrade them, and finish the upgrade if it is held"
         }
         Resumed::StoppedAgain => "has stopped again; to see why, try any operation on it and read the error",
         _ => "is not a stopped resource, so there is nothing to resume",

@@ -30,7 +30,10 @@ pub(crate) async fn revoke(args: &Revoke) -> Result {
             Revoked::Begun(handover) => handover,
             Revoked::OtherHolder => {
                 let holders = holders().await.unwrap_or_default();
-                bail!("nothing was changed: {shown} is not held by the holder that you specified, but by another one{holders}")
+                bail!(
+                    "nothing was changed: {shown} is not held by the holder that you specified, but by \
+                    another one{holders}"
+                )
             }
             Revoked::SeveralHolders => {
                 let holders = holders().await.unwrap_or_default();
@@ -137,7 +140,8 @@ async fn wait(
         tokio::time::sleep(EXPLAIN_AFTER).await;
         let longest = rough(longest);
         stderr::tell(format_args!(
-            "{state}: the cluster is waiting until the client can no longer believe that it is the holder, which takes up to about {longest}"
+            "{state}: the cluster is waiting until the client can no longer believe that it is the holder, \
+             which takes up to about {longest}"
         ));
         std::future::pending().await
     };
@@ -152,7 +156,8 @@ async fn wait(
         Err(_) => {
             bail!(
                 OutcomeUnknown,
-                "{state}; this is taking longer than expected, probably because a leader change restarted the session timeout; {rest}"
+                "{state}; this is taking longer than expected, probably because a leader change restarted \
+                 the session timeout; {rest}"
             )
         }
     }

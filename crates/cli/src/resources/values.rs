@@ -56,7 +56,8 @@ where
     if !is_json && let Some(twin) = atomix_http::json::twin_in(key, contains).await? {
         let (key, twin) = (excerpt(&key.to_string()), excerpt(&twin.to_string()));
         bail!(
-            "not done: {path} has {twin}, and this would add the string {key} as a separate entry. Add --json to use the existing one. If you do mean the string, write '{key}' with --json"
+            "not done: {path} has {twin}, and this would add the string {key} as a separate entry. Add \
+             --json to use the existing one. If you do mean the string, write '{key}' with --json"
         );
     }
     Ok(())
@@ -83,12 +84,16 @@ fn read_source(argument: Option<&str>, file: Option<&Path>, is_json: bool) -> Re
         let size = bytes.len();
         bail!(
             "not done: {source} is too large; it has {size} bytes or more, and max-command-bytes is 1 MiB by default, \
-            and at most {COMMAND_BYTES_MAX} bytes: send less at once"
+            and at most {COMMAND_BYTES_MAX} bytes: send less data in each command"
         );
     }
     if is_json {
         let text = text_file::decode(bytes).map_err(|line| {
-            failure!(Usage, "the value is not JSON: line {line} of {source} is not text; save it as UTF-8")
+            failure!(
+                Usage,
+                "the value is not JSON: line {line} of {source} is not valid UTF-8; save it as \
+                UTF-8"
+            )
         })?;
         return typed(&text, true);
     }

@@ -74,7 +74,10 @@ pub(crate) async fn run_ids(Ids::Next { at, count, quoted, json }: Ids) -> Resul
             say!("{quote}{greatest}{quote}");
         }
         if json && !quoted && greatest > MAX_EXACT {
-            note("warning: JavaScript and jq may round IDs this large, which can make different IDs look the same: use --quoted");
+            note(
+                "warning: JavaScript and jq may round IDs this large, which can make different IDs look \
+                the same: use --quoted",
+            );
         }
         Ok(())
     })

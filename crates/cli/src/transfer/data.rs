@@ -152,7 +152,8 @@ fn of_tag(tag: &str, content: Any) -> Result<Any, String> {
         "$bytes" => "`$bytes` needs a Base64 string".into(),
         "$map" => "`$map` needs a list of pairs".into(),
         _ => format!(
-            "`{tag}` is not a valid type tag here; if you mean an ordinary object with only that key, write it as {{\"$map\":[[\"{tag}\",…]]}}"
+            "`{tag}` is not a valid type tag here; if you mean an ordinary object with only that key, write \
+             it as {{\"$map\":[[\"{tag}\",…]]}}"
         ),
     })
 }

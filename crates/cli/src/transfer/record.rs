@@ -148,7 +148,11 @@ impl Record {
             Line::LegacyMap(Entry { path, key, value, ttl_ms }) => {
                 match (data::read_encoded(&key), data::read_encoded(&value), ttl_ms) {
                     (Some(key), Some(value), None) => (path, Kind::LegacyMap, entry(key?, value?, None)),
-                    _ => return Err("a `legacy-map` line must use `$encoded` for its key and value, and can't have `ttl_ms`".into()),
+                    _ => {
+                        return Err("a `legacy-map` line must use `$encoded` for its key and value, and \
+                        can't have `ttl_ms`"
+                            .into());
+                    }
                 }
             }
             Line::Multimap(Entry { path, key, value, ttl_ms }) => {

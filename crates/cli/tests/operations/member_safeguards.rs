@@ -77,12 +77,12 @@ async fn a_request_about_a_member_is_done_or_refused() {
     assert_eq!((kinds(&added)[&4].as_str(), priority(&added, 4)), ("reserve", json!(2)));
     let added = json(&cluster, &["add", &address, "--learner"]).await;
     assert_eq!((kinds(&added)[&4].as_str(), priority(&added, 4)), ("learner", json!(2)), "it keeps the rest");
-    member(&cluster, &["add", &address, "--reserve"]).await.check(1, &["is a learner already"]);
+    member(&cluster, &["add", &address, "--reserve"]).await.check(1, &["is already a learner"]);
     let added = json(&cluster, &["add", &address, "--learner", "--priority", "1"]).await;
     assert_eq!(priority(&added, 4), json!(1));
 
     member(&cluster, &["promote", "1"]).await.check(1, &["server 1 is already a voter"]);
-    member(&cluster, &["demote", "4"]).await.check(1, &["server 4 is a learner already"]);
+    member(&cluster, &["demote", "4"]).await.check(1, &["server 4 is already a learner"]);
     member(&cluster, &["promote", "1", "--to", "learner"]).await.check(1, &["demote 1 --to learner"]);
     json(&cluster, &["demote", "4", "--to", "reserve"]).await;
     member(&cluster, &["demote", "4"]).await.check(1, &["promote 4 --to learner"]);
@@ -169,7 +169,7 @@ async fn a_transfer_to_a_server_that_does_not_answer_is_refused() {
     // Until the leader notices, it may be told to take over.
     until("the leader to notice", WAIT, async || {
         let ended = member(&cluster, &["transfer", &id]).await;
-        let words = format!("server {id} does not answer");
+        let words = format!("server {id} is not responding");
         assert!(matches!(ended.code, Some(1 | 4)), "{ended:?}");
         (ended.code == Some(1) && ended.err.contains(&words)).then_some(())
     })

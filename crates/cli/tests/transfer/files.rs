@@ -29,7 +29,7 @@ async fn a_fault_in_the_last_line_imports_nothing() {
         (HEADER.replace(":1,", ":2,"), 2, "newer version of atomix"),
         (GOOD[..30].into(), 2, "line 3: this JSON object is incomplete"),
         (GOOD.into(), 2, "line 3: this line sets the same data in /m as line 1"),
-        (GOOD.replace("map", "set").replace(r#""key":"b","#, ""), 2, "made /m a map"),
+        (GOOD.replace("map", "set").replace(r#""key":"b","#, ""), 2, "defined /m as a map"),
         (GOOD.replace("/m", "/m//n"), 2, "not a valid path"),
         (entry(r#""key":1,"value":1,"ttl":5"#), 2, "the field `ttl` is unknown"),
         (entry(r#""key":1"#), 2, "is missing the field `value`"),
@@ -40,7 +40,7 @@ async fn a_fault_in_the_last_line_imports_nothing() {
         (entry(&format!(r#""key":"{long}","value":1"#)), 2, "the maximum is"),
         (entry(&format!(r#""key":1,"value":"{long}""#)), 1, "max-command-bytes"),
         (entry(&format!(r#""key":1,"value":"{}""#, &long[..1_100_000])), 1, "this cluster's"),
-        (format!("{}\n{TASK}", TASK.replace('}', r#","rerun":true}"#)), 2, "line 4: line 3"),
+        (format!("{}\n{TASK}", TASK.replace('}', r#","rerun":true}"#)), 2, "as line 3"),
         (
             r#"{"type":"multimap","path":"/n","key":{"$encoded":""},"value":1}"#.into(),
             2,

@@ -105,7 +105,7 @@ async fn announce(shared: Arc<Shared>, url: String) {
             Err(error) => {
                 failures += 1;
                 if failures % 60 == 3 && shared.cluster.leaderless_for().is_none() {
-                    warn!("can't open etcd's key space: {}", error.message());
+                    warn!("can't open the etcd key space: {}", error.message());
                 }
             }
         }
@@ -139,7 +139,7 @@ async fn observe(shared: Arc<Shared>, gauges: Gauges) {
                 "the etcd key space has reached its quota, so puts are rejected: {remedy}"
             );
         } else if was_full && !is_full {
-            info!("etcd's key space is below its quota again");
+            info!("the etcd key space is below its quota again");
         }
         was_full = is_full;
         gauges.set(view.bytes(), shared.quota());

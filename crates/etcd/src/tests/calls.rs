@@ -225,7 +225,7 @@ async fn json_is_read_as_people_write_it_and_errors_name_the_remedy() {
         ("kv/put", "origin: https://example.org\r\n", r#"{"key": "YQ=="}"#, 403, "web pages"),
         ("auth/authenticate", "", "{}", 400, "authentication is not enabled"),
         ("maintenance/snapshot", "", "{}", 501, "atomix backup"),
-        ("kv/nothing", "", "{}", 404, "is no call"),
+        ("kv/nothing", "", "{}", 404, "is not part of"),
     ] {
         let mut socket = TcpStream::connect(gateway.address()).await.unwrap();
         let head = format!("POST /v3/{path} HTTP/1.1\r\nhost: a\r\nconnection: close\r\n{header}");

@@ -69,8 +69,8 @@ async fn write(variable: Variable, value: Option<&Any>, condition: Condition) ->
 
 /// Returns the value.
 #[utoipa::path(get, path = "/v1/values/value/{*path}", tag = "values", params(At, Read, ReadCondition), responses(
-    (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "The \
-        value's version"))),
+    (status = 200, description = "The value",
+        body = Data, headers(("ETag" = String, description = "The value's version"))),
     (status = 304, description = "The current `ETag` matches `If-None-Match`"),
     (status = 412, description = "The current `ETag` doesn't match `If-Match`"),
     (status = 404, description = "No value is set"),
@@ -91,8 +91,8 @@ async fn get_value(
 /// Sets the value.
 #[utoipa::path(put, path = "/v1/values/value/{*path}", tag = "values", request_body = Data,
     params(At, Set, ConditionHeaders, FenceHeader), responses(
-    (status = 200, description = "The existing value was \
-        replaced", body = Written, headers(("ETag" = String))),
+    (status = 200, description = "The existing value was replaced",
+        body = Written, headers(("ETag" = String))),
     (status = 201, description = "The value was created", body = Written, headers(("ETag" = String))),
     (status = 409, description = "`keep_types` is set, and the new value has a different type"),
     (status = 412, description = "The `If-Match` or `If-None-Match` condition wasn't met"),

@@ -178,7 +178,8 @@ async fn fill(ring: Arc<Mutex<Ring>>, source: impl Stream<Item = Result<Event>>,
             event = source.next() => match event {
                 Some(Ok(event)) => ring.lock().push(&event),
                 Some(Err(problem)) => break problem.of_read(),
-                None => break Problem::new(Code::Unavailable, "the subscription has ended: reconnect to resume the stream"),
+                None => break Problem::new(Code::Unavailable, "the subscription has ended: reconnect to \
+                    resume the stream"),
             },
         }
         // A source with many events at hand would otherwise overrun the readers on this thread.

@@ -153,7 +153,7 @@ async fn fail_item(
 #[utoipa::path(post, path = "/v1/tasks/take/{*path}", tag = "tasks", params(At, Wait, SessionHeader, TakeKey),
     responses(
     (status = 200, description = "The task", body = Grant),
-    (status = 204, description = "No task was due in time"),
+    (status = 204, description = "No task became available in time"),
 ))]
 async fn take_task(
     request: SessionRequest,

@@ -119,8 +119,8 @@ struct ClusterRevokedHolder {
 ///
 /// The next client only acquires it after the holder has released it or the holder's session has ended.
 #[utoipa::path(post, path = "/v1/cluster/revoke/{*path}", tag = "cluster", params(At, Revoke), responses(
-    (status = 202, description = "The revocation has started and will complete \
-        automatically", body = ClusterHandover),
+    (status = 202, description = "The revocation has started and will complete automatically",
+        body = ClusterHandover),
     (status = 404, description = "The resource has no holder"),
     (status = 409, description = "Several sessions match, or the resource doesn't support revocation"),
     (status = 412, description = "The resource now has a different holder"),

@@ -125,8 +125,8 @@ async fn get_cluster_session(
 
 /// Ends another client's session. Requires the `manage` permission at `/`, and is safe to retry.
 #[utoipa::path(delete, path = "/v1/cluster/session", tag = "cluster", params(One), responses(
-    (status = 202, description = "The session will end once its timeout has \
-        passed", body = ClusterSessionEnding),
+    (status = 202, description = "The session will end once its timeout has passed",
+        body = ClusterSessionEnding),
     (status = 404, description = "The session is not open"),
     (status = 409, description = "The gateway uses this session to handle your requests"),
 ))]

@@ -18,7 +18,7 @@ pub(super) fn routes() -> Routes {
 /// Returns the members and how many shards each one has, like `atomix shards status`.
 #[utoipa::path(get, path = "/v1/shards/status/{*path}", tag = "cluster", params(At), responses(
     (status = 200, description = "The members", body = ShardStatus),
-    (status = 404, description = "There are no shards"),
+    (status = 404, description = "There are no shards at this path"),
 ))]
 async fn get_shards(caller: Caller, At(path): At, _: NoParams) -> Result<Json<ShardStatus>> {
     let inspect =

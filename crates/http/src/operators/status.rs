@@ -197,7 +197,7 @@ struct ClusterProbe {
 ///
 /// Only succeeds if the cluster has a leader and a quorum.
 #[utoipa::path(get, path = "/v1/cluster/probe", tag = "cluster", responses(
-    (status = 200, description = "A quorum has confirmed the leader", body = ClusterProbe),
+    (status = 200, description = "The read succeeded, so the cluster has a leader and a quorum", body = ClusterProbe),
 ))]
 async fn probe_cluster(caller: Caller, _: NoParams) -> Result<Json<ClusterProbe>> {
     let client = caller.client().await?;

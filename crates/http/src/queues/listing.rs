@@ -91,7 +91,7 @@ struct Counts {
     dead: u64,
     /// Whether the queue is paused.
     paused: bool,
-    /// How long the oldest waiting task has been due.
+    /// How long the oldest waiting task has been due, in milliseconds.
     longest_wait_ms: u64,
 }
 

@@ -58,8 +58,8 @@ struct TaskOutcome {
 
 /// Waits for the outcome of a task that was submitted with `keep_outcome`.
 #[utoipa::path(get, path = "/v1/tasks/outcome/{*path}", tag = "tasks", params(At, Awaited), responses(
-    (status = 200, description = "The outcome, or `pending` if the task didn't end in \
-        time", body = TaskOutcome),
+    (status = 200, description = "The outcome, or `pending` if the task didn't end in time",
+        body = TaskOutcome),
     (status = 404, description = "The outcome was not kept, or the task left the queue over 10 minutes ago"),
 ))]
 async fn get_task_outcome(

@@ -82,7 +82,7 @@ impl Submit {
     }
 }
 
-/// Names a task by one of its two names.
+/// Identifies a task by its ID or its key.
 #[derive(Deserialize, IntoParams)]
 #[serde(deny_unknown_fields)]
 #[into_params(parameter_in = Query)]
@@ -180,8 +180,8 @@ fn found(is_found: bool, task: &Selector, otherwise: String) -> Result<StatusCod
 /// Submits a task. Creates the queue with the default settings if it doesn't exist.
 #[utoipa::path(post, path = "/v1/tasks/submit/{*path}", tag = "tasks", params(At, Submit), request_body = Data,
     responses(
-    (status = 200, description = "A task with the same key already exists, so \
-        nothing was added", body = SubmittedTask),
+    (status = 200, description = "A task with the same key already exists, so nothing was added",
+        body = SubmittedTask),
     (status = 201, description = "The task was added", body = SubmittedTask),
     (status = 409, description = "The queue is full"),
 ))]

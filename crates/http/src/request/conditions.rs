@@ -34,10 +34,10 @@ pub(crate) enum Condition {
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the fields")]
 pub(crate) struct ConditionHeaders {
-    /// Writes only if the `ETag` is still this one. `*` demands any value.
+    /// Only writes if the current `ETag` matches this one. With `*`, only writes if a value exists.
     #[param(rename = "If-Match", nullable = false, example = "\"17\"", pattern = r#"^(\*|"[0-9]+")$"#)]
     if_match: Option<String>,
-    /// With `*`, writes only if there is no value.
+    /// Set this to `*` to write only if no value exists.
     #[param(rename = "If-None-Match", nullable = false, pattern = r"^\*$")]
     if_none_match: Option<String>,
 }
@@ -82,10 +82,10 @@ impl<S: Send + Sync> FromRequestParts<S> for Condition {
 #[derive(IntoParams)]
 #[into_params(parameter_in = Header)]
 pub(crate) struct ReadCondition {
-    /// Answers 412 unless the `ETag` is one of these.
+    /// Returns status 412 unless the current `ETag` is in this list.
     #[param(rename = "If-Match", nullable = false)]
     if_match: Option<String>,
-    /// Answers 304, without the value, if the `ETag` is one of these.
+    /// Returns status 304, without the value, if the current `ETag` is in this list.
     #[param(rename = "If-None-Match", nullable = false)]
     if_none_match: Option<String>,
 }
@@ -137,7 +137,8 @@ pub(crate) struct Fence(pub(crate) FencingToken);
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the field")]
 pub(crate) struct FenceHeader {
-    /// The `fence` of a grant. The cluster refuses the write if the lock has had a later holder.
+    /// The `fence` string that you received with a lock or leadership. The cluster rejects the write if there
+    /// has been a newer holder.
     #[param(rename = "Atomix-Fence", nullable = false, pattern = r"^[0-9]+\.[0-9]+$")]
     fence: Option<String>,
 }

@@ -55,8 +55,9 @@ pub(crate) enum Writes {
 #[into_params(parameter_in = Header)]
 #[expect(dead_code, reason = "only the description uses the field")]
 struct KeyHeader {
-    /// A text that only this request and its repeats have, such as a UUID. For 10 minutes, each server gives
-    /// a repeat the first answer, with the header `Idempotent-Replayed: true`. Another request gets 422.
+    /// A unique string, such as a UUID, that makes this request safe to retry. For 10 minutes, a retry with
+    /// the same key on any server returns the original response, with an `Idempotent-Replayed: true` header.
+    /// Using the key for a different request fails with status 422.
     #[param(rename = "Idempotency-Key", nullable = false, pattern = "^[!-~]{1,255}$")]
     key: Option<String>,
 }

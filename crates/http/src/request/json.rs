@@ -118,7 +118,8 @@ pub(crate) async fn read(body: Body, shared: &Shared) -> Result<Vec<u8>> {
         let mut bytes = Vec::new();
         let mut held = None::<SemaphorePermit<'_>>;
         while let Some(chunk) = chunks.next().await {
-            let chunk = chunk.map_err(|error| Problem::malformed(format!("the body is cut off: {error}")))?;
+            let chunk = chunk
+                .map_err(|error| Problem::malformed(format!("the request body is incomplete: {error}")))?;
             if bytes.len() + chunk.len() > limits.body_bytes {
                 return Err(too_large((bytes.len() + chunk.len()) as u64));
             }

@@ -16,7 +16,7 @@ use crate::problem::{Problem, Result};
 #[derive(IntoParams)]
 #[into_params(names("path"), parameter_in = Path)]
 pub(crate) struct At(
-    /// Path of the resource, such as `config/prices`.
+    /// The path of the resource, such as `config/prices`.
     #[param(example = "examples/one", min_length = 1)]
     pub(crate) String,
 );

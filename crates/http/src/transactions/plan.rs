@@ -81,7 +81,8 @@ impl Plan {
     /// The wrong part, and the remedy.
     pub fn parse(json: &Any) -> Result<Self, String> {
         let lists = object(json).filter(|lists| !lists.is_empty()).ok_or(
-            "a transaction is an object with the lists \"if\", \"read\" or \"then\": see `atomix txn --help`",
+            "a transaction must be an object with the lists \"if\", \"read\" or \"then\": see `atomix txn \
+             --help`",
         )?;
         for (position, (name, _)) in lists.iter().enumerate() {
             if ![IF, READ, THEN].contains(name) {
@@ -166,7 +167,7 @@ fn parse_list<T>(lists: &[(&str, &Any)], list: &str, table: &[Operation<T>]) -> 
 
 fn parse_part<T>(name: &str, part: &Any, table: &[Operation<T>]) -> Parsed<(Place, T)> {
     let example = "as in {\"op\": \"map get\", \"path\": \"/users\", \"key\": \"ada\"}";
-    let fields = Fields(object(part).ok_or(format!("a part is an object, {example}"))?);
+    let fields = Fields(object(part).ok_or(format!("each part must be an object, {example}"))?);
     if let Some(key) = repeated_key(part) {
         return Err(format!("it has \"{}\" twice: remove one", excerpt(key)));
     }
@@ -240,8 +241,8 @@ mod tests {
     #[test]
     fn no_list_is_ignored() {
         for (text, words) in [
-            ("[]", "is an object"),
-            ("{}", "is an object"),
+            ("[]", "must be an object"),
+            ("{}", "must be an object"),
             (r#"{"If": []}"#, r#"no list "If": did you mean "if"?"#),
             (r#"{"else": []}"#, r#"choose from "if", "read", "then""#),
             (r#"{"if": [], "then": [], "if": []}"#, r#""if" twice"#),
@@ -255,13 +256,13 @@ mod tests {
     #[test]
     fn a_wrong_condition_is_named() {
         for (part, words) in [
-            ("null", "a part is an object"),
+            ("null", "each part must be an object"),
             (r#"{"path": "/m"}"#, r#"the field "op" is missing"#),
             (
                 r#"{"op": "map absnet"}"#,
                 r#"this list has no operation "map absnet": did you mean "map absent"?"#,
             ),
-            (r#"{"op": "map put"}"#, r#""map put" belongs into the list "then""#),
+            (r#"{"op": "map put"}"#, r#""map put" belongs in the "then" list"#),
             (
                 r#"{"op": "map absent", "path": "/m", "kye": 1}"#,
                 r#""map absent" has no field "kye": did you"#,

@@ -174,7 +174,7 @@ class Feed:
                 raise ConnectionError("the response isn't an event stream")
             self._transport.has_reached_cluster = True
             await self._parse(request, wire)
-        raise ConnectionError("the stream has ended")
+        raise ConnectionError("the event stream ended")
 
     async def _parse(self, request: Request, wire: Wire) -> None:
         rest = b""

@@ -41,7 +41,9 @@ pub(crate) async fn run(args: &Backup, register: impl FnOnce(Registry) -> Regist
         // A job that has been writing to such a name keeps working.
         (_, Some(word), None) if GUESSED_COMMANDS.contains(&word) && !file.exists() => bail!(
             Usage,
-            "`atomix backup` has no command `{word}`: backups are plain files. List them with `ls`, check one with `atomix backup inspect FILE`, or restore one with `atomix restore FILE`. To write a backup with that name, use ./{word}"
+            "`atomix backup` has no command `{word}`: backups are plain files. List them with `ls`, check \
+             one with `atomix backup inspect FILE`, or restore one with `atomix restore FILE`. To write a \
+             backup with that name, use ./{word}"
         ),
         (None, _, None) => write(file, cluster, *json).await,
         (None, _, Some(keep)) => rotation::run(args, *keep, register).await,
@@ -65,7 +67,8 @@ async fn write(file: &Path, cluster: &Cluster, is_json: bool) -> Result {
     let saved = saved.await?;
     if saved.is_overtaken() {
         note(
-            "another `atomix backup` wrote a newer backup to the same file in the meantime, so the newer one was kept",
+            "another `atomix backup` wrote a newer backup to the same file in the meantime, so the newer \
+             one was kept",
         );
     }
     note_set_aside(&saved);
@@ -85,7 +88,8 @@ fn note_set_aside(saved: &Saved) {
     if let Some(aside) = saved.set_aside() {
         let aside = aside.display();
         note(&format!(
-            "the previous backup was kept as {aside}, because it came from other servers or has newer log entries than this cluster. Check that --cluster is correct and that the cluster hasn't lost data"
+            "the previous backup was kept as {aside}, because it came from other servers or has newer log \
+             entries than this cluster. Check that --cluster is correct and that the cluster hasn't lost data"
         ));
     }
 }
@@ -101,7 +105,9 @@ fn not_written(error: Error) -> Failure {
     match error {
         Error::Settings(reason) if is_full => failure!(
             Usage,
-            "{reason}; no backup was made, because the disk must have space for the new backup in addition to the ones that are kept. Enlarge the volume, or keep fewer backups. If you remove files, keep the newest backup and never touch a data directory"
+            "{reason}; no backup was made, because the disk must have space for the new backup in addition \
+             to the ones that are kept. Enlarge the volume, or keep fewer backups. If you remove files, \
+             keep the newest backup and never touch a data directory"
         ),
         Error::Settings(reason) => failure!(Usage, "{reason}; no backup was made"),
         error => denial::of_manager(error),
@@ -114,7 +120,8 @@ fn verify(backup: &Path, allows_unknown_kinds: bool, register: impl FnOnce(Regis
         Checked::Restorable(summary) => {
             let (cluster, index, bytes) = (summary.cluster(), summary.index(), summary.state_bytes());
             say!(
-                "{name}: nothing is wrong: it contains the state of cluster {cluster} through entry {index}, {bytes} bytes"
+                "{name}: nothing is wrong: it contains the state of cluster {cluster} through entry \
+                 {index}, {bytes} bytes"
             );
             say!("{name}: Atomix {} or later can restore it", summary.version());
         }
@@ -150,7 +157,8 @@ fn check(
 fn unknown(name: &str, kinds: &[String]) -> String {
     let kinds = message(kinds.join(", "));
     format!(
-        "{name}: the checksums are correct, but this binary can't check the contents, because it doesn't know these resource types: {kinds}"
+        "{name}: the checksums are correct, but this binary can't check the contents, because it doesn't \
+         know these resource types: {kinds}"
     )
 }
 
@@ -177,7 +185,8 @@ pub(crate) fn restore(
     let directory = data_dir.display();
     let last = last.index;
     say!(
-        "{directory}: restored as a new cluster with the state through entry {last}; any later writes are not included"
+        "{directory}: restored as a new cluster with the state through entry {last}; any later writes are \
+         not included"
     );
     say!("{}", atomix::advice::AFTER_RESTORE);
     say!(
@@ -201,7 +210,7 @@ pub(crate) fn open(backup: &Path) -> Result<Box<dyn Read>> {
     if io::stdin().is_terminal() {
         bail!(
             Usage,
-            "standard input is a terminal: pipe a backup into the command, or name a file, such as ./-"
+            "standard input is a terminal: pipe a backup into the command, or pass a file name, such as ./-"
         );
     }
     Ok(Box::new(io::stdin()))
@@ -219,7 +228,8 @@ pub(crate) fn refused(backup: &Path, error: BackupError) -> Failure {
         BackupError::OtherVersion => "use the version of atomix that wrote it",
         BackupError::Unreadable(_) => OTHER_PROGRAM,
         _ => {
-            "copy the file again, or use another backup. You can check a backup with `atomix backup verify FILE`"
+            "copy the file again, or use another backup. You can check a backup with `atomix backup verify \
+             FILE`"
         }
     };
     failure!(DataDirectory, "{}: {error}; {advice}", name_of(backup))
@@ -233,10 +243,12 @@ fn not_restored(error: Error, source: &Path) -> Failure {
         _ if files::is_explained(&error.to_string()) => return error.into(),
         DirectoryProblem::InUse => "stop the server or the restore that is using it",
         _ if path != source => {
-            "nothing was restored: check the directory's permissions and free space, or choose another --data-dir"
+            "nothing was restored: check the directory's permissions and free space, or choose another \
+             --data-dir"
         }
         DirectoryProblem::Corrupt => &format!(
-            "run `atomix log verify {}` for details. Keep this directory, and restore from another server's data directory instead. If there is none, use a backup, which may be older",
+            "run `atomix log verify {}` for details. Keep this directory, and restore from another server's \
+             data directory instead. If there is none, use a backup, which may be older",
             path.display()
         ),
         DirectoryProblem::Failing => "check its disk and the permissions of its files",

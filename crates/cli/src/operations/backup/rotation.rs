@@ -36,7 +36,8 @@ pub(super) async fn run(
     if !directory.is_dir() {
         bail!(
             Usage,
-            "{} is not a directory, and --keep needs one: create it, or leave out --keep to write a single file",
+            "{} is not a directory, and --keep needs one: create it, or leave out --keep to write a single \
+             file",
             directory.display()
         );
     }
@@ -98,7 +99,8 @@ async fn wait_for_turn(directory: &Path) -> Result<File> {
     while let Err(TryLockError::WouldBlock) = lock.try_lock() {
         if begin.elapsed() > MAX_WAIT {
             bail!(
-                "another `atomix backup` is still using {} after {MAX_WAIT:?}: wait for it to finish, or stop it if it is stuck",
+                "another `atomix backup` is still using {} after {MAX_WAIT:?}: wait for it to finish, or \
+                 stop it if it is stuck",
                 directory.display()
             );
         }

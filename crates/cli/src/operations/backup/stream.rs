@@ -79,7 +79,11 @@ fn check_output(output: &File, found: &Metadata) -> Result {
     } else {
         return Ok(());
     };
-    bail!(Usage, "standard output {problem}: send it to a pipe or to a new file, or name a file instead")
+    bail!(
+        Usage,
+        "standard output {problem}: redirect it to a pipe or a new file, or pass a file name \
+        instead"
+    )
 }
 
 fn is_same(one: &Metadata, other: &Metadata) -> bool {
@@ -99,7 +103,8 @@ async fn open_pipe(path: &Path, limit: Duration) -> Result<File> {
             Err(Errno::NXIO) => {
                 bail!(
                     Usage,
-                    "{} is a pipe without a reader: start the program that reads from it, or write to a file instead",
+                    "{} is a pipe without a reader: start the program that reads from it, or write to a \
+                     file instead",
                     path.display()
                 )
             }

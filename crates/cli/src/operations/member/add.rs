@@ -287,7 +287,8 @@ impl Goal {
                 let present = kind_in_words(present);
                 let wanted = kind_in_words(wanted);
                 bail!(
-                    "server {id} is already a {present}; to lower its role, use `atomix member demote {id} --to {wanted}`"
+                    "server {id} is already a {present}; to lower its role, use `atomix member demote {id} \
+                     --to {wanted}`"
                 )
             }
         }
@@ -354,9 +355,10 @@ mod tests {
     fn every_option_is_done_or_refused() {
         check(Learner, goal(Voter, Some(5), None), "4=Voter 4^5 -2");
         check(Learner, goal(Voter, Some(2), None), "4=Voter -2");
-        let refused = "server 4 is a voter already; use `atomix member demote 4 --to learner`";
+        let refused = "server 4 is already a voter; to lower its role, use `atomix member demote 4 --to \
+            learner`";
         check(Voter, goal(Learner, None, None), refused);
-        check(Learner, goal(Reserve, None, None), "server 4 is a learner already");
+        check(Learner, goal(Reserve, None, None), "server 4 is already a learner");
     }
 
     #[test]

@@ -113,7 +113,8 @@ impl Operator {
         {
             let needed = status::version_in_words(needed);
             bail!(
-                "the cluster uses features of Atomix {needed}; start {address} with that version or a newer one"
+                "the cluster uses features of Atomix {needed}; start {address} with that version or a newer \
+                 one"
             );
         }
         Ok(())
@@ -170,7 +171,8 @@ impl Operator {
             let tried = self.addresses.join(", ");
             bail!(
                 Unreachable,
-                "no server leads the cluster (tried {tried}): check that a majority of the voters are running and can reach each other"
+                "no server leads the cluster (tried {tried}): check that a majority of the voters are \
+                 running and can reach each other"
             );
         }
         Ok(view)
@@ -286,7 +288,8 @@ impl Operator {
                 }
                 if is_lost(leader, change, self.term, &mut successor) {
                     bail!(
-                        "the leader failed before it made the change, so nothing was changed; run the command again"
+                        "the leader failed before it made the change, so nothing was changed; run the \
+                         command again"
                     );
                 }
             }
@@ -355,12 +358,14 @@ pub(super) fn refusal(refused: ChangeRefused) -> Failure {
         ChangeRefused::Changed(_) => "check it with `atomix member list`, then retry",
         ChangeRefused::UnknownMember(_) => "`atomix member list` shows the members",
         ChangeRefused::AlreadyMember(_) => {
-            "if `atomix member list` shows it, there is nothing to do; only if it was removed should you move its data aside and start it with an empty data directory"
+            "if `atomix member list` shows it, there is nothing to do; only if it was removed should you \
+             move its data aside and start it with an empty data directory"
         }
         ChangeRefused::NotALearner => "promote it to learner first, and wait until it has caught up",
         ChangeRefused::NotCaughtUp { .. } => "retry once `atomix member list` shows that it has caught up",
         ChangeRefused::NoQuorum { .. } => {
-            "start the servers that aren't responding (a server with a hung disk counts as one of them). Only if they are gone for good, remove them instead"
+            "start the servers that aren't responding (a server with a hung disk counts as one of them). \
+             Only if they are gone for good, remove them instead"
         }
         refused if is_temporary(refused) => "retry in a moment",
         _ => "nothing was changed",
@@ -375,7 +380,8 @@ fn unknown(what: &str, command: &str) -> Failure {
 
 fn unexpected(outcome: &ManageOutcome) -> Failure {
     let reason = format!(
-        "the leader sent an unexpected response: {outcome:?}; check whether it runs a different version of Atomix"
+        "the leader sent an unexpected response: {outcome:?}; check whether it runs a different version of \
+         Atomix"
     );
     Failure::new(Exit::OutcomeUnknown, reason)
 }

@@ -30,7 +30,8 @@ pub(super) async fn run(args: &ShardRun) -> Result {
     if args.job.command_only {
         bail!(
             Usage,
-            "`shards run` doesn't support --command-only, because processes that the command left running would keep working on a shard after it moved to another member"
+            "`shards run` doesn't support --command-only, because processes that the command left running \
+             would keep working on a shard after it moved to another member"
         );
     }
     let data = args.data.as_ref().map_or(Ok(Any::Null), |data| typed(data, args.json))?;
@@ -51,7 +52,8 @@ pub(super) async fn run(args: &ShardRun) -> Result {
             tokio::select! {
                 _ = signals.next() => {}
                 () = starts.impossible.notified() => {
-                    obstacle = Some(failure!(Usage, "the command can't be started, so this member has left and gets no more shards"));
+                    obstacle = Some(failure!(Usage, "the command can't be started, so this member has left \
+                        and gets no more shards"));
                 }
                 failure = job::timeout_becomes_too_short(&atomix, grace) => obstacle = Some(failure),
             }
@@ -116,7 +118,11 @@ async fn run_command(args: &ShardRun, grace: Duration, shard: &Shard, starts: &S
         return Ok(());
     }
     if shard.valid_for() <= grace {
-        return Err("the command was not started, because the cluster hasn't confirmed this client's session recently".into());
+        return Err(
+            "the command was not started, because the cluster hasn't confirmed this client's session \
+            recently"
+                .into(),
+        );
     }
     let environment = vec![
         ("ATOMIX_SHARD", Some(shard.id().to_string())),

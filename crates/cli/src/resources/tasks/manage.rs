@@ -46,7 +46,8 @@ pub(super) async fn cancel(chosen: &ChosenTask) -> Result {
         let Some(Task { id, state, .. }) = chosen.get(&tasks).await? else { return Ok(false) };
         match state {
             TaskState::Dead => bail!(
-                "task {id} is dead, so it can't be canceled: if it never has to run again, remove it with `atomix tasks discard`"
+                "task {id} is dead, so it can't be canceled: if it never has to run again, remove it with \
+                 `atomix tasks discard`"
             ),
             TaskState::InHand => bail!("task {id} is in progress: only a waiting task can be canceled"),
             _ => bail!("task {id} changed state while it was being canceled: try again"),
@@ -64,7 +65,8 @@ pub(super) async fn revive(DeadTasks { at, id, .. }: &DeadTasks) -> Result {
         say!("{revived}");
         if dead > 0 {
             note(&format!(
-                "tasks that are still dead: {dead}. Either other tasks are using their keys, or they failed in the meantime"
+                "tasks that are still dead: {dead}. Either other tasks are using their keys, or they failed \
+                 in the meantime"
             ));
         }
         return Ok(());

@@ -119,7 +119,8 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
                 Err(error) => {
                     bail!(
                         OutcomeUnknown,
-                        "the lines before line {first} were submitted, and some later ones may have been too: {error}"
+                        "the lines before line {first} were submitted, and some later ones may have been \
+                         too: {error}"
                     )
                 }
             };
@@ -128,7 +129,11 @@ async fn submit_lines(args: &Submit, file: &Path) -> Result {
             rest = later;
         }
         if !args.long && existing > 0 {
-            note(&format!("{existing} of {} tasks were not added: the queue already has tasks with the same keys", lines.len()));
+            note(&format!(
+                "{existing} of {} tasks were not added: the queue already has tasks with the same \
+                keys",
+                lines.len()
+            ));
         }
         Ok(())
     })
@@ -156,7 +161,8 @@ fn task(args: &Submit, (number, line): (usize, &str)) -> Result<(Any, TaskOption
     if args.unique && line.len() > NAME_BYTES {
         bail!(
             Usage,
-            "line {number} is too long for --unique: the line is used as the task's key, which can have at most {NAME_BYTES} bytes"
+            "line {number} is too long for --unique: the line is used as the task's key, which can have at \
+             most {NAME_BYTES} bytes"
         );
     }
     let in_line = |failure: Failure| Failure::new(Exit::Usage, format!("line {number}: {failure}"));

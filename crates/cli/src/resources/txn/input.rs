@@ -28,7 +28,8 @@ pub(super) fn parse(text: &str) -> Result<Any> {
     if text.len() > JSON_BYTES {
         let size = text.len();
         bail!(
-            "not done: the transaction is too large; its JSON has {size} bytes, but the limit is {JSON_BYTES}: split it"
+            "not done: the transaction is too large; its JSON has {size} bytes, but the limit is \
+             {JSON_BYTES}: split it"
         );
     }
     if text.trim().is_empty() {
@@ -45,7 +46,8 @@ pub(super) fn parse(text: &str) -> Result<Any> {
         let integer = excerpt(integer);
         bail!(
             Usage,
-            "the integer {integer} in line {line} has more than 128 bits: write it as a string, as in \"{integer}\""
+            "the integer {integer} in line {line} has more than 128 bits: write it as a string, as in \
+             \"{integer}\""
         );
     }
     restore_integers(&mut json, text);

@@ -65,7 +65,8 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
     let lookalikes = plan.lookalikes(&handles).await;
     if let Some((place, found)) = lookalikes.first() {
         note(&format!(
-            "warning: {}: what you wrote has a different type: {} has {}. In JSON, strings have quotes and numbers don't",
+            "warning: {}: what you wrote has a different type: {} has {}. In JSON, strings have quotes and \
+             numbers don't",
             with_others(place, lookalikes.len()),
             place.path,
             found.describe()
@@ -84,7 +85,8 @@ async fn execute<'a>(atomix: &Atomix, plan: &'a Plan, timeout: Duration) -> Resu
             TransactionError::Unmet(_) => return Ok(Outcome::Unmet(place)),
             TransactionError::Conflict(_) if begin.elapsed() < timeout => continue,
             TransactionError::Conflict(_) => failure!(
-                "not done: this read kept conflicting with concurrent writes for {}; retry, or move the read into a transaction that changes nothing",
+                "not done: this read kept conflicting with concurrent writes for {}; retry, or move the \
+                 read into a transaction that changes nothing",
                 exact(timeout)
             ),
             TransactionError::Refused(_, reason) => failure!("not done: {reason}; nothing was changed"),

@@ -47,7 +47,8 @@ fn words_of(error: &Error) -> String {
 
 fn of_syntax(error: &Error) -> String {
     if error.is_eof() {
-        return "this JSON object is incomplete; check that the file isn't truncated, and put each object on one line with `jq -c`".into();
+        return "this JSON object is incomplete; check that the file isn't truncated, and put each object on \
+            one line with `jq -c`".into();
     }
     let remedy = match words_of(error).as_str() {
         "trailing characters" => "put each object on its own line, with no comma after it",

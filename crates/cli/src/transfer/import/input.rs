@@ -104,7 +104,8 @@ impl Input {
             if let Some([first, second]) = input.repetition(resource)? {
                 bail!(
                     Usage,
-                    "{name}, line {second}: this line sets the same data in {path} as line {first}; remove one of them; nothing was imported"
+                    "{name}, line {second}: this line sets the same data in {path} as line {first}; remove \
+                     one of them; nothing was imported"
                 );
             }
         }
@@ -289,7 +290,8 @@ impl<'a> Parser<'a> {
         if self.open.is_some() {
             bail!(
                 Usage,
-                "{name} is cut off: it is missing the line that ends every export, {{\"type\":\"end\"}}; export it again; nothing was imported"
+                "{name} is cut off: it is missing the line that ends every export, {{\"type\":\"end\"}}; \
+                 export it again; nothing was imported"
             );
         }
         if self.resources.is_empty() && self.facts.folder.is_none() {
@@ -304,7 +306,9 @@ impl<'a> Parser<'a> {
 /// Returns `None` for an empty line.
 fn parse(line: &[u8]) -> Result<Option<Line>, String> {
     if line.starts_with(b"atomix backup ") {
-        return Err("this is a backup, not an export; to import from it, use `atomix export PATH --from BACKUP | atomix import -`".into());
+        return Err("this is a backup, not an export; to import from it, use `atomix export PATH --from \
+            BACKUP | atomix import -`"
+            .into());
     }
     if line.len() > JSON_BYTES {
         return Err(format!("the line has more than {JSON_BYTES} bytes; put each object on its own line"));

@@ -44,7 +44,10 @@ pub(crate) async fn run(args: &Import) -> Result {
         if conflicts > 0 {
             let examples = compared.iter().filter_map(|tally| tally.first_conflict.as_ref());
             examples.take(10).for_each(|conflict| note(conflict));
-            bail!("nothing was imported, because {conflicts} of the lines conflict with data that is already in the cluster");
+            bail!(
+                "nothing was imported, because {conflicts} of the lines conflict with data that is \
+                already in the cluster"
+            );
         }
         if !args.dry_run {
             if let Some(goal) = goal {
@@ -52,14 +55,16 @@ pub(crate) async fn run(args: &Import) -> Result {
                 let raised = numbers::raise(&session, &input, goal).await;
                 raised.map_err(|failure| with_effect(&failure, failure.exit, "nothing was imported"))?;
             }
-            let effect = "some of the data may have been imported: run the same command again to import the rest";
+            let effect = "some of the data may have been imported: run the same command again to import the \
+                rest";
             let written = Pass::run(atomix, &input, args, true).await;
             let written = written.map_err(|failure| with_effect(&failure, Exit::OutcomeUnknown, effect))?;
             report(&input, &written, args.json);
             if let Some(conflict) = written.iter().find_map(|tally| tally.first_conflict.as_ref()) {
                 bail!(
                     OutcomeUnknown,
-                    "another client wrote conflicting data during the import, and that data was kept: {conflict}"
+                    "another client wrote conflicting data during the import, and that data was kept: \
+                     {conflict}"
                 );
             }
         }
@@ -76,7 +81,11 @@ fn with_effect(failure: &Failure, exit: Exit, effect: &str) -> Failure {
 fn read(file: &Path, to: Option<&str>) -> Result<Input> {
     if file.as_os_str() == "-" {
         if io::stdin().is_terminal() {
-            bail!(Usage, "standard input is a terminal: pipe an export into the command, or name a file");
+            bail!(
+                Usage,
+                "standard input is a terminal: pipe an export into the command, or pass a file \
+                name"
+            );
         }
         return Input::read(progress::step("checking", None).wrap_read(io::stdin()), "standard input", to);
     }
@@ -97,12 +106,14 @@ fn warn_of_times(input: &Input) {
     }
     if let expired @ 1.. = input.facts.expired {
         note(&format!(
-            "warning: {expired} of the entries would have expired since the export; each one gets the TTL that it had left when it was exported"
+            "warning: {expired} of the entries would have expired since the export; each one gets the TTL \
+             that it had left when it was exported"
         ));
     }
     if let undated @ 1.. = input.facts.undated {
         note(&format!(
-            "warning: the export's timestamp is missing or in the future, so {undated} of its delays and TTLs are counted from now instead of from the time of the export"
+            "warning: the export's timestamp is missing or in the future, so {undated} of its delays and \
+             TTLs are counted from now instead of from the time of the export"
         ));
     }
 }

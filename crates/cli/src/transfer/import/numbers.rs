@@ -28,7 +28,8 @@ const ID_BITS: u32 = 12;
 /// A restore moves the index beyond this one.
 const RESTORED_INDEX: u64 = 1 << 47;
 /// The condition for `--allow-lower-tokens`.
-const WHEN_SAFE: &str = "is safe only if no IDs, fencing tokens or entry versions from the exported cluster are stored in the data, in an application or in another database";
+const WHEN_SAFE: &str = "is safe only if no IDs, fencing tokens or entry versions from the exported cluster \
+    are stored in the data, in an application or in another database";
 
 /// Signs that the exported folders use ids or fencing tokens.
 #[derive(Default)]
@@ -103,9 +104,13 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
     let mut goal = input.facts.index;
     if gap(session, goal) > MAX_NO_OPS {
         let Signs { resource, id } = &input.facts.signs;
-        let danger = "the exported cluster has a far longer log, so this cluster may generate the same IDs again and issue lower fencing tokens";
+        let danger = "the exported cluster has a far longer log, so this cluster may generate the same IDs \
+            again and issue lower fencing tokens";
         let remedy = format!(
-            "you can accept that with --allow-lower-tokens, which {WHEN_SAFE}. Otherwise, raise this cluster's IDs and tokens by restoring it: stop all clients, because later writes would be lost, take a new backup, and replace this cluster by running `atomix restore` on that backup; nothing was imported"
+            "you can accept that with --allow-lower-tokens, which {WHEN_SAFE}. Otherwise, raise this \
+             cluster's IDs and tokens by restoring it: stop all clients, because later writes would be \
+             lost, take a new backup, and replace this cluster by running `atomix restore` on that backup; \
+             nothing was imported"
         );
         if let Some(path) = resource {
             bail!("{danger}, and {path} uses them; {remedy}");
@@ -115,12 +120,15 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
             bail!("{danger}, and {id} in the data may be such an ID; {remedy}");
         }
         note(&format!(
-            "warning: {danger}; this matters only if you have stored IDs or tokens from the exported cluster somewhere"
+            "warning: {danger}; this matters only if you have stored IDs or tokens from the exported \
+             cluster somewhere"
         ));
     }
     if let entries @ 1.. = gap(session, goal) {
         note(&format!(
-            "the import first writes up to {entries} empty entries to the log, so that this cluster's IDs and fencing tokens are higher than the exported cluster's. You can skip this step with --allow-lower-tokens, which {WHEN_SAFE}"
+            "the import first writes up to {entries} empty entries to the log, so that this cluster's IDs \
+             and fencing tokens are higher than the exported cluster's. You can skip this step with \
+             --allow-lower-tokens, which {WHEN_SAFE}"
         ));
     }
     Ok(goal)
@@ -129,7 +137,7 @@ pub(super) fn goal(session: &Arc<dyn Session>, input: &Input) -> Result<u64> {
 /// Logs no-ops until the log has the index `goal`.
 pub(super) async fn raise(session: &Arc<dyn Session>, input: &Input, goal: u64) -> Result {
     let total = gap(session, goal);
-    let bar = progress::step("raising ids and tokens", Some(total));
+    let bar = progress::step("raising IDs and tokens", Some(total));
     let mut left = total;
     while left > 0 {
         let sent = Vec::from_iter((0..left.min(NO_OPS_AT_ONCE)).map(|_| no_op(session, input.any_path())));

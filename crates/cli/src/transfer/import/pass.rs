@@ -86,7 +86,8 @@ impl<'a> Pass<'a> {
         match atomix.exists(self.path).await? {
             Some(other) if other != kind.name() => {
                 bail!(
-                    "it is a {other} in the cluster, but a {} in the input; use --to to import to another path. Only if nobody needs its contents, delete it instead",
+                    "it is a {other} in the cluster, but a {} in the input; use --to to import to another \
+                     path. Only if nobody needs its contents, delete it instead",
                     kind.name()
                 )
             }
@@ -152,7 +153,12 @@ impl<'a> Pass<'a> {
                 return false;
             }
             Found::Other => {
-                self.keep_existing(1, line, "already has a different value; add --skip-existing to keep it. If you no longer need the existing value, add --overwrite instead");
+                self.keep_existing(
+                    1,
+                    line,
+                    "already has a different value; add --skip-existing to keep it. \
+                    If you no longer need the existing value, add --overwrite instead",
+                );
                 return false;
             }
         }

@@ -55,7 +55,12 @@ pub(super) async fn import(pass: &mut Pass<'_>) -> Result {
     }
     let has_others = imported == 0 && status.overview.tasks.iter().any(|tasks| *tasks > 0);
     if let Some(line) = first_task.filter(|_| has_others && !pass.args.append) {
-        pass.keep_existing(records, line, "already has tasks; use --append to add the imported tasks to them, or --skip-existing to leave the queue as it is");
+        pass.keep_existing(
+            records,
+            line,
+            "already has tasks; use --append to add the imported tasks to \
+            them, or --skip-existing to leave the queue as it is",
+        );
         pass.bar.inc(records);
         return Ok(());
     }
@@ -78,13 +83,17 @@ fn tell_of_repeats(pass: &Pass<'_>, imported: u64, counts_tasks: bool) {
     let path = pass.path;
     if imported > 0 {
         note(&format!(
-            "{imported} of these lines were already imported into {path} and won't be added twice. If you want to import them again, and the queue has no other items that you need, delete the queue first"
+            "{imported} of these lines were already imported into {path} and won't be added twice. If you \
+             want to import them again, and the queue has no other items that you need, delete the queue \
+             first"
         ));
     }
     let is_piped_export = pass.args.file.as_os_str() == "-" && pass.input.facts.folder.is_some();
     if counts_tasks && is_piped_export {
         note(&format!(
-            "warning: running this export and import again may duplicate the tasks of {path}, because the export or this cluster is from a version before 0.1.4. To retry safely, save the export to a file and import that same file each time"
+            "warning: running this export and import again may duplicate the tasks of {path}, because the \
+             export or this cluster is from a version before 0.1.4. To retry safely, save the export to a \
+             file and import that same file each time"
         ));
     }
 }
@@ -188,7 +197,9 @@ fn check_origins(pass: &Pass<'_>) -> Result {
         if one == next {
             bail!(
                 Usage,
-                "lines {first} and {second} have the same origin, so they describe the same task; if you copied a line, remove `origin` from the copy. If you joined several exports of one queue, import them separately"
+                "lines {first} and {second} have the same origin, so they describe the same task; if you \
+                 copied a line, remove `origin` from the copy. If you joined several exports of one queue, \
+                 import them separately"
             );
         }
     }
@@ -265,7 +276,8 @@ async fn add_counted(
         let total = queue.command(&Import { import: progress.import, first, records }).await?.1;
         if total.map_err(|refusal| failure!("{refusal}"))? < end {
             bail!(
-                "the queue lost track of this import's progress, because too many other imports ran in the meantime"
+                "the queue lost track of this import's progress, because too many other imports ran in the \
+                 meantime"
             );
         }
     }

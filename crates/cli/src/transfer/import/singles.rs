@@ -74,7 +74,12 @@ async fn count_down(pass: &mut Pass<'_>, line: u64, count: u64, left: u64) -> Re
         pass.decide(line, Found::Same);
     } else if (held.count, held.left) != (count, count) {
         // No operation raises the count of a latch.
-        pass.keep_existing(1, line, "is a latch with a different count; add --skip-existing to keep it. Only if no client uses it, delete it instead");
+        pass.keep_existing(
+            1,
+            line,
+            "is a latch with a different count; add --skip-existing to keep it. \
+            Only if no client uses it, delete it instead",
+        );
     } else if pass.decide(line, Found::Nothing) {
         handle.command(&latch::op::CountDown { by: count - left }).await?;
     }

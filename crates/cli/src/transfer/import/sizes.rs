@@ -22,7 +22,8 @@ pub(super) fn check_unparsed(line: &[u8], number: u64) -> Result {
 fn check_maximum(bytes: usize, line: u64) -> Result {
     if bytes > COMMAND_BYTES {
         bail!(
-            "line {line} needs {bytes} bytes or more, but max-command-bytes can't be raised above {COMMAND_BYTES_MAX}; remove the line; nothing was imported"
+            "line {line} needs {bytes} bytes or more, but max-command-bytes can't be raised above \
+             {COMMAND_BYTES_MAX}; remove the line; nothing was imported"
         );
     }
     Ok(())

@@ -138,7 +138,7 @@ async fn all_servers_know_the_age_of_a_complete_backup_also_after_a_restart() {
     // The server sends its whole state, and the client's disk refuses it.
     let mut full = crate::support::run::command(&["backup", "-", "--cluster", &all]);
     full.stdout(fs::File::create("/dev/full").expect("a device"));
-    crate::support::run::ended(full.spawn().expect("it starts")).await.check(1, &["no backup"]);
+    crate::support::run::ended(full.spawn().expect("it starts")).await.check(1, &["not a usable backup"]);
     assert!(!has_finding(&report(&shell).await));
     shell.out("backup nightly").await;
     for is_restarted in [false, true] {

@@ -96,8 +96,8 @@ async fn write(map: Map, key: &Any, value: Option<&Any>, condition: Condition) -
 
 /// Returns the value of a key.
 #[utoipa::path(get, path = "/v1/maps/entry/{*path}", tag = "maps", params(At, Get, ReadCondition), responses(
-    (status = 200, description = "The value", body = Data, headers(("ETag" = String, description = "The \
-        value's version"))),
+    (status = 200, description = "The value",
+        body = Data, headers(("ETag" = String, description = "The value's version"))),
     (status = 304, description = "The current `ETag` matches `If-None-Match`"),
     (status = 412, description = "The current `ETag` doesn't match `If-Match`"),
     (status = 404, description = "The key doesn't exist. `detail` says if a different `json_key` setting \
@@ -120,8 +120,8 @@ async fn get_entry(
 /// Sets the value of a key, creating the map if it doesn't exist.
 #[utoipa::path(put, path = "/v1/maps/entry/{*path}", tag = "maps", request_body = Data,
     params(At, Put, ConditionHeaders, FenceHeader), responses(
-    (status = 200, description = "The existing value was \
-        replaced", body = Written, headers(("ETag" = String))),
+    (status = 200, description = "The existing value was replaced",
+        body = Written, headers(("ETag" = String))),
     (status = 201, description = "The key was added", body = Written, headers(("ETag" = String))),
     (status = 409, description = "The key exists only in its JSON form and `json_key` wasn't set, or \
         `keep_types` found a different type"),

@@ -133,8 +133,8 @@ mod cursor {
 /// The pages don't form a consistent snapshot, but an entry that doesn't change while you read them appears
 /// exactly once.
 #[utoipa::path(get, path = "/v1/maps/entries/{*path}", tag = "maps", params(At, Range), responses(
-    (status = 200, description = "A page of entries, which is empty if the map doesn't \
-        exist", body = EntryPage),
+    (status = 200, description = "A page of entries, which is empty if the map doesn't exist",
+        body = EntryPage),
 ))]
 async fn list_entries(caller: Caller, At(path): At, Params(range): Params<Range>) -> Result<Json<EntryPage>> {
     let limit = range.limit.unwrap_or(PAGE_ENTRIES);

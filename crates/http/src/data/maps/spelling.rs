@@ -46,7 +46,7 @@ pub(super) async fn with_hint(caller: &Caller, path: &str, key: &Any, problem: P
 
 /// Begins the events of a misspelled key with a comment. The watch is valid, because the text may be added later.
 pub(super) fn with_comment(events: Response) -> Response {
-    const COMMENT: &[u8] = b": the map has this key only as JSON: for that one, send `json_key=true`\n";
+    const COMMENT: &[u8] = b": the map has this key only as JSON: to watch that key, send `json_key=true`\n";
     let comment = stream::iter([Ok::<_, axum::Error>(Bytes::from_static(COMMENT))]);
     events.map(|body| Body::from_stream(comment.chain(body.into_data_stream())))
 }

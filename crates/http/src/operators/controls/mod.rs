@@ -119,8 +119,12 @@ impl Controls {
         let is_last =
             !servers.iter().any(|other| other.is_running() && other.id != Some(id) && can_take_over(other));
         if is_last && servers[place].is_running() && condition != Condition::Running {
-            let reason = "only such a server can check a caller's right to bring the others back";
-            let detail = format!("server {id} is the last one that runs and knows the rules: {reason}");
+            let reason = "without it, no server could check your permission to bring the others back; start \
+                another server first";
+            let detail = format!(
+                "server {id} is the last one that is running and has the current ACL \
+                rules: {reason}"
+            );
             return Err(Problem::new(Code::Refused, detail));
         }
         let changed = match (servers[place].condition, condition) {

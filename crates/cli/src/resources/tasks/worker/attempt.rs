@@ -29,7 +29,8 @@ const SIGNAL_LAG: Duration = Duration::from_millis(250);
 /// it would take and return tasks as fast as it can until the session is renewed.
 const RENEWAL_PAUSE: Duration = Duration::from_millis(250);
 /// Probable reasons for the loss of a task.
-const LOSS: &str = "the task exceeded the queue's --patience or --time-limit, the task was removed, or the cluster was unreachable";
+const LOSS: &str = "the task exceeded the queue's --patience or --time-limit, the task was removed, or the \
+    cluster was unreachable";
 
 /// What all attempts of a worker have in common.
 pub(super) struct Attempts<'a> {
@@ -66,7 +67,8 @@ impl<'a> Attempts<'a> {
         if let Some(code) = handler.dead_on.iter().chain(delayed).find(|code| !codes.insert(**code)) {
             bail!(
                 Usage,
-                "--dead-on, --retry-on and --postpone-on list exit code {code} more than once: remove the duplicate"
+                "--dead-on, --retry-on and --postpone-on list exit code {code} more than once: remove the \
+                 duplicate"
             );
         }
         Ok(Attempts {
@@ -86,7 +88,8 @@ impl<'a> Attempts<'a> {
         let text = shown(&task, false);
         if let Some(misfit) = misfit(&text, Some(task.attempt())) {
             self.report(task.fail(format!("the task {misfit}")), &shutdown).await;
-            let advice = "if it isn't listed by `atomix tasks dead` and no other worker can run it, remove it with `atomix tasks cancel`";
+            let advice = "if it isn't listed by `atomix tasks dead` and no other worker can run it, remove \
+                it with `atomix tasks cancel`";
             return Ok(End::Unfit(failure!("task {id} of {path} {misfit}; {advice}")));
         }
         if shutdown.has_begun() {
@@ -263,7 +266,8 @@ impl<'a> Attempts<'a> {
 pub(super) fn misfit(text: &str, attempt: Option<&Attempt>) -> Option<String> {
     if text.len() > TASK_BYTES || text.contains('\0') {
         return Some(format!(
-            "does not fit into the ATOMIX_TASK environment variable: it has more than {TASK_BYTES} bytes or contains a zero byte"
+            "does not fit into the ATOMIX_TASK environment variable: it has more than {TASK_BYTES} bytes or \
+             contains a zero byte"
         ));
     }
     let names = [("key", attempt?.key()), ("group", attempt?.group())];

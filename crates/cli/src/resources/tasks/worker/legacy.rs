@@ -38,7 +38,8 @@ pub(super) async fn run(
     let text = shown(&task, false);
     if let Some(misfit) = misfit(&text, None) {
         task.fail().await?;
-        let advice = "if it isn't listed by `atomix tasks dead` and no other worker can run it, stop all workers and remove it with `atomix queue pop`, which deletes whichever task is first";
+        let advice = "if it isn't listed by `atomix tasks dead` and no other worker can run it, stop all \
+            workers and remove it with `atomix queue pop`, which deletes whichever task is first";
         bail!("the first task of {path} {misfit}; {advice}");
     }
     let environment = variables(text, task.attempts(), None, None);
