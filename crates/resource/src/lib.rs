@@ -82,6 +82,50 @@
 //! The [`#[resource]`](macro@resource) attribute generates the operation types, the trait implementations and
 //! a typed handle for you.
 //!
+//! ## Designing the operations
+//!
+//! - If the resource can reject a command, make that part of the response type, for example by returning a
+//!   `Result`.
+//! - A command that cancels a request can arrive after the request was already granted. It should therefore
+//!   identify the request by its [`Sequence`] number, and handle both cases.
+//! - The default encoding is [`Encoding::Postcard`], which stores neither field names nor types. You can't
+//!   change a type after you deploy it, and you must not use serde's `skip_serializing_if`, which would make
+//!   the bytes decode to the wrong values. [`operations!`] can select [`Encoding::SelfDescribing`] instead,
+//!   which is the encoding that the attribute uses.
+//! - If you change the state in a way that its encoding can't handle, increase [`Resource::VERSION`] and read
+//!   the older formats in [`Resource::restore`].
+//! - If your operations have a `close` section, dropping the last clone of a handle closes its instance. The
+//!   servers remove a resource that no session has open if [`Resource::is_idle`] returns `true`.
+//!
+//! ## Locks and permits
+//!
+//! If your resource hands out something that clients hold, build it on the [`grant`] module, which provides
+//! the queue of waiters, the fencing tokens and the client's [`Hold`](grant::Hold). Add [`serve_grants!`] so
+//! that operators can see the holders and [revoke](revocation) what they hold. You must also prevent the
+//! resource from being deleted while it has a holder, as described in [`Resource::deletion_asked`].
+//!
+//! ## Writing the handle
+//!
+//! Wrap a [`Handle`] in your own type, and implement [`ResourceHandle`] so that applications can open the
+//! resource with `atomix.get`. To behave like the built-in handles, yours should follow these rules:
+//!
+//! - Submit each command when the method is called, so that commands take effect in the order of the calls.
+//!   This means that you must call [`Handle::command`] outside the method's `async` block.
+//! - If a call waits on the servers, its future should own a value whose `Drop` implementation cancels the
+//!   request with [`Handle::command_detached`]. Skip the cancellation only after the resource has responded.
+//!   If the call failed with an unknown effect, the request may still be queued.
+//! - To match an event to the call that it belongs to, use the sequence number from
+//!   [`Handle::command_numbered`].
+//! - Don't use the session in a callback that you pass to [`Handle::events`], because the session holds its
+//!   lock while the callback runs.
+//! - Don't spawn tasks, and get the time from the session instead of the system clock. Tests can then control
+//!   both scheduling and time.
+//!
+//! If a writer needs to wait until other clients have received its events, call
+//! [`CommandContext::confirm_delivery`] in the command, and send it with [`Handle::command_delivered`]. To
+//! follow a single value, use [`ValueWatch`]. To keep a local copy of a state, implement [`Content`] for the
+//! state and use a [`View`].
+//!
 //! # Finding the right item
 //!
 //! | To | On the servers, use | On the clients, use |
