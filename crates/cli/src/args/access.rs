@@ -14,20 +14,20 @@ use super::{Cluster, ClusterQuery};
 /// unset.
 #[derive(Clone, Debug, Default, Args)]
 pub(crate) struct Identity {
-    /// Connect only to a cluster of this name [env: ATOMIX_CLUSTER_NAME]
+    /// Only connect if the cluster has this name [env: ATOMIX_CLUSTER_NAME]
     #[arg(long, value_name = "NAME")]
     pub(crate) cluster_name: Option<String>,
-    /// Use TLS, and trust the CA certificates in this file [env: ATOMIX_TLS_CA]
+    /// Connect with TLS, and trust the CA certificates in this file [env: ATOMIX_TLS_CA]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) tls_ca: Option<PathBuf>,
-    /// Certificate of this client [env: ATOMIX_TLS_CERT]
+    /// TLS certificate that identifies this client [env: ATOMIX_TLS_CERT]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) tls_cert: Option<PathBuf>,
-    /// Key of that certificate [env: ATOMIX_TLS_KEY]
+    /// Private key for --tls-cert [env: ATOMIX_TLS_KEY]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) tls_key: Option<PathBuf>,
-    /// File with the token of this client. Without it, ATOMIX_TOKEN may contain the token [env:
-    /// ATOMIX_TOKEN_FILE]
+    /// File that contains this client's access token. Alternatively, put the token itself in ATOMIX_TOKEN
+    /// [env: ATOMIX_TOKEN_FILE]
     #[arg(long, value_name = "FILE", help_heading = "Credentials")]
     pub(crate) token_file: Option<PathBuf>,
     /// False for the clients of the demo, which has a cluster of its own.
@@ -45,10 +45,13 @@ Examples:
   atomix permit add billing write,own /billing
   atomix permit list
 
-Without rules, every client may do everything. The first rule must give `manage` at `/`. From then on, the cluster refuses all that no rule
-allows. If all managers have lost access, start the servers with --superuser.")]
+An ACL rule gives one client a permission at a path and everything below it. As long as a cluster
+has no rules, every client can do everything. Once you add a rule, the cluster rejects any request
+that no rule allows, so the first rule must give someone the `manage` permission at /.
+
+If everyone with that permission is locked out, restart the servers with --superuser.")]
 pub(crate) enum Permit {
-    /// Gives a client rights at a path and below it
+    /// Gives a client permissions at a path and everything below it
     #[command(after_help = "\
 Examples:
   atomix permit add billing write,own /billing
@@ -56,18 +59,32 @@ Examples:
     Add {
         #[command(flatten)]
         rules: Rules,
-        /// Add these rights in the same step. With the first rules, name all clients that must go on
+        /// Add another rule in the same atomic change. When you add the first rules, include every client
+        /// that must keep working. Can be repeated
         #[arg(long, num_args = 3, value_names = ["CLIENT", "RIGHTS", "PREFIX"])]
         and: Vec<String>,
     },
-    /// Removes rights that a client has at exactly this prefix; exits with 1 if it has none of them
+    /// Removes permissions that a client was given at exactly this prefix, or exits with 1 if it has none of
+    /// them
     #[command(after_help = "Example:\n  atomix permit remove billing own /billing")]
     Remove(Rules),
-    /// Prints all rules, and the ids of all tokens
+    /// Lists the ACL rules and the IDs of the access tokens
+    #[command(after_help = "\
+Example:
+  atomix permit list
+
+Columns of the table of rules:
+  client  The client that the rule applies to.
+  rights  The client's permissions.
+  prefix  The path at and below which the client has these permissions.
+
+Columns of the table of access tokens:
+  token   The token's ID, which you can pass to `atomix permit token remove`.
+  client  The client that the token identifies.")]
     List(ClusterQuery),
-    /// Removes all rules, so that every client may do everything. Tokens stay
+    /// Removes all ACL rules, so that every client can do everything. Access tokens are kept
     Clear(Cluster),
-    /// Creates or removes a token
+    /// Creates or removes an access token
     #[command(subcommand)]
     Token(PermitToken),
 }
@@ -75,17 +92,17 @@ Examples:
 /// Commands for tokens.
 #[derive(Debug, Subcommand)]
 pub(crate) enum PermitToken {
-    /// Creates a token, and prints its secret. The cluster keeps only a hash
+    /// Creates an access token and prints it. Save it, because the cluster only stores its hash
     #[command(after_help = "Example:\n  (umask 077; atomix permit token add billing > billing.token)")]
     Add {
-        /// Name of the client
+        /// Name of the client that the token identifies
         client: String,
         #[command(flatten)]
         cluster: Cluster,
     },
-    /// Removes a token, and ends the sessions that use it
+    /// Removes an access token and ends the sessions that use it
     Remove {
-        /// Id of the token, as `atomix permit list` prints it
+        /// ID of the token, as shown by `atomix permit list`
         id: u64,
         #[command(flatten)]
         guarded: LockoutGuard,
@@ -95,14 +112,15 @@ pub(crate) enum PermitToken {
 /// Rights of one client at one prefix.
 #[derive(Debug, Args)]
 pub(crate) struct Rules {
-    /// Name in the client's certificate or of its token. Without TLS, `anonymous` stands for clients without
-    /// a token
+    /// Name of the client, as given in its certificate or access token. Without TLS, use `anonymous` for
+    /// clients that have no token
     pub(crate) client: String,
-    /// Rights, with commas between them: read, write (data, messages), own (locks, elections, groups), manage
-    /// (everything)
+    /// Comma-separated permissions: read, write (change data and send messages), own (hold locks, run in
+    /// elections and join groups), or manage (everything)
     #[arg(value_parser = rights)]
     pub(crate) rights: Box<[Right]>,
-    /// A path. /jobs covers /jobs/nightly, but not /jobs2
+    /// Path that the rule covers, including everything below it. For example, /jobs covers /jobs/nightly but
+    /// not /jobs2
     #[arg(value_parser = NonEmptyStringValueParser::new())]
     pub(crate) prefix: String,
     #[command(flatten)]
@@ -112,7 +130,7 @@ pub(crate) struct Rules {
 /// A change that could lock all managers out.
 #[derive(Debug, Args)]
 pub(crate) struct LockoutGuard {
-    /// Make the change even if no manager has a token afterwards
+    /// Make the change even if it leaves no client with both an access token and the `manage` permission at /
     #[arg(long)]
     pub(crate) force: bool,
     #[command(flatten)]
@@ -127,15 +145,18 @@ Examples:
   atomix cert server 10.0.0.1:8701 --dir tls --out tls/server-1
   atomix cert client operator --dir tls
 
-Each command prints the paths of the certificate and its key. To renew a certificate, repeat its command. Running servers take the new
-files without a restart. The files keep owner, group and mode.
-Keep ca.key away from servers and clients: it can create any identity.")]
+Each command prints the paths of the certificate and private key that it wrote. To renew a
+certificate, run the same command again. The files keep their owner, group and mode, and running
+servers pick them up without a restart.
+
+Don't copy ca.key to servers or clients. Anyone who has it can create a certificate for any
+identity.")]
 pub(crate) enum Cert {
-    /// Creates the CA of a cluster: ca.pem and ca.key. Never overwrites a CA
+    /// Creates the cluster's certificate authority (CA) as ca.pem and ca.key. Never overwrites an existing CA
     Init {
-        /// A name for the cluster, such as prod
+        /// Name for the cluster, such as prod
         cluster: String,
-        /// Directory for the CA
+        /// Directory to write ca.pem and ca.key to
         #[arg(long, value_name = "DIRECTORY", default_value = ".")]
         dir: PathBuf,
         /// Days until the CA expires
@@ -145,20 +166,21 @@ pub(crate) enum Cert {
         #[arg(long)]
         json: bool,
     },
-    /// Issues or renews the certificate of a server: server-HOST-PORT.pem and its key
+    /// Issues or renews a server's certificate, and writes it to server-HOST-PORT.pem with its key
     Server {
-        /// Advertised address of the server, or its id. A server that moves needs both addresses
+        /// The server's advertised address, or its ID. If the server is moving, list both its old and its new
+        /// address
         #[arg(required = true, value_name = "HOST:PORT", value_parser = server_name)]
         names: Vec<String>,
-        /// Further DNS names or IP addresses by which clients reach the server
+        /// Additional DNS names or IP addresses that clients use to reach the server
         #[arg(long, value_name = "HOST,...", value_delimiter = ',')]
         host: Vec<String>,
         #[command(flatten)]
         options: CertificateOptions,
     },
-    /// Issues or renews the certificate of a client: NAME.pem and NAME.key
+    /// Issues or renews a client's certificate, and writes it to NAME.pem and NAME.key
     Client {
-        /// Name under which rules know the client
+        /// Name of the client, as used in ACL rules
         name: String,
         #[command(flatten)]
         options: CertificateOptions,
@@ -168,10 +190,10 @@ pub(crate) enum Cert {
 /// Settings of a new certificate.
 #[derive(Debug, Args)]
 pub(crate) struct CertificateOptions {
-    /// Directory with ca.pem and ca.key
+    /// Directory that contains ca.pem and ca.key
     #[arg(long, value_name = "DIRECTORY", default_value = ".")]
     pub(crate) dir: PathBuf,
-    /// Write PATH.pem and PATH.key, instead of files in --dir
+    /// Write the certificate and key to PATH.pem and PATH.key instead of to --dir
     #[arg(long, value_name = "PATH")]
     pub(crate) out: Option<PathBuf>,
     /// Days until the certificate expires

@@ -10,16 +10,16 @@ use super::Cluster;
 #[derive(Debug, Args)]
 #[command(group = ArgGroup::new("verifies").args(["verified", "keep"]))]
 pub(crate) struct Backup {
-    /// The file to write, or - for standard output. With --keep, a directory
+    /// File to write, or `-` for standard output. With --keep, the directory to write to
     pub(crate) file: PathBuf,
-    /// After `verify` or `inspect`: the backup to read, or - for standard input
+    /// Backup for `verify` or `inspect` to read, or `-` for standard input
     #[arg(value_name = "BACKUP")]
     pub(crate) verified: Option<PathBuf>,
-    /// Write a new file into the directory, verify it, and then remove all but this many backups of the cluster.
-    /// The volume needs room for two more
+    /// Write a new backup to the directory and verify it, then delete all but this many of the cluster's
+    /// backups. The disk needs space for two more backups than you keep
     #[arg(long, value_name = "NUMBER", conflicts_with = "output")]
     pub(crate) keep: Option<NonZeroUsize>,
-    /// Accept a backup whose checksums are right, also if this program lacks kinds of resources
+    /// Accept a backup that contains resource types unknown to this build, as long as its checksums are valid
     #[arg(long, requires = "verifies")]
     pub(crate) allow_unknown_kinds: bool,
     /// Print JSON

@@ -11,17 +11,17 @@ use super::{At, ResourceQuery, StatusQuery};
 /// A command that runs while this process holds a lock, a permit, a leadership or a membership.
 #[derive(Debug, Args)]
 pub(crate) struct Job {
-    /// Session timeout: if the cluster does not hear from this process for this long, another client can take
-    /// its place
+    /// How long the cluster waits without hearing from this process before it lets another client take over
     #[arg(long, value_name = "DURATION", default_value = "5s", value_parser = duration)]
     pub(crate) session_timeout: Duration,
-    /// Time for the command to end after SIGTERM [default: 1s, at most a fifth of the session timeout]
+    /// How long the command has to exit after SIGTERM before it is killed [default: 1s, or a fifth of the
+    /// session timeout if that is shorter]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
-    /// End when the command itself ends; do not wait for the processes that it started
+    /// Finish as soon as the command exits, without waiting for the processes that it started
     #[arg(long)]
     pub(crate) command_only: bool,
-    /// The command and its arguments
+    /// Command to run, and its arguments
     #[arg(last = true, required = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
@@ -29,10 +29,10 @@ pub(crate) struct Job {
 /// How long to wait for a grant.
 #[derive(Debug, Args)]
 pub(crate) struct WaitLimit {
-    /// Wait at most this long
+    /// Give up after waiting this long [default: wait indefinitely]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) wait: Option<Duration>,
-    /// Do not wait
+    /// Give up immediately instead of waiting
     #[arg(long, conflicts_with = "wait")]
     pub(crate) no_wait: bool,
 }
@@ -50,38 +50,48 @@ Examples:
   atomix lock run /jobs/nightly --cluster 127.0.0.1:8701 -- ./nightly.sh
   atomix lock status /jobs/nightly --long --cluster 127.0.0.1:8701
 
-`atomix revoke` takes the lock away from its holder.")]
+To take the lock away from a holder that is stuck, use `atomix revoke`.")]
 pub(crate) enum Lock {
-    /// Runs a command while the lock is held
+    /// Acquires a lock, runs a command, and then releases the lock
     #[command(after_help = "\
 Examples:
   atomix lock run /jobs/nightly --cluster 127.0.0.1:8701 -- ./nightly.sh
   atomix lock run /jobs/nightly --no-wait --cluster 127.0.0.1:8701 -- sh -c 'echo \"my token is $ATOMIX_LOCK_TOKEN\"'
   atomix lock run /config --shared --cluster 127.0.0.1:8701 -- ./read-config.sh
 
-The lock is created if there is none. Without --wait or --no-wait, the command waits without limit. It exits with 1 if it does not get the lock in
-time. The command gets ATOMIX_LOCK_TOKEN, the fencing token, and ATOMIX_LOCK_PATH. `lock run` exits with the code of the command, or with 128 and
-the signal that ended it. It exits with 2 if the command can't be started.
+Creates the lock if it doesn't exist, and waits until it is free. Use --wait or --no-wait to limit
+the wait. Your command receives the lock's path in ATOMIX_LOCK_PATH, and the fencing token in
+ATOMIX_LOCK_TOKEN.
 
-The lock stays held until the command and all processes that it started have ended. Those that outlive the command are named on standard error.
-For a command that starts a service, use --command-only.
+`lock run` exits with your command's exit code, or with 128 plus the signal number if a signal
+killed the command. It exits with 1 if it doesn't get the lock in time, and with 2 if your command
+can't be started.
 
-When the lock is lost, the command and all processes that it started get SIGTERM, and SIGKILL before another client can have the lock. `lock run`
-then exits with 5. This happens when the lock is revoked or deleted, or when the cluster was out of reach for too long. If `lock run` is killed, so are all
-of these processes.
+The lock is held until your command and every process that it started have exited. Any processes
+that outlive the command are listed on standard error. If your command starts a background service
+that should keep running without the lock, use --command-only.
 
-SIGINT, SIGTERM, SIGHUP and SIGQUIT go to the process group of the command. `lock run` releases the lock when the command has ended, and exits with
-130. A second signal ends all remaining processes. SIGUSR1 and SIGUSR2 go to the command too, but `lock run` continues.
+The lock is lost if someone revokes or deletes it, or if the cluster is unreachable for too long.
+Your command and all of its processes then receive SIGTERM, followed by SIGKILL before another
+client can acquire the lock, and `lock run` exits with 5. These processes are also killed if
+`lock run` itself is killed.
 
-The command gets the terminal when it first reads from it. Ctrl-C then goes to the command alone. Ctrl-Z stops the command and `lock run`. A
-stopped `lock run` loses the lock after --session-timeout, and the command ends before that.
+SIGINT, SIGTERM, SIGHUP and SIGQUIT are forwarded to your command's process group. Once the command
+has exited, `lock run` releases the lock and exits with 130. A second signal stops any remaining
+processes. SIGUSR1 and SIGUSR2 are also forwarded, but they don't make `lock run` exit.
 
-If the whole machine stands still, `lock run` can't end the command in time. The receiver of its writes should refuse a fencing token that is
-smaller than an earlier one.")]
+Your command takes over the terminal the first time it reads from it. From then on, Ctrl-C only
+reaches your command. Ctrl-Z suspends both your command and `lock run`. A suspended `lock run` loses
+the lock after --session-timeout, and your command is terminated before that happens.
+
+If the whole machine pauses, `lock run` can't stop your command in time. To be safe in that case,
+send the fencing token with every write, and have the receiving system reject any token that is
+lower than one it has already seen.")]
     Run {
         #[command(flatten)]
         at: At,
-        /// Share the lock with other commands that use --shared; there is no fencing token then
+        /// Take a shared (read) lock, which other commands that use --shared can hold at the same time. A
+        /// shared lock has no fencing token
         #[arg(long)]
         shared: bool,
         #[command(flatten)]
@@ -89,13 +99,13 @@ smaller than an earlier one.")]
         #[command(flatten)]
         job: Job,
     },
-    /// Prints the holders of the lock and the waiting clients, each with its duration
+    /// Shows who holds the lock and who is waiting for it
     #[command(after_help = "\
 Examples:
   atomix lock status /jobs/nightly --long --cluster 127.0.0.1:8701
   atomix lock status /jobs/nightly --json --cluster 127.0.0.1:8701
 
-A lock that no program uses is free. This command does not create it.")]
+A lock that doesn't exist is reported as free. This command doesn't create it.")]
     Status(StatusQuery),
 }
 
@@ -106,23 +116,26 @@ Examples:
   atomix semaphore set /downloads --permits 5 --cluster 127.0.0.1:8701
   atomix semaphore status /downloads --long --cluster 127.0.0.1:8701
 
-`atomix revoke` takes permits away from their holder.")]
+To take permits away from a holder that is stuck, use `atomix revoke`.")]
 pub(crate) enum Semaphore {
-    /// Runs a command while a permit is held
+    /// Acquires a permit, runs a command, and then releases the permit
     #[command(after_help = "\
 Examples:
   atomix semaphore run /downloads --permits 3 --cluster 127.0.0.1:8701 -- ./download.sh
   atomix semaphore run /downloads --permits 3 --take 2 --wait 1m --cluster 127.0.0.1:8701 -- ./large-download.sh
 
-On all machines together, at most as many commands run as there are permits. All calls must name the same number, unless
-`atomix semaphore set` has set it. The command gets ATOMIX_SEMAPHORE_PATH. All else is as with `atomix lock run`.")]
+The semaphore's permits limit how many commands run at the same time across all machines. Every
+caller must pass the same --permits, unless the number was set with `atomix semaphore set`.
+
+Your command receives the semaphore's path in ATOMIX_SEMAPHORE_PATH. Waiting, signals and exit codes
+work as described in `atomix lock run --help`.")]
     Run {
         #[command(flatten)]
         at: At,
-        /// Number of permits that the semaphore has
+        /// Total number of permits in the semaphore
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..))]
         permits: u32,
-        /// Number of permits that this command needs
+        /// Number of permits to acquire for this command
         #[arg(long, value_name = "NUMBER", default_value = "1", value_parser = clap::value_parser!(u32).range(1..))]
         take: u32,
         #[command(flatten)]
@@ -130,30 +143,33 @@ On all machines together, at most as many commands run as there are permits. All
         #[command(flatten)]
         job: Job,
     },
-    /// Changes the number of permits, also while they are in use, and prints the former number
+    /// Changes the total number of permits, even while they are in use, and prints the previous number
     #[command(after_help = "\
 Examples:
   atomix semaphore set /downloads --permits 5 --cluster 127.0.0.1:8701
 
-With more permits, waiting commands start at once. With fewer, running commands go on, and others wait until they fit. A command that
-needs more than the new number fails, so 0 refuses all.
+If you increase the number, waiting commands start immediately. If you decrease it, running commands
+continue, and new ones wait until enough permits are free. A command that needs more permits than
+the new total fails, so a total of 0 rejects all commands.
 
-Creates the semaphore if there is none. The number stays until the next `set` or `atomix delete`, also while no program uses the
-semaphore. Until then, the --permits of `atomix semaphore run` has no effect.")]
+Creates the semaphore if it doesn't exist. The number remains in effect until you set it again or
+delete the semaphore, even while no client is using it. It overrides the --permits option of
+`atomix semaphore run`.")]
     Set {
         #[command(flatten)]
         at: At,
-        /// New number of permits
+        /// New total number of permits
         #[arg(long, value_name = "NUMBER")]
         permits: u32,
     },
-    /// Prints the number of free permits, and the clients that hold the others or wait
+    /// Shows how many permits are free, who holds the others, and who is waiting
     #[command(after_help = "\
 Examples:
   atomix semaphore status /downloads --long --cluster 127.0.0.1:8701
   atomix semaphore status /downloads --json --cluster 127.0.0.1:8701
 
-Prints `unused` (with --json: null) if no program has the semaphore open, and its number was never set.")]
+Prints `unused` if no client has the semaphore open and its number of permits was never set with
+`atomix semaphore set`. With --json, it prints null instead.")]
     Status(StatusQuery),
 }
 
@@ -163,40 +179,46 @@ Examples:
   atomix election run /services/scheduler --cluster 127.0.0.1:8701 -- ./scheduler
   atomix election status /services/scheduler --long --cluster 127.0.0.1:8701
 
-`atomix revoke` deposes the leader.")]
+To make the elected leader step down, use `atomix revoke`.")]
 pub(crate) enum Election {
-    /// Keeps one instance of a command running among all machines where this runs
+    /// Joins an election, and runs a command while this process is the elected leader
     #[command(after_help = "\
-Examples, on each machine:
+Examples (run on each machine):
   atomix election run /services/scheduler --cluster 127.0.0.1:8701 -- ./scheduler
   atomix election run /services/scheduler --data 10.0.0.7:80 --cluster 127.0.0.1:8701 -- ./scheduler
   atomix election run /services/scheduler --cluster 127.0.0.1:8701 -- sh -c 'exec ./scheduler --epoch $ATOMIX_EPOCH'
 
-Starts the command when this process is elected. The command gets ATOMIX_EPOCH and ATOMIX_ELECTION_PATH. A later leader has a greater epoch. If
-the leadership is lost, the command and all processes that it started end before another process can be elected. Then this process stands for
-election again. It also does so after the cluster was out of reach.
+Run this on several machines to keep one instance of your command running at a time. The command
+starts when this process is elected. It receives the election's path in ATOMIX_ELECTION_PATH, and
+the epoch in ATOMIX_EPOCH. Each new leader has a higher epoch, so you can use the epoch as a fencing
+token.
 
-If the command ends by itself, the next candidate is elected, and `election run` exits with the code of the command. To start the command again
-here, run `election run` under a service manager. All else is as with `atomix lock run`: use the epoch as the fencing token.")]
+If this process loses the leadership, your command and every process that it started are stopped
+before another candidate can be elected. This process then becomes a candidate again, as it also
+does after a cluster outage.
+
+If your command exits on its own, the next candidate is elected, and `election run` exits with the
+command's exit code. To have this machine rejoin the election, run `election run` under a service
+manager that restarts it. Signals work as described in `atomix lock run --help`.")]
     Run {
         #[command(flatten)]
         at: At,
-        /// Data that other clients get while this process leads, such as its address
+        /// Data that other clients can read while this process is the leader, such as its address
         #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
         data: Option<String>,
-        /// The data is JSON
+        /// Parse --data as JSON
         #[arg(long, requires = "data")]
         json: bool,
         #[command(flatten)]
         job: Job,
     },
-    /// Prints the leader with its data, and the waiting candidates, each with its duration
+    /// Shows the elected leader, its data, and the candidates that are waiting
     #[command(after_help = "\
 Examples:
   atomix election status /services/scheduler --long --cluster 127.0.0.1:8701
   atomix election status /services/scheduler --json --cluster 127.0.0.1:8701
 
-This command does not create the election.")]
+An election that doesn't exist is reported as having no leader. This command doesn't create it.")]
     Status(StatusQuery),
 }
 
@@ -208,71 +230,93 @@ Examples:
   atomix group watch /services/web --cluster 127.0.0.1:8701
   atomix group remove /services/web web-7 --cluster 127.0.0.1:8701")]
 pub(crate) enum Group {
-    /// Makes this machine a member while a command runs
+    /// Joins a group, runs a command, and leaves the group when the command exits
     #[command(after_help = "\
 Examples:
   atomix group join /services/web --cluster 127.0.0.1:8701 -- ./server
   atomix group join /services/web --id web-1 --data 10.0.0.7:80 --cluster 127.0.0.1:8701 -- ./server
   atomix group join /services/web --data '{\"port\":80}' --json --cluster 127.0.0.1:8701 -- ./server
 
-The command starts when all clients that watch the group know the member. A stopped client delays that by its session timeout, 5 s by default. The
-command gets ATOMIX_MEMBER_ID and ATOMIX_GROUP_PATH. After an outage of the cluster, this process joins again. The command runs on meanwhile.
+Your command starts once every client that watches the group has been told about the new member. An
+unresponsive watcher can delay this by up to its session timeout, which is 5 seconds by default. The
+command receives the member's ID in ATOMIX_MEMBER_ID, and the group's path in ATOMIX_GROUP_PATH.
 
-With --id, the member stays in the group as dead when the command ends, until a process joins with the same id. If another process joins with the
-id while this command runs, this command is ended.")]
+Your command keeps running during a cluster outage, and this process rejoins the group afterward.
+
+With --id, the member isn't removed when your command exits. It is marked as dead until a process
+joins with the same ID. If another process joins with that ID while your command is still running,
+your command is stopped.")]
     Join {
         #[command(flatten)]
         at: At,
-        /// Join with this id, and stay in the group as a dead member afterwards
+        /// Join with this ID, and remain in the group as a dead member after the command exits
         #[arg(long, allow_hyphen_values = true)]
         id: Option<String>,
-        /// Data that other clients see
+        /// Data that other clients can read about this member, such as its address
         #[arg(long, value_name = "TEXT", default_value = "", allow_hyphen_values = true)]
         data: String,
-        /// Take the data as JSON
+        /// Parse --data as JSON
         #[arg(long)]
         json: bool,
         #[command(flatten)]
         job: Job,
     },
-    /// Prints the members
+    /// Lists the group's members
+    #[command(after_help = "\
+Example:
+  atomix group list /services/web --cluster 127.0.0.1:8701
+
+Columns:
+  member  The member's ID.
+  status  `alive`, or `dead` if the member joined with an ID of its choice and its session has
+          ended.
+  data    The data that the member provided, for example with --data.")]
     List(ResourceQuery),
-    /// Prints each change of the members
+    /// Prints membership changes as they happen, one per line
+    #[command(after_help = "\
+Example:
+  atomix group watch /services/web --cluster 127.0.0.1:8701
+
+Each line has four fields, separated by tabs: the type of change (`joined`, `left` or `changed`),
+the member's ID, its status (`alive`, `dead` or `gone`) and its data.")]
     Watch(ResourceQuery),
-    /// Removes a member, dead or alive
+    /// Removes a member from the group, whether it is alive or dead
     Remove {
         #[command(flatten)]
         at: At,
-        /// Id of the member
+        /// ID of the member, as shown by `atomix group list`
         id: String,
     },
 }
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum Barrier {
-    /// Waits until all parties have arrived
+    /// Waits until a given number of clients, called parties, have arrived at a barrier
     #[command(after_help = "\
-Example, on each of three machines:
+Example (run on each of three machines):
   atomix barrier wait /upgrade --parties 3 --wait 5m --cluster 127.0.0.1:8701 && ./next-step.sh
 
-Prints the number of the round, which is the same for all parties, and marks the party that arrived last. Exits with 1 if the time is up, or
-if another party leaves before all have arrived. Then all parties must arrive again.")]
+Once all parties have arrived, each one prints the same round number. The party that arrived last
+also prints `last to arrive`.
+
+Exits with 1 if the --wait time runs out, or if another party leaves before everyone has arrived. In
+both cases, all parties must wait at the barrier again.")]
     Wait {
         #[command(flatten)]
         look: ResourceQuery,
-        /// Number of parties
+        /// Number of parties to wait for, including this one
         #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u32).range(1..=1_024))]
         parties: u32,
-        /// Wait at most this long
+        /// Give up after waiting this long [default: wait indefinitely]
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         wait: Option<Duration>,
     },
-    /// Prints the parties that have arrived, each with its client and its wait
+    /// Shows how many parties are waiting at a barrier, and who they are
     #[command(after_help = "\
 Example:
   atomix barrier status /upgrade --long --cluster 127.0.0.1:8701
 
-Prints `unused` (with --json: null) if no program has the barrier open.")]
+Prints `unused` if no client has the barrier open. With --json, it prints null instead.")]
     Status(StatusQuery),
 }
 
@@ -281,7 +325,7 @@ Prints `unused` (with --json: null) if no program has the barrier open.")]
 pub(crate) struct LatchAt {
     #[command(flatten)]
     pub(crate) at: At,
-    /// Initial count of the latch
+    /// Count that the latch starts at
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) count: u64,
 }
@@ -292,24 +336,25 @@ Examples:
   atomix latch wait /migrated --count 3 --cluster 127.0.0.1:8701 && ./start.sh
   atomix latch count-down /migrated --count 3 --cluster 127.0.0.1:8701
 
-An open latch stays open until `atomix delete` removes it.")]
+A latch opens when its count reaches zero. It then remains open until you remove it with
+`atomix delete`.")]
 pub(crate) enum Latch {
-    /// Counts down, and prints the remaining count
+    /// Decreases the count and prints what remains
     CountDown {
         #[command(flatten)]
         latch: LatchAt,
-        /// Number of steps
+        /// Amount to decrease the count by
         #[arg(long, value_name = "NUMBER", default_value = "1", value_parser = clap::value_parser!(u64).range(1..))]
         by: u64,
     },
-    /// Waits until the count is zero
+    /// Waits until the count reaches zero
     Wait {
         #[command(flatten)]
         latch: LatchAt,
-        /// Wait at most this long, then exit with 1
+        /// Give up and exit with 1 after waiting this long [default: wait indefinitely]
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         wait: Option<Duration>,
     },
-    /// Prints the remaining count
+    /// Shows the remaining count and how many clients are waiting
     Status(StatusQuery),
 }

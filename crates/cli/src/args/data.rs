@@ -13,8 +13,9 @@ use super::{At, Output, ResourceQuery, StatusQuery};
 pub(crate) struct KeyAt {
     #[command(flatten)]
     pub(crate) at: At,
+    /// Key of the entry
     pub(crate) key: String,
-    /// Take and print keys and values as JSON
+    /// Parse and print keys and values as JSON
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
@@ -26,10 +27,10 @@ pub(crate) struct KeyAt {
 pub(crate) struct ValueAt {
     #[command(flatten)]
     pub(crate) at: At,
-    /// The value; `-`, or none, reads it from standard input
+    /// Value to write. If it is omitted or `-`, it is read from standard input
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: Option<String>,
-    /// Take the value as JSON
+    /// Parse the value as JSON
     #[arg(long)]
     pub(crate) json: bool,
     #[command(flatten)]
@@ -43,28 +44,33 @@ Examples:
   atomix map get /users ada --cluster 127.0.0.1:8701
   atomix map list /users --cluster 127.0.0.1:8701
 
-Keys and values are text. Those of other types are printed as JSON. With --json, arguments are JSON: 5 is a number, and \"5\" is text.
-With `--output json`, only the output is JSON.
-`get` and `remove` exit with 1 if the key is absent.")]
+By default, keys and values are strings. If an application stored data of another type, it is
+printed as JSON.
+
+With --json, both the arguments and the output are JSON, so 5 is a number and \"5\" is a string. To
+get JSON output without changing how the arguments are parsed, use `--output json`.
+
+`get` and `remove` exit with 1 if the key doesn't exist.")]
 pub(crate) enum Map {
-    /// Sets the value of a key; prints the previous value, if any
+    /// Sets the value of a key, and prints the previous value if there was one
     #[command(after_help = "\
 Examples:
   atomix map put /users ada \"Ada Lovelace\" --cluster 127.0.0.1:8701
   atomix map put /ages '\"ada\"' 36 --json --cluster 127.0.0.1:8701
   atomix map put /certificates ca --file ca.pem --cluster 127.0.0.1:8701
 
-The map is created if there is none. If the outcome is not known in time, the command exits with 4: the put may have been done.")]
+Creates the map if it doesn't exist. If the cluster doesn't confirm the write in time, the command
+exits with 4, which means that the value may or may not have been written.")]
     Put {
         #[command(flatten)]
         key: KeyAt,
-        /// The new value; `-` reads it from standard input
+        /// New value, or `-` to read it from standard input
         #[arg(allow_hyphen_values = true, required_unless_present = "file", conflicts_with = "file")]
         value: Option<String>,
         /// Read the value from this file
         #[arg(long, value_name = "FILE")]
         file: Option<PathBuf>,
-        /// Remove the key after this time
+        /// Remove the key automatically after this time
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         ttl: Option<Duration>,
     },
@@ -74,56 +80,62 @@ Examples:
   atomix map get /users ada --cluster 127.0.0.1:8701
   atomix map get /certificates ca --raw --cluster 127.0.0.1:8701 > ca.pem
 
-Returns the latest acknowledged value. Exits with 1 if the key is absent.")]
+The result reflects every write that was acknowledged before the command started. Exits with 1 if
+the key doesn't exist.")]
     Get {
         #[command(flatten)]
         key: KeyAt,
-        /// Write text or bytes as they are, without a newline at the end
+        /// Print a string or binary value exactly as it is stored, without a trailing newline
         #[arg(long, conflicts_with_all = ["json", "output"])]
         raw: bool,
     },
-    /// Removes a key; prints its value
+    /// Removes a key and prints its value
     #[command(after_help = "\
 Example:
   atomix map remove /users ada --cluster 127.0.0.1:8701
 
-Exits with 1 if the key was absent.")]
+Exits with 1 if the key doesn't exist.")]
     Remove(KeyAt),
-    /// Prints all keys with their values, a tab between them
+    /// Prints each key and its value, separated by a tab
     #[command(after_help = "\
 Examples:
   atomix map list /users --cluster 127.0.0.1:8701
   atomix map list /config --prefix eu/ --cluster 127.0.0.1:8701
 
-With --json, each line is an object with key and value.")]
+With --json, each line is a JSON object with the fields `key` and `value`.")]
     List {
         #[command(flatten)]
         look: ResourceQuery,
-        /// Only keys that begin with this text
+        /// List only the keys that start with this prefix
         #[arg(long, value_name = "TEXT")]
         prefix: Option<String>,
     },
-    /// Prints every change from now on, one a line
+    /// Prints changes to the map as they happen, one per line
     #[command(after_help = "\
 Examples:
   atomix map watch /users --cluster 127.0.0.1:8701
   atomix map watch /users ada --current --json --cluster 127.0.0.1:8701
 
-The map is created if there is none. A line has the kind of the change (added, updated, removed, cleared), the key, the old value, the new
-value, and the version, with tabs between them. Absent fields are empty. In keys and values, \\t, \\n, \\r and \\\\ stand for these characters.
-With --current, the present entries come first, as lines of the kind current. A line on standard error reports when the watch has begun.
+Creates the map if it doesn't exist, and prints a line to standard error once the watch has started.
 
-Each change is printed once, even if servers fail. SIGINT ends the watch. It exits with 1 if the map was deleted, the session has ended, or
-changes came faster than they could be printed.")]
+Each line of output has five fields, separated by tabs: the type of change (`added`, `updated`,
+`removed` or `cleared`), the key, the old value, the new value and the entry's version. Fields that
+don't apply are empty. Tabs, newlines, carriage returns and backslashes in keys and values are
+escaped as `\\t`, `\\n`, `\\r` and `\\\\`. With --current, the existing entries are printed first, with
+the type `current`.
+
+Each change is printed exactly once, even if servers fail. Press Ctrl-C to stop watching. The
+command exits with 1 if the map is deleted, if its session ends, or if changes arrive faster than it
+can print them.")]
     Watch {
         #[command(flatten)]
         look: ResourceQuery,
-        /// Only this key
+        /// Watch only this key
         key: Option<String>,
-        /// Print the present entries first
+        /// Print the existing entries first
         #[arg(long)]
         current: bool,
-        /// Take the key as JSON, for keys that are not text
+        /// Parse the key as JSON, so that you can watch a key that isn't a string
         #[arg(long, requires = "key")]
         json_key: bool,
     },
@@ -134,9 +146,10 @@ changes came faster than they could be printed.")]
 pub(crate) struct SetValue {
     #[command(flatten)]
     pub(crate) at: At,
+    /// Value to add, remove or look for
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: String,
-    /// Take the value as JSON
+    /// Parse the value as JSON
     #[arg(long)]
     pub(crate) json: bool,
 }
@@ -148,27 +161,28 @@ Examples:
   atomix set contains /online ada --cluster 127.0.0.1:8701 && echo online
   atomix set list /online --cluster 127.0.0.1:8701
 
-Values are text. Those of other types are printed as JSON, and taken as JSON with --json.")]
+By default, values are strings. If an application stored values of another type, they are printed as
+JSON, and you can pass them as JSON with --json.")]
 pub(crate) enum Set {
-    /// Adds a value; exits with 1 if it is present already
+    /// Adds a value, or exits with 1 if the set already contains it
     Add {
         #[command(flatten)]
         value: SetValue,
-        /// Remove the value after this time
+        /// Remove the value automatically after this time
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         ttl: Option<Duration>,
     },
-    /// Removes a value; exits with 1 if it was absent
+    /// Removes a value, or exits with 1 if the set doesn't contain it
     Remove(SetValue),
-    /// Exits with 0 if a value is present, and with 1 if not
+    /// Exits with 0 if the set contains a value, and with 1 if it doesn't
     Contains(SetValue),
-    /// Prints all values in their order, one a line
+    /// Prints all values in order, one per line
     List(ResourceQuery),
-    /// Prints every change from now on, one a line: its kind (added, removed, cleared), a tab, and the value
+    /// Prints changes as they happen, one per line: `added`, `removed` or `cleared`, then a tab and the value
     Watch {
         #[command(flatten)]
         look: ResourceQuery,
-        /// Print the present values first, as lines of the kind `current`
+        /// Print the existing values first, on lines that start with `current`
         #[arg(long)]
         current: bool,
         #[command(flatten)]
@@ -183,29 +197,31 @@ Examples:
   atomix multimap get /services web --cluster 127.0.0.1:8701
   atomix multimap remove /services web 10.0.0.7:80 --cluster 127.0.0.1:8701
 
-Keys and values are text. Those of other types are printed as JSON, and taken as JSON with --json.")]
+By default, keys and values are strings. If an application stored data of another type, it is
+printed as JSON, and you can pass it as JSON with --json.")]
 pub(crate) enum MultiMap {
-    /// Adds a value to a key; exits with 1 if it is present already
+    /// Adds a value to a key, or exits with 1 if the key already has that value
     Put {
         #[command(flatten)]
         key: KeyAt,
+        /// Value to add
         #[arg(allow_negative_numbers = true)]
         value: String,
-        /// Remove the value after this time
+        /// Remove the value automatically after this time
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         ttl: Option<Duration>,
     },
-    /// Prints the values of a key, one a line; exits with 1 if it has none
+    /// Prints a key's values, one per line, or exits with 1 if it has none
     Get(KeyAt),
-    /// Removes one value of a key, or all, and prints them; exits with 1 if there was none
+    /// Removes one or all of a key's values and prints them, or exits with 1 if there was nothing to remove
     Remove {
         #[command(flatten)]
         key: KeyAt,
-        /// Only this value
+        /// Value to remove. If it is omitted, all of the key's values are removed
         #[arg(allow_negative_numbers = true)]
         value: Option<String>,
     },
-    /// Prints all keys with their values, one pair a line, a tab between them
+    /// Prints all key-value pairs, one per line, with a tab between the key and the value
     List(ResourceQuery),
 }
 
@@ -216,19 +232,20 @@ Examples:
   atomix value get /leader --cluster 127.0.0.1:8701
   atomix value watch /leader --cluster 127.0.0.1:8701")]
 pub(crate) enum Value {
-    /// Prints the value; exits with 1 if there is none
+    /// Prints the value, or exits with 1 if it isn't set
     Get(ResourceQuery),
-    /// Sets the value; without --ttl, prints the previous value, if any
+    /// Sets the value. Unless you use --ttl, also prints the previous value if there was one
     Set {
         #[command(flatten)]
         value: ValueAt,
-        /// Remove the value after this time
+        /// Remove the value automatically after this time
         #[arg(long, value_name = "DURATION", value_parser = duration)]
         ttl: Option<Duration>,
     },
     /// Removes the value
     Clear(At),
-    /// Prints the value now and after each change, one a line: `value`, a tab, and the value; or `none`
+    /// Prints the current value and each new one, one per line: `value`, a tab and the value, or `none` if it
+    /// isn't set
     Watch {
         #[command(flatten)]
         look: ResourceQuery,
@@ -243,17 +260,17 @@ Examples:
   atomix long add /visits 1 --cluster 127.0.0.1:8701
   atomix long get /visits --cluster 127.0.0.1:8701")]
 pub(crate) enum Long {
-    /// Prints the number, which is 0 at first
+    /// Prints the counter's value, which starts at 0
     Get(At),
-    /// Sets the number; prints the previous number
+    /// Sets the counter and prints its previous value
     Set(NumberAt),
-    /// Adds to the number; prints the sum
+    /// Adds a number to the counter and prints the new value
     Add(NumberAt),
-    /// Prints the number now and after each change, one a line
+    /// Prints the counter's current value and each new one, one per line
     Watch {
         #[command(flatten)]
         at: At,
-        /// Print JSON: one number a line, as without this flag
+        /// Print JSON. The output is the same as without this flag: one number per line
         #[arg(long)]
         json: bool,
     },
@@ -264,6 +281,7 @@ pub(crate) enum Long {
 pub(crate) struct NumberAt {
     #[command(flatten)]
     pub(crate) at: At,
+    /// A signed 64-bit integer
     #[arg(allow_negative_numbers = true)]
     pub(crate) number: i64,
 }
@@ -273,17 +291,17 @@ pub(crate) struct NumberAt {
 Example:
   atomix ids next /orders --count 3 --cluster 127.0.0.1:8701")]
 pub(crate) enum Ids {
-    /// Prints numbers that no other call gets, one a line
+    /// Prints IDs that this generator has never returned before, one per line
     Next {
         #[command(flatten)]
         at: At,
-        /// How many numbers to print
+        /// Number of IDs to generate
         #[arg(long, value_name = "NUMBER", default_value = "1")]
         count: u64,
-        /// Put each number in quotes, so that no parser of JSON rounds it
+        /// Put each ID in quotes, so that JSON parsers don't round large IDs
         #[arg(long)]
         quoted: bool,
-        /// Print JSON: one number a line, as without this flag
+        /// Print JSON. The output is the same as without this flag: one number per line
         #[arg(long)]
         json: bool,
     },
@@ -296,19 +314,20 @@ Examples:
   atomix queue pop /jobs --cluster 127.0.0.1:8701
   atomix queue status /jobs --cluster 127.0.0.1:8701
 
-Items are text. Those of other types are printed as JSON, and taken as JSON with --json.")]
+By default, items are strings. If an application stored items of another type, they are printed as
+JSON, and you can pass them as JSON with --json.")]
 pub(crate) enum Queue {
-    /// Adds an item at the end
+    /// Adds an item to the end of the queue
     Push(ValueAt),
-    /// Removes the first item and prints it; exits with 1 if there is none
+    /// Removes the first item and prints it, or exits with 1 if the queue is empty
     Pop(ResourceQuery),
-    /// Prints the first item; exits with 1 if there is none
+    /// Prints the first item without removing it, or exits with 1 if the queue is empty
     Peek(ResourceQuery),
-    /// Prints the number of items
+    /// Prints how many items are ready to be taken, in progress (`in hand`), and permanently failed (`dead`)
     Status(StatusQuery),
-    /// Removes all items, except dead tasks and those that a client has taken and not finished
+    /// Removes all items, except for dead tasks and items that a client is still processing
     Clear(ResourceQuery),
-    /// Prints every change from now on, one a line: its kind (added, removed), a tab, and the item
+    /// Prints changes as they happen, one per line: `added` or `removed`, then a tab and the item
     Watch {
         #[command(flatten)]
         look: ResourceQuery,
@@ -323,29 +342,35 @@ Examples:
   atomix topic follow /news --cluster 127.0.0.1:8701
   atomix topic publish /news \"Hello world!\" --cluster 127.0.0.1:8701")]
 pub(crate) enum Topic {
-    /// Sends a message to all subscribers; prints the number of subscriptions
+    /// Sends a message to all current subscribers, and prints the number of subscriptions
     #[command(after_help = "\
 Examples:
   atomix topic publish /news \"Hello world!\" --cluster 127.0.0.1:8701
   atomix topic publish /news '{\"temperature\":21.5}' --json --cluster 127.0.0.1:8701
   cat letter.txt | atomix topic publish /news --cluster 127.0.0.1:8701
 
-The message is durable when the command ends. Later subscribers do not get it. If the outcome is not known in time, the command exits with 4:
-the message may have been sent. To send a message that begins with a hyphen, put `--` before it.")]
+When the command succeeds, the message has been committed to the cluster's log. Clients that
+subscribe later don't receive it. If the cluster doesn't confirm the message in time, the command
+exits with 4, which means that the message may or may not have been sent.
+
+To send a message that starts with a hyphen, put `--` before it.")]
     Publish {
         #[command(flatten)]
         value: ValueAt,
-        /// Wait until all live subscribers have the message
+        /// Wait until every live subscriber has received the message
         #[arg(long)]
         atomic: bool,
     },
-    /// Prints every message from now on, one a line
+    /// Subscribes to a topic and prints its messages as they arrive, one per line
     #[command(after_help = "\
 Example:
   atomix topic follow /news --cluster 127.0.0.1:8701
 
-Text is printed with tabs, newlines and backslashes escaped. Messages of other types are printed as JSON. A line on standard error reports when
-the subscription has begun. If more than 16,384 messages or 32 MiB wait for this client, it loses its subscription, and exits with 1.")]
+Prints a line to standard error once the subscription has started. Tabs, newlines and backslashes in
+messages are escaped, and messages that aren't strings are printed as JSON.
+
+If the command falls behind by more than 16,384 messages or 32 MiB, it loses its subscription and
+exits with 1.")]
     Follow(ResourceQuery),
 }
 
@@ -360,7 +385,9 @@ mod tests {
         while let Some(command) = commands.pop() {
             let about = command.get_about().map(ToString::to_string).unwrap_or_default();
             let is_list = NAMES.contains(&command.get_name())
-                || ["a line", "rints all", "rints each"].iter().any(|words| about.contains(words));
+                || ["per line", "Lists ", "rints all", "rints each"]
+                    .iter()
+                    .any(|words| about.contains(words));
             let has_json = command.get_arguments().any(|flag| flag.get_long() == Some("json"));
             assert!(has_json || !is_list || command.has_subcommands(), "{}: {about}", command.get_name());
             commands.extend(command.get_subcommands().cloned());

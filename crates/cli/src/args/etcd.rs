@@ -10,13 +10,16 @@ use super::values::size;
 /// Commands for the key space of etcd's clients.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Etcd {
-    /// Copies a running etcd into the empty key space, with revisions and leases
+    /// Copies the keys of a running etcd cluster, with their revisions and leases, into Atomix
     #[command(after_help = "\
 Example:
   atomix etcd import 127.0.0.1:2379 --cluster 127.0.0.1:8701
 
-Stop the clients of etcd first. The cluster refuses etcd's clients until the copy is complete. After a failure, run the command again.
-Each lease gets its whole time again. The history is not copied, so watchers read all keys again.")]
+Stop etcd's clients before you import. The Atomix cluster must not have any etcd keys yet, and it
+rejects etcd clients until the import is complete. If the import fails, run the command again.
+
+Each lease restarts with its full TTL. The history of the keys isn't copied, so watchers have to
+read all keys again.")]
     Import(EtcdImport),
 }
 
@@ -26,28 +29,29 @@ Each lease gets its whole time again. The history is not copied, so watchers rea
 pub(crate) struct EtcdImport {
     /// Address or URL of one etcd server
     pub(crate) source: String,
-    /// Use TLS for the source, and trust the CA certificates in this file
+    /// Connect to etcd with TLS, and trust the CA certificates in this file
     #[arg(long, value_name = "FILE", help_heading = "Source")]
     pub(crate) source_ca: Option<PathBuf>,
-    /// Certificate to show to the source
+    /// Client certificate to present to etcd
     #[arg(long, value_name = "FILE", help_heading = "Source", requires_all = ["source_key", "source_ca"])]
     pub(crate) source_cert: Option<PathBuf>,
-    /// Key of that certificate
+    /// Private key for --source-cert
     #[arg(long, value_name = "FILE", help_heading = "Source", requires = "source_cert")]
     pub(crate) source_key: Option<PathBuf>,
-    /// User of the source who may read all keys
+    /// User to log in to etcd as, who must be allowed to read all keys
     #[arg(long, value_name = "NAME", help_heading = "Source", requires = "source_password_file")]
     pub(crate) source_user: Option<String>,
-    /// File with the password of that user
+    /// File that contains the password for --source-user
     #[arg(long, value_name = "FILE", help_heading = "Source", requires = "source_user")]
     pub(crate) source_password_file: Option<PathBuf>,
-    /// Complete the copy also if clients write to the source meanwhile. The copy lacks their writes
+    /// Finish the import even if clients write to etcd while it runs. Their writes aren't copied
     #[arg(long)]
     pub(crate) despite_changes: bool,
-    /// Copy an etcd with users also into a cluster without rules, where any caller can use the keys
+    /// Import even if etcd requires a login and this cluster has no ACL rules, which lets any client access
+    /// the keys
     #[arg(long)]
     pub(crate) despite_open_cluster: bool,
-    /// The --etcd-quota of the servers [default: 2GiB]
+    /// Size limit for the imported data. Set it to the servers' --etcd-quota [default: 2GiB]
     #[arg(long, value_name = "BYTES", value_parser = size)]
     pub(crate) quota: Option<u64>,
     #[command(flatten)]

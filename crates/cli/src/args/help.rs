@@ -41,8 +41,8 @@ pub(super) fn with_groups(atomix: clap::Command) -> clap::Command {
         "{{about-with-newline}}\n\
          {{usage-heading}} {{usage}}\n\n\
          {list}\
-         `atomix help <COMMAND>` describes a command, with examples.\n\n\
-         {heading}Options, before or after the command:{heading:#}\n\
+         Run `atomix help <COMMAND>` for details and examples.\n\n\
+         {heading}Options (before or after the command):{heading:#}\n\
          {{options}}{{after-help}}"
     );
     atomix.help_template(template)

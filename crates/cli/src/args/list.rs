@@ -7,13 +7,13 @@ use super::ClusterQuery;
 /// Settings of `atomix list`.
 #[derive(Debug, Args)]
 pub(crate) struct ListResources {
-    /// Only the resources at this path and below it
+    /// List only the resources at or below this path
     #[arg(default_value = "/")]
     pub(crate) under: String,
-    /// Also print the entries and bytes of each resource
+    /// Print a table that includes each resource's number of entries and size
     #[arg(long, short)]
     pub(crate) long: bool,
-    /// Order of the resources; implies --long
+    /// How to sort the resources. Implies --long
     #[arg(long, value_name = "ORDER")]
     pub(crate) sort: Option<ResourceOrder>,
     /// Print at most this many resources
@@ -26,11 +26,11 @@ pub(crate) struct ListResources {
 /// Order of a list of resources.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum ResourceOrder {
-    /// By path, as without this option
+    /// By path, which is the default
     Path,
-    /// The largest first
+    /// Largest first
     #[value(alias = "size")]
     Bytes,
-    /// The one with the most entries first
+    /// Most entries first
     Entries,
 }

@@ -22,78 +22,101 @@ Examples:
   atomix member demote 127.0.0.1:8703
   atomix member transfer
 
-A change takes effect as a whole or not at all. It applies to the configuration that the command has read: if another change came first, the leader
-refuses it, and the command exits with 1. `add` makes several changes, and reports each. Exits with 3 if no leader is reached, and with 4 if the
-outcome is unknown: see `atomix member list`.")]
+Each membership change is atomic. A command first reads the current membership, called the
+configuration, and then asks the leader to change it. If someone else changed it in between, the
+leader rejects the request and the command exits with 1. `atomix member add` makes several changes
+in a row, and reports each one.
+
+Exits with 3 if no leader can be reached. Exits with 4 if the outcome is unknown, in which case you
+should check `atomix member list` before you retry.")]
 pub(crate) enum Member {
-    /// Prints the members: their kinds, and how far their logs are
+    /// Lists the cluster's members, with their roles and how far each has caught up with the leader
     #[command(after_help = "\
 Examples:
   atomix member list --cluster 127.0.0.1:8701
   atomix member list --json --cluster 127.0.0.1:8701
 
-`behind` is the number of entries of the leader's log that are not durable on the server.")]
+Columns:
+  server    The member's ID.
+  kind      `voter`, `learner` (a standby, which receives the log but doesn't vote), `reserve` (has
+            neither a vote nor the log), or `leaving` (a voter that is being removed).
+  priority  Voters with a higher priority are preferred as the leader.
+  address   The address at which the member is reached.
+  role      What the member is doing now, such as `leader` or `follower`. It is `unreachable` if the
+            member didn't respond.
+  match     The index of the last log entry that the member has safely written to disk.
+  behind    The number of entries in the leader's log that the member hasn't written to disk yet.
+  zone      The member's --zone. Only shown with automatic roles.
+  next      The next change that the leader plans for the member, such as `becomes a voter in 12s`,
+            or `-` if there is none. Only shown with automatic roles.
+
+The `configuration` line above the table shows the log index of the current membership, which you
+can pass to the --expected option of the other member commands.")]
     List(ClusterQuery),
-    /// Prints how many failures the cluster would tolerate after a change
+    /// Previews a membership change, and shows how many failures the cluster would tolerate
     Plan(MemberPlan),
-    /// Adds a running server to a cluster with fixed roles, and gives it a vote once it has caught up; a server with --seeds adds itself
+    /// Adds a running server to a cluster with fixed roles, and makes it a voter once it has caught up
     Add(MemberAdd),
-    /// Removes members, as one change
+    /// Removes one or more members in a single change
     #[command(after_help = "\
 Example:
   atomix member remove 2 --cluster 127.0.0.1:8701
 
-A leader can be removed: another server leads then. Ids are never used again. A removed server continues to run, without a vote.
+You can remove the leader, in which case another server takes over. A removed server keeps running
+without a vote until you stop it, and its ID is never reused.
 
-Don't remove a server that is only down for a while, because it can only return with an empty data directory. Keep its old directory until
-this command has succeeded and the remaining servers are ready.")]
+Don't remove a server that is only down for a while, because it can only return with an empty data
+directory. Keep its old directory until this command has succeeded and the remaining servers are
+ready.")]
     Remove {
-        /// Ids or addresses of the members
+        /// IDs or addresses of the members to remove
         #[arg(required = true, value_name = "ID|HOST:PORT", value_parser = server_name)]
         servers: Vec<String>,
         #[command(flatten)]
         options: ChangeOptions,
     },
-    /// Makes a learner that has caught up a voter, or a reserve member a learner
+    /// Promotes a learner (a standby) to a voter, or a reserve member to a learner
     #[command(after_help = "\
 Examples:
   atomix member promote 4 --cluster 127.0.0.1:8701
   atomix member promote 5 --to learner --cluster 127.0.0.1:8701
 
-The leader refuses a learner that has not caught up with the log.")]
+A learner can only become a voter once it has caught up with the leader's log.")]
     Promote {
-        /// Id or address of the member
+        /// ID or address of the member
         #[arg(value_name = "ID|HOST:PORT", value_parser = server_name)]
         server: String,
-        /// New kind of the member
+        /// Role to give the member
         #[arg(long, value_name = "KIND", default_value = "voter", value_parser = kind(&WITH_LOG))]
         to: MemberKind,
         #[command(flatten)]
         options: ChangeOptions,
     },
-    /// Removes the vote of a member, or also its log
+    /// Demotes a member to a learner, which doesn't vote, or to a reserve member, which doesn't keep the log
+    /// either
     #[command(after_help = "\
 Example:
   atomix member demote 2 --to reserve --cluster 127.0.0.1:8701")]
     Demote {
-        /// Id or address of the member
+        /// ID or address of the member
         #[arg(value_name = "ID|HOST:PORT", value_parser = server_name)]
         server: String,
-        /// New kind of the member
+        /// Role to give the member
         #[arg(long, value_name = "KIND", default_value = "learner", value_parser = kind(&WITHOUT_VOTE))]
         to: MemberKind,
         #[command(flatten)]
         options: ChangeOptions,
     },
-    /// Transfers the leadership to another voter
+    /// Transfers leadership to another voter
     #[command(after_help = "\
 Examples:
   atomix member transfer --cluster 127.0.0.1:8701
   atomix member transfer 2 --cluster 127.0.0.1:8701
 
-Without a member, the leader chooses the voter. Commands in flight wait for the new leader.")]
+If you don't specify a member, the leader chooses one of the other voters. Writes that are in flight
+wait for the new leader.")]
     Transfer {
-        /// Id or address of the new leader
+        /// ID or address of the voter that should become the leader
         #[arg(value_name = "ID|HOST:PORT", value_parser = server_name)]
         server: Option<String>,
         #[command(flatten)]
@@ -117,7 +140,8 @@ impl Member {
 /// Options of all commands that make a change.
 #[derive(Debug, Args)]
 pub(crate) struct ChangeOptions {
-    /// Make the change only if the configuration has this index [default: the index that the command reads]
+    /// Make the change only if the membership is unchanged since `atomix member list` showed this
+    /// configuration index [default: the current index]
     #[arg(long, value_name = "INDEX")]
     pub(crate) expected: Option<u64>,
     /// Print JSON
@@ -134,25 +158,38 @@ Examples:
   atomix member plan --remove 2 --cluster 127.0.0.1:8701
   atomix member plan --promote 4 --remove 1 --json --cluster 127.0.0.1:8701
 
-All options together are one change. The command changes nothing. It exits with 0 even if the leader would refuse the change, and prints the reason.
-A server to add must be running. It would become a learner, or with --reserve a reserve member.")]
+The options together describe one change, which this command only previews. A server that you pass
+to --add must be running. The plan adds it as a learner, or as a reserve member with --reserve.
+
+The first table has rows for the cluster before and after the change. If the change goes through a
+transition in which both the old and the new voters must agree, there is also a `during` row. The
+second table lists the members after the change, as `atomix member list` would.
+
+Columns of the first table:
+  voters      The number of voters.
+  needed      The number of voters that form a majority.
+  may fail    The number of voters that can fail without the cluster losing its majority.
+  answer now  The number of voters that are currently responding to the leader, including the leader
+              itself.
+
+If the leader would reject the change, the command prints the reason, but still exits with 0.")]
 pub(crate) struct MemberPlan {
     /// Address of a server to add
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     pub(crate) add: Vec<String>,
-    /// Add as reserve members
+    /// Add the servers as reserve members instead of learners
     #[arg(long, requires = "add")]
     pub(crate) reserve: bool,
-    /// Id or address of a member to remove
+    /// ID or address of a member to remove
     #[arg(long, value_name = "ID|HOST:PORT", value_parser = server_name)]
     pub(crate) remove: Vec<String>,
-    /// Id or address of a learner to make a voter
+    /// ID or address of a learner to promote to a voter
     #[arg(long, value_name = "ID|HOST:PORT", value_parser = server_name)]
     pub(crate) promote: Vec<String>,
-    /// Id or address of a member that loses its vote
+    /// ID or address of a voter to demote
     #[arg(long, value_name = "ID|HOST:PORT", value_parser = server_name)]
     pub(crate) demote: Vec<String>,
-    /// New kind of the demoted members
+    /// Role to give the demoted members
     #[arg(long, value_name = "KIND", default_value = "learner", requires = "demote", value_parser = kind(&WITHOUT_VOTE))]
     pub(crate) to: MemberKind,
     #[command(flatten)]
@@ -166,28 +203,35 @@ Examples:
   atomix member add 127.0.0.1:8704 --cluster 127.0.0.1:8701
   atomix member add 127.0.0.1:8704 --replace 2 --timeout 5m --cluster 127.0.0.1:8701
 
-A server that starts from seeds becomes a member by itself. For fixed roles, start the server first, with an empty data directory and
-`atomix serve --join ... --as learner`. (Without --as learner it gets its vote by itself,
-and needs no `add`.) A new server becomes a learner: it receives the log, and has no vote. When it has caught up, it becomes a voter. In the same
-change, the member that it replaces leaves. A server with a new data directory replaces the member that had its address before.
+You don't need this command for a server that you start with --seeds, or with --join alone, because
+such a server adds itself. To add a server manually, first start it with an empty data directory and
+`atomix serve --join ... --as learner`.
 
-If the server does not catch up within --timeout, it stays a learner, and the command exits with 1. Repeat the command to continue, or use `promote`.
+The server starts out as a learner, which receives the log but doesn't vote. Once it has caught up,
+it becomes a voter, and the member given in --replace is removed in the same change. If a member
+with a different data directory had the same address, the new server replaces that member
+automatically.
 
-An existing member gets the kind and the priority that the options name. This never removes its vote or its log. A voter replaces no other member.")]
+If the server doesn't catch up within --timeout, it remains a learner and the command exits with 1.
+Run the command again to continue, or use `atomix member promote`.
+
+If the server is already a member, the command updates its role and priority, but never demotes it.
+A server that is already a voter can't replace another member.")]
 pub(crate) struct MemberAdd {
-    /// Address of the server
+    /// Address of the server to add
     #[arg(value_name = "HOST:PORT", value_parser = address)]
     pub(crate) server: String,
-    /// Add a learner, which has the log and no vote
+    /// Add the server as a learner (a standby), which receives the log but doesn't vote
     #[arg(long, conflicts_with = "reserve")]
     pub(crate) learner: bool,
-    /// Add a reserve member, which has neither a vote nor the log
+    /// Add the server as a reserve member, which has neither a vote nor the log
     #[arg(long)]
     pub(crate) reserve: bool,
-    /// Voters with a greater priority are preferred as leaders [default: 0, or the present priority]
+    /// Priority for becoming the leader. Voters with a higher priority are preferred [default: 0, or the
+    /// member's current priority]
     #[arg(long, value_name = "NUMBER")]
     pub(crate) priority: Option<u8>,
-    /// Id or address of the member that the server replaces
+    /// ID or address of a member to replace with the new server
     #[arg(long, value_name = "ID|HOST:PORT", value_parser = server_name)]
     pub(crate) replace: Option<String>,
     #[command(flatten)]

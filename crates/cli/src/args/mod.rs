@@ -55,36 +55,50 @@ Examples:
   atomix member list
 
 Exit codes:
-  0 done · 1 refused · 2 usage · 3 unreachable · 4 outcome unknown · 5 lock or membership lost
-  6 data directory foreign, unwritable, in use or corrupt, or its disk failed · 7 duplicate identity
-  8 and 9 `doctor` has a warning, or a critical finding · 10 a condition of `txn` does not hold · 130 interrupted
-  Commands that run a program exit with the code of the program, or with 128 and the signal that ended it.";
+  0    Success.
+  1    The request was rejected, or what you asked for doesn't exist.
+  2    The arguments or settings are invalid.
+  3    The cluster is unreachable or has no leader.
+  4    The outcome is unknown. Check whether the change took effect before you retry.
+  5    The lock, permit, task or group membership that a command was running under was lost.
+  6    The data directory is in use, unwritable, corrupt or not this server's, or its disk failed.
+  7    Another running process has this server's identity.
+  8    `atomix doctor` reported a warning.
+  9    `atomix doctor` reported a critical problem.
+  10   A condition of `atomix txn` wasn't met.
+  130  The command was interrupted.
+
+Commands that run a program, such as `atomix lock run`, exit with that program's exit code. If a
+signal killed the program, they exit with 128 plus the signal number.";
 
 /// Returns the parser of the command line.
 pub(crate) fn command_line() -> clap::Command {
     help::with_groups(global::with_options(output::with_option(Command::command(), "")))
 }
 
-/// Coordination that survives the loss of any minority of its servers.
+/// Distributed locks, leader election, maps and task queues, replicated with Raft.
 #[derive(Debug, Parser)]
 #[command(name = "atomix", version, after_help = EXAMPLES)]
 pub(crate) enum Command {
-    /// Shows on this machine what a cluster survives: killed servers, and stopped holders of a lock
+    /// Starts a local cluster, kills servers and lock holders, and checks the results
     #[command(after_help = "\
 Example:
   atomix demo
 
-Starts three servers on loopback with data in a temporary directory, and removes everything at the end.
-Exits with 0 only if every check held.")]
+Starts three servers on loopback addresses, with their data in a temporary directory. The demo
+prints each step and check, followed by a table of how many checks passed in each part. At the end,
+it stops the servers and removes the directory.
+
+Exits with 0 only if every check passed.")]
     Demo,
     /// Runs one server
     Serve(Serve),
-    /// Runs a whole cluster in one process, for trying things out and for tests
+    /// Runs a whole cluster in one process, for development and tests
     Dev(Dev),
-    /// Checks the settings of a server
+    /// Checks a server's settings without starting it
     #[command(subcommand)]
     Config(Config),
-    /// Copies an etcd into the key space that etcd's clients use
+    /// Imports data from etcd, so that etcd clients can use Atomix instead
     #[command(subcommand)]
     Etcd(Etcd),
     /// Reads, writes or watches a map
@@ -93,108 +107,124 @@ Exits with 0 only if every check held.")]
     /// Reads, changes or watches a set
     #[command(subcommand)]
     Set(Set),
-    /// Reads or changes a multimap, whose keys have several values
+    /// Reads or changes a multimap, in which each key can have several values
     #[command(subcommand)]
     Multimap(MultiMap),
     /// Reads, sets or watches a single value
     #[command(subcommand)]
     Value(Value),
-    /// Reads, changes or watches a number
+    /// Reads, changes or watches a 64-bit counter
     #[command(subcommand)]
     Long(Long),
-    /// Prints unique numbers
+    /// Generates unique numeric IDs
     #[command(subcommand)]
     Ids(Ids),
-    /// Checks, reads and changes several resources at once, or changes nothing
+    /// Runs an atomic transaction across several resources
     Txn(Txn),
-    /// Adds, removes or watches items of a queue; for work that must survive a crash, prefer `tasks`
+    /// Pushes, pops or watches queue items (use `tasks` if failed work must be retried)
     #[command(subcommand)]
     Queue(Queue),
-    /// Submits, schedules or lists tasks, or runs a command for each task
+    /// Submits, schedules and manages background tasks, or runs a worker for them
     #[command(subcommand)]
     Tasks(Tasks),
-    /// Runs a command while a lock is held, or prints its holder
+    /// Runs a command while holding a lock, or shows who holds the lock
     #[command(subcommand)]
     Lock(Lock),
-    /// Keeps one instance of a command running among many machines, or prints the leader
+    /// Runs a command on one elected machine at a time, or shows which one is elected
     #[command(subcommand)]
     Election(Election),
-    /// Spreads shards of work over many machines, or prints their owners
+    /// Divides shards of work among several machines, or shows who owns them
     #[command(subcommand)]
     Shards(Shards),
-    /// Runs a command as a member of a group, or prints the members
+    /// Runs a command as a member of a group, or lists the group's members
     #[command(subcommand)]
     Group(Group),
-    /// Runs a command while a permit is held, or prints how many are free
+    /// Limits how many commands run at the same time, or shows the free permits
     #[command(subcommand)]
     Semaphore(Semaphore),
-    /// Waits until a number of parties have arrived, or prints those that wait
+    /// Waits until a given number of clients arrive, or shows who is waiting
     #[command(subcommand)]
     Barrier(Barrier),
-    /// Counts a latch down, or waits until it is open
+    /// Counts a latch down, or waits for it to reach zero
     #[command(subcommand)]
     Latch(Latch),
-    /// Publishes a message to all subscribers of a topic, or prints the messages
+    /// Publishes a message to a topic, or subscribes to the topic
     #[command(subcommand)]
     Topic(Topic),
-    /// Deletes the resource at a path, with its content
+    /// Deletes a resource and its contents
     #[command(after_help = "\
 Examples:
   atomix delete /users --cluster 127.0.0.1:8701
   atomix delete /jobs/nightly --force --cluster 127.0.0.1:8701
   atomix delete /team --recursive --cluster 127.0.0.1:8701
 
-Exits with 1 if there is no resource, or if a client holds something of it, such as a lock. With --force, the holder loses it first. The
-command then waits until the holder has released it, or the holder's session has ended. If that takes longer than --timeout, it exits with 4,
-and the resource goes later. Until then, the cluster grants nothing at this path. Waiting clients fail: to let them go on, use `atomix revoke`
-instead. That command also ends the session of a holder that does not let go.")]
+Exits with 1 if the resource doesn't exist, or if it is in use, such as a lock that a client holds.
+
+With --force, the command first revokes what clients hold. It then waits until each holder has
+released the resource or lost its session. If that takes longer than --timeout, the command exits
+with 4, and the cluster completes the deletion later. Until then, no client can acquire anything at
+this path.
+
+Clients that are waiting for the resource get an error. To free a stuck lock for the next waiter,
+use `atomix revoke` instead, which also ends the holder's session if it doesn't release the lock.")]
     Delete {
         #[command(flatten)]
         at: At,
-        /// Revoke what clients hold of it
+        /// Delete the resource even if it is in use, by revoking what clients hold
         #[arg(long)]
         force: bool,
         /// Also delete all resources below the path
         #[arg(long, short)]
         recursive: bool,
     },
-    /// Prints a resource or a folder as JSON Lines, from a cluster or a backup; to save a whole cluster, prefer `backup`
+    /// Exports a resource or folder as JSON Lines (use `backup` for a whole cluster)
     Export(Export),
-    /// Adds the content of an export to a cluster
+    /// Loads the output of `export` into a cluster
     Import(Import),
-    /// Takes a lock, permits or a leadership away from the holder; the next in line goes on
+    /// Takes a lock, permit, leadership or shard away from its holder
     Revoke(Revoke),
-    /// Resumes a resource that has stopped
+    /// Resumes a custom resource that the servers stopped after a failure
     #[command(after_help = "\
 Example:
   atomix resume /hall/1 --cluster 127.0.0.1:8701
 
-A program's own resource stops on all servers if its code panics, or if the servers have at least three different copies of it, and none
-has a majority. The error of its next operation names the cause. Fix the code, raise the revision of its kind, and start all servers with it.
-Repair copies that differ, as `atomix doctor` advises. Then resume the resource. Exits with 1 if a server still has the earlier code, or if
-the resource had not stopped.")]
+The servers stop a custom resource if its code panics. They also stop it if they have three or more
+different copies of it and none of the copies is on a majority of the servers. Any operation on a
+stopped resource returns an error that states the cause.
+
+Before you resume the resource, fix its code, increase its `Resource::REVISION`, and restart all
+servers with the new code. If the servers' copies differ, repair them as `atomix doctor` recommends.
+
+Exits with 1 if a server still runs the old code, or if the resource isn't stopped.")]
     Resume(At),
-    /// Prints the kind of the resource at a path; exits with 1 if there is none
+    /// Prints the type of the resource at a path, or exits with 1 if there is none
     #[command(after_help = "\
 Example:
   atomix exists /users --cluster 127.0.0.1:8701")]
     Exists(At),
-    /// Prints the paths of all resources and their kinds, or also their sizes
+    /// Lists resources with their types, and optionally their sizes
     #[command(after_help = "\
 Examples:
   atomix list --cluster 127.0.0.1:8701
   atomix list /jobs --long --cluster 127.0.0.1:8701
   atomix list --sort bytes --limit 10 --cluster 127.0.0.1:8701
 
-Without --long, a line is the path, a tab, and the kind. With it, `entries` counts keys, items, tasks, members, or holders and waiters. `bytes` is
-about the size in a snapshot; in memory a resource needs more.")]
+By default, each line contains a resource's path and its type, separated by a tab.
+
+Columns with --long:
+  path     The resource's path.
+  kind     The resource type, such as map or lock.
+  entries  The number of keys, items, tasks or members, or of holders and waiters.
+  bytes    The approximate size of the resource in a snapshot. It takes more space in memory.
+  size     The same size in readable units. `(stopped)` marks a resource that rejects all
+           operations: see `atomix resume --help`.")]
     List(ListResources),
-    /// Prints the holders and waiters of all resources, with their clients and durations
+    /// Lists the clients that hold or are waiting for locks and other resources
     Holders(Holders),
-    /// Lists the sessions of clients, prints what one holds, or ends one
+    /// Lists client sessions, shows what a session holds, or ends a session
     #[command(subcommand)]
     Session(Session),
-    /// Writes the state of a running cluster to a file, or checks such a backup
+    /// Backs up a running cluster to a file, or checks a backup
     #[command(override_usage = "\
 atomix backup [OPTIONS] --cluster <HOST:PORT,...> <FILE>
        atomix backup verify [--allow-unknown-kinds] <BACKUP>
@@ -208,63 +238,111 @@ Examples:
   atomix backup verify atomix.backup
   atomix backup inspect atomix.backup
 
-The cluster continues to serve. The file has every write that was acknowledged before the command began. An existing file is replaced when the
-backup is complete and verified. If runs overlap, the later state stays. A copy of a running server's data directory is no backup.
+The cluster keeps serving requests during a backup. The backup contains every write that was
+acknowledged before the command started. An existing file is only replaced once the new backup is
+complete and verified. If two runs write to the same file at the same time, the newer state is kept.
+Don't copy a running server's data directory instead, because such a copy isn't a valid backup.
 
-`verify` needs no cluster. It exits with 0 if this program can restore the backup, and with 6 otherwise. If the backup has kinds of resources
-that this program lacks, `verify` still compares the checksums, and names the kinds. `inspect` does the same, and lists the resources.")]
+`atomix backup verify` checks a backup without contacting a cluster. It exits with 0 if this build
+of atomix can restore the backup, and with 6 otherwise. If the backup contains resource types that
+this build doesn't know, the command still verifies the checksums, and lists those types.
+
+`atomix backup inspect` runs the same checks and also lists the resources in the backup. See
+`atomix list --help` for the columns of its table.")]
     Backup(Backup),
-    /// Creates a new cluster from a backup, or from the data directory of a stopped server
+    /// Creates a new cluster from a backup or from a stopped server's data directory
     #[command(after_help = "\
 Examples:
   atomix restore atomix.backup --data-dir data/new
   atomix restore data/1 --data-dir data/new
   gzip -dc atomix.backup.gz | atomix restore - --data-dir data/new
 
-Don't restore if the cluster still has a leader or can be started again, because you would lose every write since the backup. To repair one
-broken server of a working cluster, move its data directory aside and start it with an empty one. It then copies the current data.
+Don't restore if the cluster still has a leader or can be started again, because you would lose
+every write since the backup. To repair one broken server of a working cluster, move its data
+directory aside and start it with an empty one. The server then copies the current data from the
+others.
 
-If the cluster is lost for good, restore on one machine only, and move the data directories of the other servers aside. Then start all servers
-with their usual seeds, the others with empty directories:
+If the cluster is permanently lost, restore on one machine only, and move the other servers' data
+directories aside. Then start all servers with their usual --seeds. Only the restored server has
+data, and the others start with empty directories.
+
+Example of starting the restored server:
   atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/new
 
-For fixed roles, start the restored server with only its own address in --bootstrap, and the others with --join.
+If you use fixed roles, start the restored server with only its own address in --bootstrap, and
+start the others with --join.
 
-A data directory lacks the writes that only other servers had. The new cluster refuses servers of the old cluster, and clients that were
-connected to it. New fencing tokens are greater than the old ones. Locks become free when the sessions of their holders would have ended.")]
+If you restore from a data directory, any writes that only reached other servers are lost.
+
+The new cluster rejects the old cluster's servers, as well as clients that were connected to the old
+cluster. Its fencing tokens are higher than the old ones. Locks that were held are released when the
+sessions of their old holders expire.")]
     Restore {
-        /// A backup, - for standard input, or the data directory of a stopped server; it is only read
+        /// Backup file, `-` for standard input, or the data directory of a stopped server. The source isn't
+        /// modified
         source: PathBuf,
-        /// The new data directory; it must be missing or empty
+        /// Data directory to create. If it already exists, it must be empty
         #[arg(long, value_name = "DIRECTORY")]
         data_dir: PathBuf,
     },
-    /// Prints the state of all servers of a cluster; to find a problem, prefer `doctor`
+    /// Shows the state of every server (use `doctor` to diagnose a problem)
     #[command(after_help = "\
 Examples:
   atomix status --cluster 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703
   atomix status --json --cluster 127.0.0.1:8701
 
-Queries the servers in --cluster and all members that they know. Exits with 3 if none answers, and with 1 if they refuse this client.")]
+Queries the servers in --cluster and every other member that they know of, so it works even when
+there is no leader. Any problems are listed below the two tables.
+
+Columns of the first table:
+  server    The server's ID, or `-` if it has none yet or didn't respond.
+  address   The address at which the server was queried.
+  role      What the server is doing: `leader`, `follower`, `pre-candidate` or `candidate` (trying
+            to get elected), `forming` (waiting to form a cluster), `joiner` (waiting to be added),
+            `removed` or `failed`. A server is `unreachable` if it didn't respond, and `denied` if
+            it rejected this client.
+  vote      Whether the server is a voter.
+  leader    The ID of the leader, as far as this server knows.
+  term      The server's Raft term, a number that increases with each election.
+  last      The index of the last entry in the server's log.
+  durable   The index of the last entry that the server has safely written to disk.
+  commit    The index of the last entry that the server knows to be committed.
+  applied   The index of the last entry that the server has applied to its copy of the data.
+  snapshot  The index of the last entry that the server's newest snapshot includes.
+  sessions  The number of open client sessions.
+  version   The version of Atomix that the server runs.
+
+Columns of the second table, which covers the time since each server started:
+  entries/sync       The average number of log entries written per disk sync.
+  entries/append     The average number of log entries in each replication message that the server
+                     sent as the leader.
+  reads/round        The average number of linearizable reads served each time the server asked a
+                     majority to confirm that it is still the leader.
+  largest in flight  The highest number of replication messages that the server had sent to one
+                     follower without having received an acknowledgment yet.
+  from table         The number of retried writes that had already been applied. The server answered
+                     them from its table of stored responses instead of applying them again.
+
+Exits with 3 if no server responds, and with 1 if the servers reject this client.")]
     Status(ClusterQuery),
-    /// Examines a cluster, and prints what is wrong, worst first, with the remedies
+    /// Checks a cluster for problems and suggests how to fix them
     Doctor(Doctor),
-    /// Checks or prints the data directory of a stopped server
+    /// Verifies or inspects the data directory of a stopped server
     #[command(subcommand)]
     Log(Log),
-    /// Lists, adds, removes, promotes or demotes members of the cluster, or transfers the leadership
+    /// Lists or changes the cluster's servers, or transfers leadership to another one
     #[command(subcommand)]
     Member(Member),
-    /// Holds an upgrade open for a rollback, finishes it, or prints its state
+    /// Shows an upgrade's progress, holds it so that you can roll back, or finishes it
     #[command(subcommand)]
     Upgrade(Upgrade),
-    /// Changes or prints what clients may do, and their tokens
+    /// Manages client permissions and access tokens
     #[command(subcommand)]
     Permit(Permit),
-    /// Creates a CA, and certificates for servers and clients
+    /// Creates a certificate authority (CA) and TLS certificates for servers and clients
     #[command(subcommand)]
     Cert(Cert),
-    /// Prints a script that lets a shell complete commands and options
+    /// Prints a shell completion script
     #[command(
         alias = "completion",
         after_help = "\
@@ -273,29 +351,31 @@ Examples:
   atomix completions zsh > ~/.zfunc/_atomix
   atomix completions fish > ~/.config/fish/completions/atomix.fish
 
-The directory must exist, and for zsh it must be in `fpath`. The Debian package installs these scripts."
+The directory must already exist. For zsh, it must also be listed in `fpath`. If you installed the
+Debian package, these scripts are already in place."
     )]
     Completions {
-        /// The shell
+        /// Shell to generate the script for
         shell: clap_complete::Shell,
     },
-    /// Writes a man page for each command into a directory
+    /// Writes a man page for each command to a directory
     #[command(after_help = "\
 Example:
   atomix man ~/.local/share/man/man1
 
-After that, `man atomix-lock-run` describes `atomix lock run`. The Debian package installs these pages.")]
+You can then read about `atomix lock run`, for example, with `man atomix-lock-run`. If you installed
+the Debian package, these pages are already in place.")]
     Man {
-        /// The directory; it is created if it is missing
+        /// Directory to write the pages to, which is created if necessary
         directory: PathBuf,
     },
-    /// Holds a lock or leads an election, and writes to the guarded resource of the demo
+    /// Holds a lock or wins an election, and writes to the demo's fenced store
     #[command(hide = true)]
     DemoHolder(DemoHolder),
-    /// Runs tasks for the other members of a group, and has them run some
+    /// Joins the demo's group, and exchanges tasks with the other members
     #[command(hide = true)]
     DemoMember(DemoMember),
-    /// Runs a command for a process that holds a lock, and ends the command when that process is gone
+    /// Runs a command on behalf of a lock holder, and stops the command if the holder exits
     #[command(hide = true)]
     Supervise {
         #[arg(last = true, required = true)]
@@ -309,19 +389,19 @@ After that, `man atomix-lock-run` describes `atomix lock run`. The Debian packag
 /// How to reach a cluster.
 #[derive(Clone, Debug, Args)]
 pub(crate) struct Cluster {
-    /// Servers of the cluster; one running server is enough
+    /// Addresses of the cluster's servers. One running server is enough to find the others
     #[arg(long, env = "ATOMIX_CLUSTER", required = true)]
     #[arg(value_name = "HOST:PORT,...", value_delimiter = ',', value_parser = addresses)]
     pub(crate) cluster: Vec<String>,
-    /// Maximum wait for the cluster
+    /// How long to wait for a connection to the cluster, and for each response
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) timeout: Duration,
-    /// Text that operators see with the session of this command, such as the name of a job
+    /// Label that identifies this command in `atomix session list`, such as the name of a job
     #[arg(long, env = "ATOMIX_LABEL", hide_env_values = true, value_name = "TEXT")]
     pub(crate) label: Option<std::ffi::OsString>,
     #[command(flatten)]
     pub(crate) identity: Identity,
-    /// End when standard input closes
+    /// Exit when standard input closes
     #[arg(long, hide = true)]
     pub(crate) exit_with_stdin: bool,
 }

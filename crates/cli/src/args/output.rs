@@ -14,7 +14,7 @@ const LAST: usize = 100;
 /// The option `--output`.
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct Output {
-    /// Form of the output. It does not change how arguments are read
+    /// Output format. This doesn't affect how arguments are parsed
     #[arg(long, short, value_name = "FORMAT")]
     output: Option<Format>,
 }

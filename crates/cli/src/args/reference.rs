@@ -17,37 +17,40 @@ const MIN_SHARED_USES: usize = 2;
 /// The commands whose notes only summarise a page in `docs/operations`, with its title and its file.
 const EXPLAINED_ELSEWHERE: &[(&str, &str, &str)] = &[
     ("atomix serve", "Configuration", "configuration.md"),
-    ("atomix config check", "Configuration", "configuration.md#check"),
+    ("atomix config check", "Check the settings", "configuration.md#check-the-settings"),
     ("atomix etcd import", "Move from etcd", "etcd.md#move-from-etcd"),
     ("atomix export", "Export and import", "export-and-import.md"),
     ("atomix import", "Export and import", "export-and-import.md"),
     ("atomix revoke", "Revoke a lock", "clients.md#revoke-a-lock"),
     ("atomix session", "Stuck locks and noisy clients", "clients.md"),
     ("atomix session end", "End a session", "clients.md#end-a-session"),
-    ("atomix backup", "Back up", "backup-and-recovery.md#back-up"),
-    ("atomix restore", "Restore", "backup-and-recovery.md#restore"),
+    ("atomix backup", "Back up", "backup-and-restore.md#back-up"),
+    ("atomix restore", "Restore", "backup-and-restore.md#restore"),
     ("atomix doctor", "The doctor", "troubleshooting.md#the-doctor"),
-    ("atomix log verify", "Inspect a directory", "backup-and-recovery.md#inspect-a-directory"),
-    ("atomix member", "Members", "members.md"),
+    ("atomix log verify", "Inspect a directory", "disaster-recovery.md#inspect-a-directory"),
+    ("atomix member", "Manual membership", "members.md"),
     ("atomix upgrade", "Upgrades", "upgrades.md"),
     ("atomix permit", "Permissions", "security.md#permissions"),
 ];
 
 const INTRODUCTION: &str = "\
-This page has the `--help` of every command, with a link in place of notes that another page covers.
-[The command line](../operations/command-line.md) explains what the commands have in common.
+This page contains the `--help` text of every `atomix` command. Where another page of the manual explains a
+command in more detail, this page links to it instead of repeating the notes. For an introduction, see
+[The command line](../operations/command-line.md).
 
 ## Global options
 
-Each command that connects to a cluster takes these options, before or after its name. Such a command needs
-`--cluster` or its variable, so the usage lines and examples below assume `export ATOMIX_CLUSTER=127.0.0.1:8701`.
+Every command that connects to a cluster accepts these options, either before or after the command's name.
+You must specify the cluster with `--cluster` or the `ATOMIX_CLUSTER` environment variable. The usage lines and
+examples on this page assume that you have run `export ATOMIX_CLUSTER=127.0.0.1:8701`.
 ";
 
 const SHARED_INTRODUCTION: &str = "
 ## Shared arguments
 
-These arguments mean the same in several commands. Each command names the shared options that it takes, and
-its own table has any argument with another meaning.
+The following arguments are used by several commands, so they are only described here. Each command's section
+lists the shared options that it accepts. If an argument means something different for a command, that
+command's own table describes it.
 ";
 
 /// The table rows of the arguments that several commands share, by the name of the argument.
@@ -91,7 +94,7 @@ fn output_note(atomix: &Command) -> String {
     let is_output = |arg: &Arg| arg.get_long() == Some("output") && !arg.is_hide_set();
     let others = leaves(atomix).into_iter().filter(|command| !command.get_arguments().any(is_output));
     let names = others.filter_map(|command| command.get_bin_name()?.strip_prefix("atomix "));
-    wrapped(&format!("All commands take --output, except `{}`.", Vec::from_iter(names).join("`, `")))
+    wrapped(&format!("All commands accept --output, except for `{}`.", Vec::from_iter(names).join("`, `")))
 }
 
 fn visible(command: &Command) -> impl Iterator<Item = &Command> {
@@ -180,7 +183,7 @@ fn notes(command: &Command, below: &str) -> String {
         }
     }
     if let Some((_, title, file)) = page {
-        text += &format!("\nSee [{title}](../operations/{file}).\n");
+        text += &format!("\nFor details, see [{title}](../operations/{file}).\n");
     }
     text
 }
@@ -205,7 +208,7 @@ fn usage_and_arguments(command: &Command, client: &Command, shared: &SharedRows)
         text += &wrapped(&format!("[Shared options](#shared-arguments): {}.", shared_options.join(", ")));
     }
     if has_argument(command, "config") {
-        text += "\nEach [setting of a server](../operations/configuration.md) is an option too.\n";
+        text += "\nYou can also pass any [server setting](../operations/configuration.md) as an option.\n";
     }
     text
 }
@@ -225,7 +228,7 @@ fn without_cluster(line: &str) -> String {
 
 fn table(rows: impl IntoIterator<Item = String>) -> String {
     let rows = String::from_iter(rows);
-    if rows.is_empty() { rows } else { format!("\n| argument | meaning |\n|---|---|\n{rows}") }
+    if rows.is_empty() { rows } else { format!("\n| Argument | Description |\n|---|---|\n{rows}") }
 }
 
 fn row(arg: &Arg) -> Option<String> {

@@ -14,30 +14,39 @@ Examples:
   atomix revoke /jobs/nightly --token 31 --cluster 127.0.0.1:8701
   atomix revoke /downloads --session 26 --cluster 127.0.0.1:8701
 
-Works on locks, semaphores, elections and shards. Waiting clients stay, and the next one goes on. A deposed leader becomes the last candidate. With --token,
-a retry or a race can't hit the next holder. `atomix lock status` prints the session and the token, and `atomix holders` the client.
+Works on locks, semaphores, elections and shards. Waiting clients keep their places, and the next
+one in line takes over. An elected leader that you revoke goes to the back of the line of
+candidates.
 
-The next client gets the grant when the holder has let go. If the holder keeps it beyond --grace, the cluster ends the holder's session, with
-all that the session holds. It then waits out the session timeout, so two holders never overlap. This goes on if the command is interrupted.
+Use --token to make sure that you only revoke the holder you mean, even if you retry the command or
+the lock changes hands in the meantime. `atomix lock status` shows the holder's session and fencing
+token, and `atomix holders` shows which client it is.
 
-Prints the holders, and waits until they have lost their grants. Exits with 1 if it has revoked nothing, and with 4 if the wait fails. Needs
-the right `manage` at the path.")]
+The next client only takes over once the holder has released what was revoked. If the holder doesn't
+release it within --grace, the cluster ends the holder's session, which also releases everything
+else that the session holds. The cluster first waits for the session timeout to pass, so that two
+holders never overlap. Interrupting this command doesn't cancel the revocation.
+
+The command prints the holders, and waits until the revocation is complete. It exits with 1 if there
+was nothing to revoke, and with 4 if it couldn't wait for the result. If the cluster has ACL rules,
+you need the `manage` permission at the path.")]
 pub(crate) struct Revoke {
     #[command(flatten)]
     pub(crate) at: At,
-    /// Revoke only the grants of this session
+    /// Only revoke what this session holds
     #[arg(long, value_name = "NUMBER")]
     pub(crate) session: Option<u64>,
-    /// Revoke only the grant with this fencing token or epoch
+    /// Only revoke from the holder that has this fencing token or epoch
     #[arg(long, visible_alias = "epoch", value_name = "NUMBER")]
     pub(crate) token: Option<u64>,
-    /// Revoke the shares or permits of all holders
+    /// Revoke from every holder, for a resource that has several, such as a shared lock or a semaphore
     #[arg(long, conflicts_with = "session")]
     pub(crate) all: bool,
-    /// Time for a holder to let go before it loses its session, at most 24h [default: half of its session timeout]
+    /// How long a holder has to release before its session is ended, up to 24h [default: half of its session
+    /// timeout]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) grace: Option<Duration>,
-    /// Do not wait until the holders have lost their grants
+    /// Don't wait for the revocation to complete
     #[arg(long)]
     pub(crate) no_wait: bool,
     /// Print JSON
@@ -50,18 +59,24 @@ pub(crate) struct Revoke {
 Example:
   atomix session end 26 --cluster 127.0.0.1:8701
 
-The client learns of the end at once. The session keeps its locks until its timeout has passed, because a client that is out of reach counts on
-them for that long. This goes on if the command is interrupted. `atomix revoke` is quicker if the holder lets go, and spares its other grants.
+The client is notified immediately. The session keeps its locks until its timeout has passed,
+because a client that can't be reached assumes that it still holds them for that long. Interrupting
+this command doesn't keep the session open.
 
-A client that recovers opens a new session. To keep it out, remove its rights with `atomix permit`.
+If you only need to free one lock, use `atomix revoke` instead. It is faster when the holder
+cooperates, and the holder then keeps its other locks.
 
-Prints the client, and waits until the session has ended. Exits with 1 if no such session is open, and with 4 if the wait fails. Needs the
-right `manage` at /.")]
+A client that uses session recovery opens a new session automatically. To keep it out, remove its
+permissions with `atomix permit remove`.
+
+The command prints the client, and waits until the session has ended. It exits with 1 if there is no
+such session, and with 4 if it couldn't wait for the result. If the cluster has ACL rules, you need
+the `manage` permission at /.")]
 pub(crate) struct EndSession {
-    /// Id of the session
+    /// ID of the session, as shown by `atomix session list`
     #[arg(value_name = "SESSION")]
     pub(crate) session: u64,
-    /// Do not wait until the session has ended
+    /// Don't wait for the session to end
     #[arg(long)]
     pub(crate) no_wait: bool,
     /// Print JSON

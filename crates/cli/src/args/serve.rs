@@ -10,35 +10,48 @@ use super::values::{address, http_address};
 /// The command line of one server.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Example, the first of three servers. The others differ only in --listen and --data-dir:
+Example for the first of three servers (the others differ only in --listen and --data-dir):
   atomix serve --listen 127.0.0.1:8701 --seeds 127.0.0.1:8701,127.0.0.1:8702,127.0.0.1:8703 --cluster-name shop --data-dir data/1
 
-Each setting can also be in the file of --config, such as data-dir = \"data/1\", or in a variable, such as ATOMIX_DATA_DIR. Flags override
-variables, and variables override the file. A server needs --listen, --data-dir and --seeds. In production, also set the quota --max-state-memory.
+A server needs --listen, --data-dir and --seeds. In production, you should also set a memory quota
+with --max-state-memory.
 
-With --seeds, all servers can have the same settings at each start. A server that stops hands its vote to a standby, and a standby
-replaces a voter that is gone.
+You can also put any setting in the --config file, as in data-dir = \"data/1\", or in an environment
+variable, such as ATOMIX_DATA_DIR. Flags override environment variables, which override the file.
 
-Prefer --bootstrap and --join to --seeds only if an operator must choose each role. The servers in --bootstrap form the cluster the first
-time: all must be up. After that a majority is enough. To restart a server, use the same arguments.
+With --seeds, the cluster assigns roles automatically, and you can use the same settings for every
+start. A voter that shuts down hands its vote to a standby, and a standby replaces a voter that
+stops responding.
 
-A server with --join becomes a member, and gets its vote when it has caught up. If it ended before that, start it again. Its status names the
-rare case in which it then needs `atomix member promote`. With --as learner, it gets its vote only by `atomix member add`.
+Use --bootstrap and --join instead of --seeds only if you want to assign roles yourself. All servers
+in --bootstrap must be running to form the cluster. After that, a majority is enough. To restart a
+server, use the same arguments again.
 
-If its disk fails, a server stops serving, but its process continues. Another server leads, and the status names the cause. When the process
-is ended, it exits with 6. While its disk is full, a server is not ready. The cluster accepts writes if enough other servers have disk space.
+A server started with --join adds itself to the cluster, and becomes a voter once it has caught up.
+If it exits before then, start it again. In rare cases you then have to run `atomix member promote`,
+and `atomix status` tells you so. With --as learner, the server only becomes a voter when you run
+`atomix member add`.
 
-Never replace the data directory of a member with an older copy of a data directory while other members live. The cluster could lose writes
-that it has acknowledged. Don't restore a backup on one server either: while the others have a leader, a server that has lost its data
-directory returns with an empty one and its seeds, or with --join for fixed roles.
+If a server's disk fails, the server stops serving requests, and another server takes over if it was
+the leader. The process keeps running so that `atomix status` can show the cause, and exits with 6
+when you stop it. If a server's disk is full, the server reports that it isn't ready. The cluster
+still accepts writes as long as enough other servers have free space.
 
-The log goes to standard error. --log debug adds details. SIGTERM and SIGINT end the server cleanly: a leader first hands over to
-another server. SIGHUP reloads the certificates, the token file, the log filter, and the quotas and limits of clients.
-The log names other changed settings, which need a restart.
+Never start a member from an older copy of a data directory while other members are still running,
+because the cluster could lose acknowledged writes. Don't restore a backup on a single server
+either. If a server lost its data directory and the others have a leader, start it with an empty
+directory and its usual --seeds, or with --join if you use fixed roles.
 
-Under systemd with Type=notify, the server reports when it is ready in the sense of /ready, and extends the start timeout while it loads or catches up.")]
+The server logs to standard error. Use --log debug for more detail.
+
+SIGTERM and SIGINT shut the server down cleanly. If it is the leader, it first transfers leadership
+to another server. SIGHUP reloads the certificates, the token file, the log filter, the quotas and
+the client limits. Other settings need a restart, and the server logs which of them you changed.
+
+Under systemd with Type=notify, the server notifies systemd as soon as its /ready check passes. It
+extends the start timeout while it is loading its data or catching up.")]
 pub(crate) struct Serve {
-    /// TOML file with settings [env: ATOMIX_CONFIG]
+    /// TOML file to read settings from [env: ATOMIX_CONFIG]
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<PathBuf>,
     // The server reads these flags as they were typed, because they are only one of its layers.
@@ -49,15 +62,24 @@ pub(crate) struct Serve {
 /// Commands for settings.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Config {
-    /// Checks file, variables and flags as `atomix serve` does, and prints each value with its source
+    /// Validates the settings as `atomix serve` would, and prints each value and where it came from
     #[command(after_help = "\
 Example:
   atomix config check /etc/atomix/atomix.toml
 
-Exits with 2 if a setting is wrong, and names file, line and remedy. Warns of variables that look like settings and have no effect.
-Reads certificates, but not the data directory, and opens no port.")]
+Checks the settings file, environment variables and flags. The command reads the certificates, but
+it doesn't read the data directory or open any ports. It warns about environment variables that look
+like settings but have no effect.
+
+Columns:
+  setting  The name of the setting.
+  source   Where the value came from: a flag, an environment variable, a line of the settings file,
+           or `default`.
+  value    The value that the server would use, or `-` if the setting isn't set.
+
+If a setting is invalid, the command says where it was set and how to fix it, and exits with 2.")]
     Check {
-        /// The same as --config
+        /// Settings file to check, as an alternative to --config
         #[arg(conflicts_with = "config")]
         file: Option<PathBuf>,
         /// Print JSON
@@ -75,16 +97,20 @@ Examples:
   atomix dev
   atomix dev --data-dir data/dev --port 8701 --admin 127.0.0.1:9701
 
-When the cluster is ready, prints: export ATOMIX_CLUSTER=... The servers listen on loopback without TLS, until SIGINT or SIGTERM.
-Standard error names the URL of the dashboard and the HTTP API.")]
+When the cluster is ready, the command prints an `export ATOMIX_CLUSTER=...` line for you to run in
+another terminal. It prints the URL of the dashboard and the HTTP API to standard error.
+
+The servers listen on loopback addresses without TLS, and run until you press Ctrl-C or send
+SIGTERM.")]
 pub(crate) struct Dev {
     /// Number of servers, from 1 to 7
     #[arg(long, value_name = "NUMBER", default_value = "3")]
     pub(crate) servers: usize,
-    /// Directory that keeps data and ports for the next start [default: in memory]
+    /// Directory in which to save the data and port numbers for the next start [default: keep the data in
+    /// memory]
     #[arg(long, value_name = "DIRECTORY")]
     pub(crate) data_dir: Option<PathBuf>,
-    /// Port of the first server. The others take the next ports [default: free ports]
+    /// Port of the first server. The other servers use the ports that follow it [default: any free ports]
     #[arg(long)]
     pub(crate) port: Option<u16>,
     /// Address for /metrics, /live and /ready
@@ -93,10 +119,10 @@ pub(crate) struct Dev {
     /// Address for the HTTP API and the dashboard [default: 127.0.0.1:8700, or a free port if that is taken]
     #[arg(long, value_name = "HOST:PORT", value_parser = http_address)]
     pub(crate) http: Option<String>,
-    /// Further host names under which callers reach --http, such as that of a container
+    /// Additional host names that callers can use to reach --http, such as the name of a container
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     pub(crate) http_host: Vec<String>,
-    /// Serve neither the HTTP API nor the dashboard
+    /// Don't serve the HTTP API or the dashboard
     #[arg(long, conflicts_with_all = ["http", "http_host"])]
     pub(crate) no_http: bool,
 }

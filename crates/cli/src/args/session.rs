@@ -12,50 +12,68 @@ Examples:
   atomix session list --sort rate --limit 5 --cluster 127.0.0.1:8701
   atomix session show 26 --cluster 127.0.0.1:8701
 
-With rules, only a client with the right `manage` at `/` sees all sessions. Another client sees those of its own name.")]
+If the cluster has ACL rules, you need the `manage` permission at / to see all sessions. Without it,
+you only see the sessions that have your own client name.")]
 pub(crate) enum Session {
-    /// Prints the open sessions, with their clients and their rates of requests
+    /// Lists the open sessions, with their clients and request rates
     #[command(after_help = "\
 Examples:
   atomix session list --cluster 127.0.0.1:8701
   atomix session list --sort rate --limit 5 --cluster 127.0.0.1:8701
 
-`client` is the name that a certificate or a token has proved, and `address` is what the servers saw. The last column is what the client reports
-of itself: no server has verified it. `requests/s` counts the commands and queries of the last 5 to 10 seconds. `heard` is the time since the leader
-last heard the client; `ending` marks a session that the cluster has given up. The session of this command is left out.")]
+Columns:
+  session                 The session's ID.
+  age                     How long the session has been open. A leading `>` means at least this
+                          long.
+  requests/s              Reads and writes per second, averaged over the last 5 to 10 seconds.
+  heard                   How long ago the leader last heard from the client. `(ending)` means that
+                          the cluster has decided to end the session, and will release what it holds
+                          after its timeout.
+  client                  The name in the client's certificate or access token, or `anonymous`.
+  address                 The IP address that the client connected from.
+  reported by the client  What the client says about itself, such as its program, host and label.
+                          The servers don't verify this.
+
+The list doesn't include this command's own session.")]
     List {
         #[command(flatten)]
         look: ClusterQuery,
-        /// Order of the sessions
+        /// How to sort the sessions
         #[arg(long, value_name = "ORDER", default_value = "id")]
         sort: SessionOrder,
         /// Print at most this many sessions
         #[arg(long, value_name = "NUMBER")]
         limit: Option<usize>,
     },
-    /// Prints one session, and all that it holds, waits for and watches; exits with 1 if there is none
+    /// Shows a session and everything that it holds, waits for or watches
     #[command(after_help = "\
 Example:
-  atomix session show 26 --cluster 127.0.0.1:8701")]
+  atomix session show 26 --cluster 127.0.0.1:8701
+
+The first part of the output has the fields described in `atomix session list --help`, as well as
+the session timeout and the number of writes (`commands`) that the session has sent. The table below
+it has the columns described in `atomix holders --help`.
+
+Exits with 1 if there is no such session.")]
     Show {
-        /// Id of the session
+        /// ID of the session, as shown by `atomix session list`
         session: u64,
         #[command(flatten)]
         look: ClusterQuery,
     },
-    /// Ends a session; what it holds goes to others after its timeout
+    /// Ends a session, which releases everything it holds once its timeout has passed
     End(EndSession),
 }
 
 /// Order of a list of sessions.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum SessionOrder {
-    /// The oldest first
+    /// Oldest first
     #[value(alias = "age")]
     Id,
-    /// The busiest first
+    /// Highest request rate first
     Rate,
-    /// By name, then by address
+    /// By client name, then by address
     Client,
 }
 
@@ -66,18 +84,32 @@ Examples:
   atomix holders --cluster 127.0.0.1:8701
   atomix holders /jobs --sort duration --limit 10 --cluster 127.0.0.1:8701
 
-Covers locks, elections, semaphores, barriers, latches, groups and tasks, and each resource of a program that lists its participants. The holders of
-a resource come first, and then its waiters in their order. The columns of the client are those of `atomix session list`.")]
+Covers locks, elections, semaphores, barriers, latches, groups, shards and task queues, as well as
+custom resources that report their clients. For each resource, the holders are listed first,
+followed by the waiters in the order in which they are queued.
+
+Columns:
+  path                    The resource's path.
+  kind                    The resource type, such as lock or election.
+  session                 The ID of the client's session.
+  state                   What the client holds or is waiting for. `(revoked)` marks a holder that
+                          was told to release it and hasn't done so yet.
+  for                     How long the client has been in that state. A leading `>` means at least
+                          this long.
+  client                  The name in the client's certificate or access token, or `anonymous`.
+  address                 The IP address that the client connected from.
+  reported by the client  What the client says about itself, such as its program, host and label.
+                          The servers don't verify this.")]
 pub(crate) struct Holders {
-    /// Only the resources at this path and below it
+    /// List only the resources at or below this path
     #[arg(default_value = "/")]
     pub(crate) under: String,
     #[command(flatten)]
     pub(crate) look: ClusterQuery,
-    /// Order of the lines
+    /// How to sort the rows
     #[arg(long, value_name = "ORDER", default_value = "path")]
     pub(crate) sort: HolderOrder,
-    /// Print at most this many lines
+    /// Print at most this many rows
     #[arg(long, value_name = "NUMBER")]
     pub(crate) limit: Option<usize>,
 }
@@ -87,7 +119,7 @@ pub(crate) struct Holders {
 pub(crate) enum HolderOrder {
     /// By path
     Path,
-    /// The longest first
+    /// Longest hold or wait first
     Duration,
 }
 
@@ -96,7 +128,8 @@ pub(crate) enum HolderOrder {
 pub(crate) struct StatusQuery {
     #[command(flatten)]
     pub(crate) look: ResourceQuery,
-    /// Also print the clients that hold something or wait; at a terminal, this is the default without --json
+    /// Also print a table of holders and waiters, with the columns described in `atomix holders --help`. This
+    /// is the default for text output to a terminal
     #[arg(long)]
     pub(crate) long: bool,
 }

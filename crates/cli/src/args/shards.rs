@@ -11,10 +11,10 @@ use super::{At, Job, ResourceQuery, StatusQuery};
 #[derive(Debug, Args)]
 #[group(multiple = false)]
 pub(crate) struct ShardLayout {
-    /// Number of shards; they are numbered from 0
+    /// Number of shards, which are numbered from 0
     #[arg(long, value_name = "NUMBER")]
     pub(crate) shards: Option<u32>,
-    /// Names of the shards, separated by commas
+    /// Comma-separated names of the shards
     #[arg(long, value_name = "NAMES", value_delimiter = ',')]
     pub(crate) names: Option<Vec<String>>,
 }
@@ -26,22 +26,24 @@ pub(crate) struct ShardRun {
     pub(crate) at: At,
     #[command(flatten)]
     pub(crate) layout: ShardLayout,
-    /// Name of this member: unique, and the same after a restart, such as the name of the host
+    /// Name of this member, such as the host name. It must be unique, and remain the same across restarts
     #[arg(long, value_name = "NAME")]
     pub(crate) member: String,
-    /// Data that other clients get with the owner of a shard, such as an address
+    /// Data that other clients receive when they look up one of this member's shards, such as its address
     #[arg(long, value_name = "DATA", allow_hyphen_values = true)]
     pub(crate) data: Option<String>,
-    /// The data is JSON
+    /// Parse --data as JSON
     #[arg(long, requires = "data")]
     pub(crate) json: bool,
-    /// Time for which the shards of this member wait for its next process
+    /// How long the cluster keeps this member's shards for it after it exits, so that a restart doesn't move
+    /// them
     #[arg(long, value_name = "DURATION", default_value = "10s", value_parser = duration)]
     pub(crate) restart_grace: Duration,
-    /// Release of the command, such as its version; then a rolling deployment moves each shard about once
+    /// Version of your application. If you set it, a rolling deployment moves each shard only about once
     #[arg(long, value_name = "NAME")]
     pub(crate) release: Option<String>,
-    /// At a signal, hand the shards over to the other members at once
+    /// When stopped by a signal, hand the shards to the other members immediately instead of after
+    /// --restart-grace
     #[arg(long)]
     pub(crate) hand_over: bool,
     #[command(flatten)]
@@ -55,55 +57,84 @@ Examples:
   atomix shards status /orders --cluster 127.0.0.1:8701
   atomix shards owner /orders order-4711 --cluster 127.0.0.1:8701")]
 pub(crate) enum Shards {
-    /// Runs a command once for each shard that this member owns
+    /// Joins as a member, and runs one instance of a command for each shard that it is assigned
     #[command(after_help = "\
-Examples, on each machine:
+Examples (run on each machine):
   atomix shards run /orders --shards 16 --member web-1 --data 10.0.0.7:80 --cluster 127.0.0.1:8701 -- ./consume.sh
   atomix shards run /regions --names eu,us,asia --member web-1 --hand-over --cluster 127.0.0.1:8701 -- ./sync.sh
 
-Creates the shards if there are none. Without --shards or --names, they must exist. The command gets ATOMIX_SHARD, its fencing token in
-ATOMIX_SHARD_TOKEN, ATOMIX_SHARDS_PATH and ATOMIX_MEMBER_ID. For numbered shards it also gets ATOMIX_SHARD_COUNT.
+With --shards or --names, the shards are created if they don't exist yet. Without either option,
+they must already exist.
 
-When a shard moves or is lost, its command and all processes that it started get SIGTERM, and SIGKILL after --grace. They have ended before
-another member gets the shard. A command that ends by itself starts again, after a pause of up to 10 s. After an outage of the cluster, this
-process joins again. If another process has the same --member, this one waits until that one leaves.
+Environment variables for your command:
+  ATOMIX_SHARD        The number or name of the shard.
+  ATOMIX_SHARD_TOKEN  The shard's fencing token.
+  ATOMIX_SHARD_COUNT  The total number of shards. Not set if the shards have names.
+  ATOMIX_SHARDS_PATH  The path of the shards resource.
+  ATOMIX_MEMBER_ID    The name of this member.
 
-SIGINT, SIGTERM, SIGHUP and SIGQUIT end all commands, and `shards run` exits with 0. The shards then wait for --restart-grace, so that a
-restart moves nothing. With --hand-over, they move at once.")]
+When a shard moves to another member or is lost, its command and every process that the command
+started receive SIGTERM, followed by SIGKILL after --grace. They are stopped before another member
+gets the shard. A command that exits on its own is restarted after a delay of up to 10 seconds.
+
+This process rejoins automatically after a cluster outage. If another process is already using the
+same --member name, this one waits as a standby until the other one leaves.
+
+SIGINT, SIGTERM, SIGHUP and SIGQUIT stop all commands, and `shards run` then exits with 0. The
+cluster keeps the shards for this member during --restart-grace, so that a restart doesn't move
+them. With --hand-over, they move immediately.")]
     Run(ShardRun),
-    /// Prints the members with their numbers of shards, and the shards without an owner
+    /// Shows how many shards each member has, and which shards have no owner
     #[command(after_help = "\
 Examples:
   atomix shards status /orders --cluster 127.0.0.1:8701
   atomix shards status /orders --json --cluster 127.0.0.1:8701
 
-With --long or --json, also prints the client that holds each shard.")]
+Columns:
+  member    The member's name.
+  state     `active` if the member is running, `absent` if it isn't, or `leaving` if it left or was
+            removed but still holds shards. For an absent member, the time left until its shards
+            move is also shown.
+  session   The ID of the member's session, if it is active.
+  assigned  The number of shards that are assigned to the member.
+  owned     The number of shards that the member currently holds. This differs from `assigned` while
+            shards are moving or the member is absent.
+  stopping  The number of shards that the member was asked to release but still holds.
+  standbys  The number of other processes that are waiting to take over the member's name.
+  data      The data that the member provided, for example with --data.
+
+With --long or --json, the output also shows which client holds each shard. Unlike other status
+commands, this one doesn't turn on --long automatically in a terminal.")]
     Status(StatusQuery),
-    /// Prints the member that owns a key, with its data
+    /// Finds the shard for a key, and prints the member that owns it
     #[command(after_help = "\
 Examples:
   atomix shards owner /orders order-4711 --cluster 127.0.0.1:8701
   atomix shards owner /orders --shard 7 --json --cluster 127.0.0.1:8701
 
-Prints shard, member, token and data, separated by tabs. Exits with 1 if the shard has no owner now.")]
+Prints the shard, the member's name, the fencing token and the member's data, separated by tabs.
+Exits with 1 if the shard currently has no owner.")]
     Owner {
         #[command(flatten)]
         look: ResourceQuery,
-        /// The key; if the shards have names, the name of a shard
+        /// Key to look up. If the shards have names, pass the name of a shard
         #[arg(required_unless_present = "shard")]
         key: Option<String>,
-        /// Number of a shard, in place of a key
+        /// Look up the shard with this number instead of a key
         #[arg(long, value_name = "NUMBER", conflicts_with = "key")]
         shard: Option<u32>,
     },
-    /// Changes the number or the names of the shards, also while members run
+    /// Changes the number or names of the shards, even while members are running
     #[command(after_help = "\
 Examples:
   atomix shards set /orders --shards 32 --cluster 127.0.0.1:8701
   atomix shards set /regions --names eu,us,asia,africa --cluster 127.0.0.1:8701
 
-Another number gives keys other shards. So all owners stop first, and then start again. New names disturb only the shards that must move.
-Creates the shards if there are none. From then on, --shards and --names of `shards run` have no effect.")]
+Changing the number of shards changes which shard each key belongs to, so all owners stop their work
+before any of them starts again. Changing the names only interrupts the shards that have to move.
+
+Creates the shards if they don't exist. After you run this command, the --shards and --names options
+of `atomix shards run` are ignored.")]
     Set {
         #[command(flatten)]
         at: At,
@@ -115,12 +146,12 @@ Creates the shards if there are none. From then on, --shards and --names of `sha
 Example:
   atomix shards remove /orders web-7 --cluster 127.0.0.1:8701
 
-The shards of an absent member move at once. A member that runs stops its work, hands over, and ends with an error. If it hangs, also end
-its session with `atomix session end`.")]
+If the member is absent, its shards move immediately. If it is running, it stops its work, releases
+its shards and exits with an error. If it hangs instead, end its session with `atomix session end`.")]
     Remove {
         #[command(flatten)]
         at: At,
-        /// Name of the member
+        /// Name of the member, as shown by `atomix shards status`
         member: String,
     },
 }

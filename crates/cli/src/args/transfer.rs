@@ -14,17 +14,23 @@ Examples:
   atomix export /team --cluster 127.0.0.1:8701 > team.jsonl
   atomix export /users --from atomix.backup | atomix import - --cluster 127.0.0.1:8701
 
-The export shows one point in time. From a cluster, it needs the right `manage` at /, and disk space for a backup in TMPDIR.
-Locks, elections, groups and the like are left out. Exits with 1 if there is nothing at the path, or a resource
-whose data only a backup can hold.")]
+An export is a consistent copy of the data at one point in time. To export from a running cluster,
+you need the `manage` permission at /, and enough free space in TMPDIR for a backup of the whole
+cluster.
+
+Resources that only describe connected clients, such as locks, elections and groups, are left out.
+
+Exits with 1 if there is nothing at the path, or if the path contains a resource that can't be
+exported, such as a custom resource. Use `atomix backup` to save those, or skip them with
+--allow-incomplete.")]
 pub(crate) struct Export {
-    /// A resource or a folder, such as /team. / stands for all
+    /// Resource or folder to export, such as /team. Use / to export everything
     #[arg(value_parser = folder)]
     pub(crate) path: String,
-    /// Read this backup instead of a cluster; - is standard input
+    /// Export from this backup instead of from a running cluster. Use `-` for standard input
     #[arg(long, value_name = "BACKUP")]
     pub(crate) from: Option<PathBuf>,
-    /// Leave out resources that can't be exported, such as a program's own kinds
+    /// Skip resources that can't be exported, such as custom resources, instead of failing
     #[arg(long)]
     pub(crate) allow_incomplete: bool,
     #[command(flatten)]
@@ -37,29 +43,46 @@ Examples:
   atomix import team.jsonl --dry-run --cluster 127.0.0.1:8701
   atomix import team.jsonl --to /team-copy --cluster 127.0.0.1:8701
 
-The command checks the whole file and compares it with the cluster before it writes. It removes nothing. Exits with 2
-if the file has a fault, and with 1 if the cluster has other content and no option says what to do. Nothing is changed
-then. After an interruption or exit code 4, run the same command again: it adds what is missing, and no task twice.")]
+Before it writes anything, the command validates the whole file and compares it with the data in the
+cluster. An import never deletes data.
+
+Columns of the report, which counts the file's lines for each resource:
+  path         The resource's path in the cluster.
+  kind         The resource type.
+  new          Lines whose data wasn't in the cluster yet.
+  same         Lines whose data was already in the cluster.
+  overwritten  Lines that replaced different data, because of --overwrite.
+  skipped      Lines that were left out, because of --skip-existing or because a task's key
+               was already in use.
+  conflicts    Lines that conflict with the data in the cluster.
+
+Exits with 2 if the file is invalid, and with 1 if it conflicts with data in the cluster. In both
+cases, nothing is imported. To resolve conflicts, use --overwrite, --skip-existing or --append.
+
+If the import is interrupted or exits with 4, run the same command again. It imports whatever is
+still missing, and doesn't add any task twice.")]
 #[expect(clippy::struct_excessive_bools, reason = "each is a flag")]
 pub(crate) struct Import {
-    /// What `atomix export` has written, or - for standard input
+    /// File written by `atomix export`, or `-` for standard input
     pub(crate) file: PathBuf,
-    /// Import at this path instead of the one that was exported
+    /// Import to this path instead of the path that was exported
     #[arg(long, value_name = "PATH", value_parser = folder)]
     pub(crate) to: Option<String>,
-    /// Print what would change, and change nothing. Needs the right `write` for a queue that does not exist yet
+    /// Show what would change without changing anything. For a queue that doesn't exist yet, this still
+    /// requires the `write` permission
     #[arg(long)]
     pub(crate) dry_run: bool,
-    /// Replace entries, values and settings that differ from the file
+    /// Overwrite entries, values and settings in the cluster that differ from the file
     #[arg(long, conflicts_with = "skip_existing")]
     pub(crate) overwrite: bool,
-    /// Keep what differs from the file, and add no tasks to a queue that has some
+    /// Keep data in the cluster that differs from the file, and don't add tasks to queues that already have
+    /// some
     #[arg(long)]
     pub(crate) skip_existing: bool,
-    /// Add the tasks also to a queue that has some
+    /// Add the file's tasks even to queues that already have tasks
     #[arg(long)]
     pub(crate) append: bool,
-    /// Don't raise this cluster's fencing tokens and ids above those of the exported one
+    /// Don't advance this cluster's fencing tokens and IDs past those of the exported cluster
     #[arg(long)]
     pub(crate) allow_lower_tokens: bool,
     /// Print JSON

@@ -15,33 +15,50 @@ Examples:
   atomix upgrade status --cluster 127.0.0.1:8701
   atomix upgrade finish --cluster 127.0.0.1:8701
 
-When all voters and learners run a new release, the leader switches on what it adds. After that, the previous release may be unable to run.
-A hold delays that moment, so that any or all servers can be rolled back. With rules, these commands need the right `manage` at `/`.")]
+Once all voters and standbys run a new version, the leader finishes the upgrade by enabling that
+version's features. After that, the previous version may no longer be able to run on the cluster's
+data. A hold keeps the new features disabled, so that you can still roll back some or all of the
+servers.
+
+If the cluster has ACL rules, these commands require the `manage` permission at /.")]
 pub(crate) enum Upgrade {
-    /// Keeps the present or the next upgrade open for a rollback
+    /// Keeps the new features of the current or next upgrade disabled, so that you can still roll back
     #[command(after_help = "\
 Examples:
   atomix upgrade hold --cluster 127.0.0.1:8701
   atomix upgrade hold --for 24h --cluster 127.0.0.1:8701
 
-The hold replaces an earlier one. A leader before 0.1.3 can't store a hold: start the new servers with ATOMIX_HOLD_UPGRADES=manual instead.")]
+A new hold replaces any existing one. A leader that runs a version older than 0.1.3 doesn't support
+this command. In that case, start the upgraded servers with ATOMIX_HOLD_UPGRADES=manual instead.")]
     Hold {
         #[command(flatten)]
         look: ClusterQuery,
-        /// End the hold after this time [default: at `atomix upgrade finish`]
+        /// End the hold automatically after this time [default: hold until `atomix upgrade finish`]
         #[arg(long = "for", value_name = "DURATION", value_parser = duration)]
         time: Option<Duration>,
     },
-    /// Prints the hold, what is not switched on yet, and the members that the upgrade waits for
+    /// Shows whether an upgrade is held, which features are still disabled, and which members it is waiting
+    /// for
     #[command(after_help = "\
 Example:
-  atomix upgrade status --cluster 127.0.0.1:8701")]
+  atomix upgrade status --cluster 127.0.0.1:8701
+
+Lines of the output:
+  upgrade                 `in-progress` if some new features are still disabled, `held` if a hold is
+                          keeping them disabled, `finished` if all are enabled, or `next-is-held` if
+                          all are enabled and a hold is in place for the next upgrade.
+  held                    How long the hold has been in place, and what created it.
+  ends                    When the hold ends.
+  hold-upgrades           The longest --hold-upgrades setting among the voters and standbys.
+  new features still off  Features that some members support, but that aren't enabled yet.
+  waiting for             Members that don't support those features yet, or aren't responding.")]
     Status(ClusterQuery),
-    /// Switches on what all members have, and ends the hold; this can't be undone
+    /// Enables the new features that all members support, and ends the hold. This can't be undone
     #[command(after_help = "\
 Example:
   atomix upgrade finish --cluster 127.0.0.1:8701
 
-While a member is down or runs an earlier release, the hold stays. If nothing can be switched on for that reason, the command exits with 1.")]
+The hold remains in place as long as a member is down or still runs an older version. If that
+prevents the command from enabling any feature, it exits with 1.")]
     Finish(ClusterQuery),
 }

@@ -19,7 +19,7 @@ Examples:
   atomix tasks work /mails --concurrency 8 --cluster 127.0.0.1:8701 -- ./send.sh
   atomix tasks list /mails --cluster 127.0.0.1:8701")]
 pub(crate) enum Tasks {
-    /// Adds a task, or one for each line of a file
+    /// Submits a task, or one task for each line of a file
     #[command(after_help = "\
 Examples:
   atomix tasks submit /mails ada@example.org --attempts 3 --cluster 127.0.0.1:8701
@@ -27,30 +27,44 @@ Examples:
   atomix tasks submit /orders 'order 17 paid' --group customer/7 --header traceparent=00-4bf92f-01 --cluster 127.0.0.1:8701
   atomix tasks submit /mails --lines addresses.txt --priority -1 --cluster 127.0.0.1:8701
 
-The task is done at least once, or ends as dead. If a task with its key waits or is in progress, nothing is added, and the exit code is 0.
+A task is retried until it succeeds or is marked as dead, so it may run more than once. If you use
+--key and a task with that key is already waiting or in progress, nothing is added and the command
+still exits with 0.
 
---lines skips blank lines, and spaces at the end of a line. It checks all lines before it adds the first task. If it fails later, it exits
-with 4 and names the line at which to go on.
+With --lines, blank lines and trailing spaces are ignored, and all lines are validated before the
+first task is submitted. If the command fails after that, it exits with 4 and tells you which line
+to continue from.
 
-The given settings must be those of the queue, unless it has the default ones, or is empty and unused. After `atomix tasks configure` has changed
-them, other settings only cause a warning.")]
+Any queue settings that you pass, such as --attempts, must match the queue's existing settings. They
+only replace the existing ones if the queue has the default settings, or is empty and unused. If the
+queue was set up with `atomix tasks configure`, different settings are ignored with a warning.")]
     Submit(Submit),
-    /// Runs a command for one task, and exits; for a lasting worker, prefer `work`
+    /// Takes one task, runs a command for it, and exits (use `work` for a long-running worker)
     #[command(after_help = "\
 Example:
   atomix tasks run /mails --cluster 127.0.0.1:8701 -- sh -c 'echo \"a mail to $ATOMIX_TASK\"'
 
-The command gets ATOMIX_TASK: text, or JSON if the task is not text. ATOMIX_TASK_ATTEMPT is the number of this attempt. It also gets
-ATOMIX_TASK_ID and the fencing token ATOMIX_TASK_TOKEN, and ATOMIX_TASK_KEY, ATOMIX_TASK_GROUP, ATOMIX_TASK_TICK and
-ATOMIX_TASK_HEADERS, which is a JSON object, if the task has them.
+Environment variables for your command (the last four are only set if they apply to the task):
+  ATOMIX_TASK          The task itself. A task that isn't a string is passed as JSON.
+  ATOMIX_TASK_ID       The task's ID.
+  ATOMIX_TASK_ATTEMPT  The number of this attempt.
+  ATOMIX_TASK_TOKEN    The fencing token of this attempt.
+  ATOMIX_TASK_KEY      The task's deduplication key.
+  ATOMIX_TASK_GROUP    The task's group.
+  ATOMIX_TASK_HEADERS  The task's headers, as a JSON object.
+  ATOMIX_TASK_TICK     The time for which a schedule submitted the task.
 
-If the command exits with 0, the task is done. Otherwise a worker gets it again after the backoff of the queue. When the task is lost, the
-command is ended, and `tasks run` exits with 5.
+If your command exits with 0, the task is complete. Otherwise, the attempt has failed, and the queue
+retries the task after its backoff. If this process loses the task, for example because its session
+expires, your command is stopped and `tasks run` exits with 5.
 
-At SIGTERM, the command may finish, and its result counts. A second signal, or --stop-timeout, ends it and gives the task back without using
-up an attempt. SIGINT, SIGHUP and SIGQUIT go to the command, and give the task back too. After any of these signals the exit code is 130.
-A task with a single attempt is dead instead of given back.
-All else is as with `atomix lock run`.")]
+After SIGTERM, your command is allowed to finish, and its result counts. If a second signal arrives
+or --stop-timeout passes, the command is stopped, and the task returns to the queue without using up
+an attempt. SIGINT, SIGHUP and SIGQUIT are forwarded to your command, and also return the task to
+the queue. If the queue allows only one attempt, the task is marked as dead instead of being
+returned. After any of these signals, `tasks run` exits with 130.
+
+Child processes and other exit codes are handled as described in `atomix lock run --help`.")]
     Run {
         #[command(flatten)]
         at: At,
@@ -61,21 +75,25 @@ All else is as with `atomix lock run`.")]
         #[command(flatten)]
         settings: TaskSettings,
     },
-    /// Runs a command for each task, several at a time, until a signal arrives
+    /// Starts a worker that runs a command for each task until you stop it
     #[command(after_help = "\
 Examples:
   atomix tasks work /mails --concurrency 8 --stop-timeout 1m --cluster 127.0.0.1:8701 -- ./send.sh
   atomix tasks work /mails --dead-on 65 --retry-on 75=10m --keep-stderr --cluster 127.0.0.1:8701 -- ./send.sh
 
-Each command runs as with `atomix tasks run`, but without standard input. The worker reports each failed attempt on standard error. After an
-outage of the cluster, it connects again. If the command can't be started, it gives the task back and exits with 2.
+Your command runs as described in `atomix tasks run --help`, except that it has no standard input.
+The worker reports each failed attempt on standard error, and reconnects automatically after a
+cluster outage. If your command can't be started, the worker returns the task to the queue and exits
+with 2.
 
-At SIGTERM, SIGINT, SIGHUP or SIGQUIT, the worker takes no new task, waits for its commands, and exits with 0. A second signal, or
---stop-timeout, ends them and gives their tasks back without using up an attempt. A task with a single attempt is dead instead.")]
+On SIGTERM, SIGINT, SIGHUP or SIGQUIT, the worker stops taking new tasks, waits for the running
+commands to finish, and exits with 0. If a second signal arrives or --stop-timeout passes, the
+commands are stopped, and their tasks return to the queue without using up an attempt. If the queue
+allows only one attempt, those tasks are marked as dead instead.")]
     Work {
         #[command(flatten)]
         at: At,
-        /// Run at most this many commands at a time
+        /// Maximum number of commands to run at the same time
         #[arg(long, value_name = "NUMBER", default_value = "1", value_parser = clap::value_parser!(u16).range(1..=1_024))]
         concurrency: u16,
         #[command(flatten)]
@@ -83,20 +101,48 @@ At SIGTERM, SIGINT, SIGHUP or SIGQUIT, the worker takes no new task, waits for i
         #[command(flatten)]
         settings: TaskSettings,
     },
-    /// Prints the numbers of tasks, the settings, and the schedules
+    /// Shows a queue's task counts, settings, workers and schedules
+    #[command(after_help = "\
+Example:
+  atomix tasks status /mails --cluster 127.0.0.1:8701
+
+Task counts in the first line:
+  due         Tasks that are ready to run, including those waiting for an earlier task in their
+              group.
+  delayed     Tasks that are waiting for their delay or backoff to pass.
+  unreadable  Tasks that are waiting because a worker couldn't decode them.
+  in hand     Tasks that are in progress.
+  dead        Tasks that used up their attempts or failed permanently.
+
+The counts are followed by the queue's settings, its workers and its schedules. For the columns of
+those tables, see `atomix holders --help` and `atomix tasks schedules --help`.")]
     Status(ResourceQuery),
-    /// Prints the tasks that are in progress (`in hand`), wait, or are dead
+    /// Lists the tasks that are in progress, waiting or dead
     #[command(after_help = "\
 Examples:
   atomix tasks list /mails --cluster 127.0.0.1:8701
   atomix tasks list /mails --state dead --json --cluster 127.0.0.1:8701
 
-A task is `unreadable` while it waits because no worker that got it could decode it. It is `late` while its worker goes on beyond the
-patience. The table shortens long texts: see `atomix tasks show`. With --json, each line is an object with all that is known of a task.
+Columns:
+  id          The task's ID.
+  state       `waiting`, `in hand` (in progress) or `dead`. A waiting task is `unreadable` if the
+              workers that received it couldn't decode it. A task is `late` if a worker is still
+              running it after the queue's --patience ran out.
+  age         The time since the task was submitted.
+  attempts    The number of attempts so far.
+  due         When a waiting task is ready to run.
+  priority    Tasks with a higher priority run first.
+  key         The task's deduplication key.
+  task        The task itself.
+  last error  Why the most recent failed attempt failed.
 
-The list is read in pages. So a task that changes its state meanwhile may be missing, or appear twice.")]
+Long values are shortened in the table. To see them in full, use `atomix tasks show` or --json,
+which prints one JSON object per task.
+
+The list is read one page at a time, so a task that changes state while the command runs may be
+missing or appear twice.")]
     List(TaskList),
-    /// Prints a task, with its last five errors
+    /// Shows the details of a task, including its last five errors
     Show {
         #[command(flatten)]
         task: ChosenTask,
@@ -104,33 +150,41 @@ The list is read in pages. So a task that changes its state meanwhile may be mis
         #[arg(long)]
         json: bool,
     },
-    /// Removes a task that waits; exits with 1 if it is in progress, dead or gone
+    /// Removes a waiting task, or exits with 1 if the task is in progress, is dead or doesn't exist
     Cancel(ChosenTask),
-    /// Prints the dead tasks for scripts, one a line: id, attempts, reason of the last return, task; to see their
-    /// errors, prefer `list --state dead`
+    /// Prints the dead tasks in a format for scripts, one per line
+    #[command(after_help = "\
+Example:
+  atomix tasks dead /mails --cluster 127.0.0.1:8701
+
+Each line has four fields, separated by tabs: the task's ID, the number of attempts, how the last
+attempt ended (such as `failed` or `session ended`) and the task itself. For a table that is easier
+to read and includes the errors, use `atomix tasks list --state dead`.")]
     Dead {
         #[command(flatten)]
         look: ResourceQuery,
-        /// Also print age, key and last error
+        /// Add three more fields: the task's age, key and last error
         #[arg(long)]
         long: bool,
     },
-    /// Returns a dead task to the queue, or all
+    /// Returns one or all dead tasks to the queue, so that they run again
     Revive(DeadTasks),
-    /// Removes a dead task, or all
+    /// Permanently removes one or all dead tasks
     Discard(DeadTasks),
-    /// Hands out no further task until `resume`; attempts that are in progress go on, and clients can submit
+    /// Stops delivering tasks to workers. Running tasks continue, and clients can still submit new ones
     Pause(At),
-    /// Ends a pause
+    /// Starts delivering tasks again after `atomix tasks pause`
     Resume(At),
-    /// Changes settings, also while the queue is in use, and prints all settings
+    /// Changes a queue's settings, even while it is in use, and prints the resulting settings
     #[command(after_help = "\
 Examples:
   atomix tasks configure /mails --attempts 10 --backoff 1s..1h --cluster 127.0.0.1:8701
   atomix tasks configure /mails --time-limit none --cluster 127.0.0.1:8701
 
-Settings that are not given stay. Creates the queue if there is none. An attempt that is in progress keeps its patience and its time limit,
-and a task that waits keeps its time.")]
+Creates the queue if it doesn't exist. Settings that you don't specify keep their current values.
+
+Attempts that are already in progress keep their original --patience and --time-limit, and tasks
+that are already waiting keep their due times.")]
     #[command(mut_group("TaskSettings", |settings| settings.required(true)))]
     Configure {
         #[command(flatten)]
@@ -138,22 +192,35 @@ and a task that waits keeps its time.")]
         #[command(flatten)]
         settings: TaskSettings,
     },
-    /// Adds a task at each tick of an interval or a cron expression, until a signal arrives
+    /// Submits a task at a fixed interval or on a cron schedule, until you stop it
     #[command(after_help = "\
 Examples:
   atomix tasks schedule /jobs feeds poll --every 10m --key feeds --cluster 127.0.0.1:8701
   atomix tasks schedule /jobs nightly report --cron '30 2 * * *' --time-zone Europe/Berlin --cluster 127.0.0.1:8701
 
-The servers make no ticks: this command must keep running. Run it on several machines with the same name, and each tick still gets exactly
-one task. It goes on after an outage of the cluster. With --key, a tick adds no task while the last one waits or is in progress.")]
+The servers don't run schedules, so tasks are only submitted while this command is running. For
+redundancy, run it on several machines with the same schedule name. Exactly one task is still
+submitted for each scheduled time. The command continues automatically after a cluster outage.
+
+With --key, a scheduled time is skipped if the previous task is still waiting or in progress.")]
     Schedule(TaskSchedule),
-    /// Prints the schedules that have run on a queue, with their last and next ticks
+    /// Lists the schedules that have run on a queue, with their last and next scheduled times
+    #[command(after_help = "\
+Example:
+  atomix tasks schedules /jobs --cluster 127.0.0.1:8701
+
+Columns:
+  schedule   The schedule's name.
+  times      Its interval, or its cron expression and time zone.
+  last tick  The scheduled time of the last task that the schedule submitted, in UTC.
+  next tick  The next scheduled time, in UTC. A task is only submitted then if a process is running
+             the schedule.")]
     Schedules(ResourceQuery),
-    /// Forgets a schedule; a process that still runs it brings it back with its next tick
+    /// Removes a queue's record of a schedule. Stop the processes that run it first, or they will recreate it
     ForgetSchedule {
         #[command(flatten)]
         at: At,
-        /// Name of the schedule
+        /// Name of the schedule, as shown by `atomix tasks schedules`
         name: String,
     },
 }
@@ -163,16 +230,17 @@ one task. It goes on after an outage of the cluster. With --key, a tick adds no 
 pub(crate) struct Submit {
     #[command(flatten)]
     pub(crate) value: ValueAt,
-    /// Add a task for each line of this file; `-` is standard input
+    /// Submit one task for each line of this file. Use `-` for standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["value", "key"])]
     pub(crate) lines: Option<PathBuf>,
-    /// With --lines: each line is also the key of its task
+    /// With --lines, use each line as its task's deduplication key
     #[arg(long, requires = "lines", conflicts_with_all = ["value", "key"])]
     pub(crate) unique: bool,
-    /// Print a line for each task: its id, a tab, and `added`, or `exists` if a task has its key
+    /// Print each task's ID, followed by a tab and `added`, or `exists` if the queue already had a task with
+    /// that key
     #[arg(long)]
     pub(crate) long: bool,
-    /// Wait for the task, and print its outcome; exits with 1 if it was not done
+    /// Wait for the task to finish and print its outcome. Exits with 1 if the task didn't succeed
     #[arg(long, conflicts_with_all = ["lines", "unique", "long", "delay", "priority", "key", "rerun", "group", "header"])]
     pub(crate) outcome: bool,
     #[command(flatten)]
@@ -186,13 +254,13 @@ pub(crate) struct Submit {
 pub(crate) struct TaskList {
     #[command(flatten)]
     pub(crate) look: ResourceQuery,
-    /// Only tasks in these states; `waiting` includes `unreadable`
+    /// List only the tasks in these states. `in-hand` means in progress, and `waiting` includes `unreadable`
     #[arg(long, value_name = "STATE,...", value_delimiter = ',')]
     pub(crate) state: Vec<ListedState>,
-    /// At most this many tasks of each state, oldest first [default: 100; with --json, all]
+    /// List at most this many tasks in each state, oldest first [default: 100, or all with --json]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u64).range(1..))]
     pub(crate) limit: Option<u64>,
-    /// All tasks
+    /// List all tasks, without a limit
     #[arg(long, conflicts_with = "limit")]
     pub(crate) all: bool,
 }
@@ -211,10 +279,11 @@ pub(crate) enum ListedState {
 pub(crate) struct ChosenTask {
     #[command(flatten)]
     pub(crate) at: At,
-    /// The id, as `atomix tasks list` prints it
+    /// ID of the task, as shown by `atomix tasks list`
     #[arg(required_unless_present = "key")]
     pub(crate) id: Option<u64>,
-    /// The key of a task that waits or is in progress
+    /// Select the task by its deduplication key instead. This only finds tasks that are waiting or in
+    /// progress
     #[arg(long, conflicts_with = "id")]
     pub(crate) key: Option<String>,
 }
@@ -224,10 +293,10 @@ pub(crate) struct ChosenTask {
 pub(crate) struct DeadTasks {
     #[command(flatten)]
     pub(crate) at: At,
-    /// The id, as `atomix tasks dead` prints it
+    /// ID of the task, as shown by `atomix tasks dead`
     #[arg(required_unless_present = "all")]
     pub(crate) id: Option<u64>,
-    /// All dead tasks; prints their number
+    /// Select all dead tasks, and print how many were affected
     #[arg(long, conflicts_with = "id")]
     pub(crate) all: bool,
 }
@@ -238,29 +307,31 @@ pub(crate) struct DeadTasks {
 pub(crate) struct TaskSchedule {
     #[command(flatten)]
     pub(crate) at: At,
-    /// Name of the schedule within its queue
+    /// Name that identifies the schedule within its queue
     pub(crate) name: String,
-    /// The task; `-` reads it from standard input
+    /// Task to submit each time, or `-` to read it from standard input
     #[arg(allow_negative_numbers = true)]
     pub(crate) value: String,
-    /// Take the task as JSON
+    /// Parse the task as JSON
     #[arg(long)]
     pub(crate) json: bool,
-    /// Tick at each multiple of this time since 1970: 1h ticks at each full hour
+    /// Submit a task at this interval. Intervals are counted from the Unix epoch, so 1h means every hour on
+    /// the hour
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub(crate) every: Option<Duration>,
-    /// Run when this matches: minute, hour, day, month and weekday, as in crontab (1 is Monday; 0 and 7 are
-    /// Sunday). With six fields, the seconds come first
+    /// Submit a task whenever this cron expression matches. The fields are minute, hour, day, month and
+    /// weekday, as in crontab (1 is Monday, and both 0 and 7 are Sunday). With six fields, the seconds come
+    /// first
     #[arg(long, value_name = "EXPRESSION", requires = "time_zone")]
     pub(crate) cron: Option<String>,
-    /// Time zone of --cron, such as Europe/Berlin or UTC
+    /// Time zone for --cron, such as Europe/Berlin or UTC
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     pub(crate) time_zone: Option<String>,
-    /// Which ticks get a task if they were missed, because no process ran the schedule or the cluster was
-    /// away
+    /// What to do about scheduled times that were missed because the schedule wasn't running or the cluster
+    /// was unavailable: submit a task for the `latest` one, submit a task for `all` of them, or `skip` them
     #[arg(long, value_name = "POLICY", default_value = "latest")]
     pub(crate) missed: MissedTicks,
-    /// A tick counts as missed when it is this late [default: 1m]
+    /// How long after a scheduled time it counts as missed [default: 1m]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) tolerance: Option<Duration>,
     #[command(flatten)]

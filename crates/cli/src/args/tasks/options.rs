@@ -14,26 +14,29 @@ pub(crate) type Bound<T> = Option<T>;
 
 /// Settings of a task queue.
 #[derive(Debug, Default, PartialEq, Args)]
-#[command(next_help_heading = "Settings of the queue")]
+#[command(next_help_heading = "Queue settings")]
 pub(crate) struct TaskSettings {
-    /// How many workers get a task before it is dead, or `none` [default: any number]
+    /// Maximum number of attempts, including the first, before a task is marked as dead. Use `none` for no
+    /// limit [default: none]
     #[arg(long, value_name = "NUMBER", value_parser = |text: &str| bound(text, attempts))]
     pub(crate) attempts: Option<Bound<u32>>,
-    /// Timeout after which another worker gets the task, or `none` [default: any time]
+    /// Visibility timeout: how long a worker can keep a task before the attempt counts as failed and the
+    /// queue offers the task again. Use `none` for no timeout [default: none]
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, duration))]
     pub(crate) patience: Option<Bound<Duration>>,
-    /// Timeout after which an attempt is ended, even with --extend, or `none` [default: any time]
+    /// How long an attempt can run before it is stopped and counts as failed, even with --extend. Use `none`
+    /// for no limit [default: none]
     #[arg(long, value_name = "DURATION", value_parser = |text: &str| bound(text, positive_duration))]
     pub(crate) time_limit: Option<Bound<Duration>>,
-    /// Wait after a failed attempt, which doubles up to the maximum; one duration is a constant wait
-    /// [default: 250ms..5m]
+    /// Delay before a failed task is retried. It starts at FIRST and doubles with each failure, up to
+    /// LONGEST. Pass a single duration for a constant delay [default: 250ms..5m]
     #[arg(long, value_name = "FIRST..LONGEST", value_parser = backoff)]
     pub(crate) backoff: Option<(Duration, Duration)>,
-    /// How many tasks the queue may have, including dead ones, or `none` [default: any number]
+    /// Maximum number of tasks in the queue, including dead ones. Use `none` for no limit [default: none]
     #[arg(long, value_name = "NUMBER", value_parser = |text: &str| bound(text, capacity))]
     pub(crate) capacity: Option<Bound<u64>>,
-    /// How many attempts all workers together may begin in a period, as in 10/s or 100/5m, or `none`
-    /// [default: any number]
+    /// Maximum number of attempts that can start per period across all workers, such as 10/s or 100/5m. Use
+    /// `none` for no limit [default: none]
     #[arg(long, value_name = "NUMBER/PERIOD", value_parser = |text: &str| bound(text, rate_limit))]
     pub(crate) rate_limit: Option<Bound<(u32, Duration)>>,
 }
@@ -41,22 +44,23 @@ pub(crate) struct TaskSettings {
 /// Options of a new task.
 #[derive(Debug, Default, PartialEq, Args)]
 pub(crate) struct Submission {
-    /// No worker gets the task before this time has passed
+    /// Wait this long before delivering the task to a worker
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) delay: Option<Duration>,
-    /// From -128 to 127; workers get tasks with a higher priority first [default: 0]
+    /// Priority from -128 to 127. Tasks with a higher priority are delivered first [default: 0]
     #[arg(long, value_name = "NUMBER", allow_negative_numbers = true)]
     pub(crate) priority: Option<i8>,
-    /// Do not add the task while another one with this key waits or is in progress
+    /// Deduplication key. The task isn't added if another task with this key is waiting or in progress
     #[arg(long, value_parser = task_key)]
     pub(crate) key: Option<String>,
-    /// If a worker has the task with the same key, add this one all the same, to run afterwards
+    /// If the task with the same key is already in progress, add this one anyway and run it afterward
     #[arg(long)]
     pub(crate) rerun: bool,
-    /// The tasks of a group run one at a time, in the order of their submission; groups take turns
+    /// Task group. Tasks in the same group run one at a time, in the order in which they were submitted.
+    /// Different groups take turns
     #[arg(long, value_name = "NAME", value_parser = task_key)]
     pub(crate) group: Option<String>,
-    /// A header for the worker, such as a trace context; may be repeated
+    /// Header to pass to the worker, such as a trace context. Can be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = header)]
     pub(crate) header: Vec<(String, String)>,
 }
@@ -64,23 +68,23 @@ pub(crate) struct Submission {
 /// The command that does a task, and the meaning of its exit codes.
 #[derive(Debug, Args)]
 pub(crate) struct Handler {
-    /// After the signal to stop, wait at most this long for the command [default: any time]
+    /// How long a running command has to finish after this process is asked to stop [default: no limit]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(crate) stop_timeout: Option<Duration>,
-    /// After these exit codes, the task is dead at once
+    /// Mark the task as dead, without retrying it, if the command exits with one of these codes
     #[arg(long, value_name = "CODE,...", value_delimiter = ',', value_parser = exit_code)]
     pub(crate) dead_on: Vec<u8>,
-    /// After this exit code, the task waits this long in place of the backoff
+    /// If the command exits with CODE, retry the task after DURATION instead of after the usual backoff
     #[arg(long, value_name = "CODE=DURATION,...", value_delimiter = ',', value_parser = code_with_delay)]
     pub(crate) retry_on: Vec<(u8, Duration)>,
-    /// As --retry-on, but the attempt does not count
+    /// If the command exits with CODE, retry the task after DURATION without using up an attempt
     #[arg(long, value_name = "CODE=DURATION,...", value_delimiter = ',', value_parser = code_with_delay)]
     pub(crate) postpone_on: Vec<(u8, Duration)>,
-    /// Each time the command touches the file $ATOMIX_TASK_PROGRESS, keep its task for this long, beyond the
-    /// patience
+    /// Let the command keep its task beyond --patience. Each time it touches the file named in
+    /// ATOMIX_TASK_PROGRESS, it keeps the task for this long
     #[arg(long, value_name = "DURATION", value_parser = positive_duration)]
     pub(crate) extend: Option<Duration>,
-    /// Keep the end of the command's standard error in the error of a failed attempt
+    /// When an attempt fails, store the end of the command's standard error with the task
     #[arg(long, conflicts_with = "command_only")]
     pub(crate) keep_stderr: bool,
     #[command(flatten)]
@@ -93,16 +97,16 @@ fn bound<T>(text: &str, parse: fn(&str) -> Result<T, String>) -> Result<Bound<T>
 
 fn attempts(text: &str) -> Result<u32, String> {
     let attempts = text.parse().ok().filter(|attempts| *attempts > 0);
-    attempts.ok_or_else(|| format!("write a number from 1 to {}, or `none`", u32::MAX))
+    attempts.ok_or_else(|| format!("expected a number from 1 to {}, or `none`", u32::MAX))
 }
 
 fn capacity(text: &str) -> Result<u64, String> {
-    text.parse().map_err(|_| "write a whole number such as 1000, or `none`".into())
+    text.parse().map_err(|_| "expected a whole number such as 1000, or `none`".into())
 }
 
 /// Parses `10/s` or `100/5m`.
 fn rate_limit(text: &str) -> Result<(u32, Duration), String> {
-    let form = "write a number above zero and a period, as in 10/s or 100/5m, or `none`";
+    let form = "expected a number above zero and a period, such as 10/s or 100/5m, or `none`";
     let (tasks, period) = text.split_once('/').ok_or(form)?;
     let tasks = tasks.trim().parse().ok().filter(|tasks| *tasks > 0).ok_or(form)?;
     let count = if period.trim_start().starts_with(char::is_alphabetic) { "1" } else { "" };
@@ -112,12 +116,14 @@ fn rate_limit(text: &str) -> Result<(u32, Duration), String> {
 fn header(text: &str) -> Result<(String, String), String> {
     let is_name = |name: &str| !name.is_empty() && !name.contains([' ', ':']);
     let parts = text.split_once('=').filter(|(name, _)| is_name(name));
-    let (name, value) = parts.ok_or("write a name and a value, as in traceparent=00-4bf92f-00f067-01")?;
+    let (name, value) = parts.ok_or("expected NAME=VALUE, such as traceparent=00-4bf92f-00f067-01")?;
     Ok((name.into(), value.into()))
 }
 
 pub(super) fn positive_duration(text: &str) -> Result<Duration, String> {
-    Some(duration(text)?).filter(|time| !time.is_zero()).ok_or_else(|| "it must be longer than zero".into())
+    Some(duration(text)?)
+        .filter(|time| !time.is_zero())
+        .ok_or_else(|| "the duration must be longer than zero".into())
 }
 
 /// Parses `1s..5m`, `10s` or `default`.
@@ -129,21 +135,25 @@ fn backoff(text: &str) -> Result<(Duration, Duration), String> {
     }
     let (first, longest) = text.split_once("..").unwrap_or((text, text));
     match (duration(first)?, duration(longest)?) {
-        (first, longest) if first > longest => Err("write the shorter wait first, as in 1s..5m".into()),
+        (first, longest) if first > longest => Err("the shorter delay must come first, as in 1s..5m".into()),
         (first, longest) if first.is_zero() && !longest.is_zero() => {
-            Err("a wait of zero never grows: begin with a longer one, as in 10ms..5m".into())
+            Err("a delay of zero can't grow by doubling: start with a longer one, as in 10ms..5m".into())
         }
         waits => Ok(waits),
     }
 }
 
 fn exit_code(text: &str) -> Result<u8, String> {
-    text.trim().parse().ok().filter(|code| *code > 0).ok_or_else(|| "write an exit code from 1 to 255".into())
+    text.trim()
+        .parse()
+        .ok()
+        .filter(|code| *code > 0)
+        .ok_or_else(|| "expected an exit code from 1 to 255".into())
 }
 
 /// Parses `75=30s`.
 fn code_with_delay(text: &str) -> Result<(u8, Duration), String> {
-    let (code, delay) = text.split_once('=').ok_or("write an exit code and a time, as in 75=30s")?;
+    let (code, delay) = text.split_once('=').ok_or("expected an exit code and a duration, such as 75=30s")?;
     Ok((exit_code(code)?, duration(delay)?))
 }
 
