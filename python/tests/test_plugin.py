@@ -139,7 +139,9 @@ def test_a_crash_leaves_no_server(tmp_path: Path) -> None:
     until(lambda: has_ended((tmp_path / "servers").read_text()))
 
 
-@pytest.mark.parametrize(("binary", "advice"), [("missing", "install the wheel"), ("false", "failed to start")])
+@pytest.mark.parametrize(
+    ("binary", "advice"), [("missing", "install the wheel"), ("false", "failed to start")]
+)
 def test_only_tests_with_the_fixture_need_a_server(tmp_path: Path, binary: str, advice: str) -> None:
     output = run(tmp_path, "test_user.py::test_unrelated test_user.py::test_empty[0]", binary)
     assert "1 passed, 1 error" in output and advice in output, output

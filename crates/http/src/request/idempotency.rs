@@ -209,10 +209,7 @@ async fn note_of(response: Response) -> Result<Bytes> {
     let status = response.status().as_u16().to_be_bytes();
     let body = to_bytes(response.into_body(), NOTE_BYTES - status.len()).await;
     let body = body.map_err(|error| {
-        Problem::new(
-            Code::Refused,
-            format!("can't store the response for retries with this `Idempotency-Key`: {error}"),
-        )
+        Problem::new(Code::Refused, format!("can't store the response for later retries: {error}"))
     })?;
     Ok([&status[..], &body].concat().into())
 }
