@@ -106,7 +106,7 @@ impl Cluster {
             .process_group(0)
             .spawn()?;
         // If the guard could not create the directory, it has printed the reason.
-        let missing = || io::Error::other("the guard created no directory for the data");
+        let missing = || io::Error::other("couldn't create a temporary directory for the servers' data");
         let root = PathBuf::from(BufReader::new(output).lines().next().ok_or_else(missing)??);
         let entry = ["--bootstrap".to_owned(), addresses.join(",")].to_vec();
         let server = |address| Server { address, behind_proxy: None, entry: entry.clone(), process: None };
@@ -288,7 +288,7 @@ impl Cluster {
         let Some(mut process) = self.servers[server].process.take() else { return Ok(None) };
         // `wait` closes the standard input of a child, which would end the server.
         let _stdin = process.stdin.take();
-        Ok(in_time(&format!("server {} to end", server + 1), within, process.wait()).await??.code())
+        Ok(in_time(&format!("server {} to exit", server + 1), within, process.wait()).await??.code())
     }
 
     /// Returns the status of a server, or `None` if the server doesn't respond.
@@ -336,7 +336,7 @@ impl Cluster {
     pub async fn stop(mut self) -> Result {
         self.kill_all().await?;
         drop(self.lease);
-        let _ = in_time("the guard to end", Duration::from_secs(10), self.guard.wait()).await?;
+        let _ = in_time("the cleanup process to exit", Duration::from_secs(10), self.guard.wait()).await?;
         ensure(!self.root.exists(), format!("{} could not be removed", self.root.display()))
     }
 }
@@ -391,7 +391,7 @@ pub(crate) async fn in_time<F: Future>(what: &str, within: Duration, future: F) 
 
 /// The failure of a wait.
 fn late(what: &str, within: Duration) -> Failure {
-    failure!(Unreachable, "waited {} ms for {what}", within.as_millis())
+    failure!(Unreachable, "timed out after waiting {} ms for {what}", within.as_millis())
 }
 
 /// Returns `wanted` free loopback addresses for servers that this process starts. Each call returns new

@@ -21,7 +21,9 @@ pub(crate) async fn readers(atomix: &Atomix, path: &str) -> Result<u32> {
 /// Converts the error of a query for clients. The last release without such queries is 0.1.1.
 pub(crate) fn explain_version(error: Error) -> Failure {
     if matches!(error, Error::Resource(ResourceError::NotUnderstood { .. })) {
-        return failure!("the servers are too old to name clients, holders and waiters: upgrade them");
+        return failure!(
+            "the servers run a version that can't list clients, holders or waiters: upgrade them"
+        );
     }
     error.into()
 }

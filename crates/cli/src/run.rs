@@ -54,7 +54,8 @@ pub fn run(register: impl FnOnce(Registry) -> Registry) -> ExitCode {
 /// ```
 pub fn run_over(open: impl FnOnce(&Path) -> Result<Box<dyn Storage>, Failure>) -> ExitCode {
     let open = Cell::new(Some(open));
-    let once = |path: &Path| open.take().ok_or_else(|| failure!("the storage is open already"))?(path);
+    let once =
+        |path: &Path| open.take().ok_or_else(|| failure!("the storage backend is already open"))?(path);
     start(Box::new(|registry| registry), Storages::OwnForServers(&once))
 }
 

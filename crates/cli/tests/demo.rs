@@ -21,8 +21,8 @@ async fn the_demo_passes_and_leaves_nothing() {
     let child = command(&["demo"]).env("TMPDIR", place.path()).spawn().expect("the binary starts");
     let ended = ended_within(WHOLE_DEMO, child).await;
     ended.check(0, &[]);
-    assert!(ended.out.contains("every check held"), "{}", ended.out);
-    assert_eq!(ended.out.matches("no command was done twice").count(), 1, "{}", ended.out);
+    assert!(ended.out.contains("every check passed"), "{}", ended.out);
+    assert_eq!(ended.out.matches("no command was applied twice").count(), 1, "{}", ended.out);
     let (_, summary) = ended.out.split_once("\npart ").expect("a summary");
     assert!(summary.contains("(j) ") && summary.lines().all(|line| line.len() <= 100), "{summary}");
     assert_eq!(left(place.path()), Vec::<PathBuf>::new());
@@ -56,7 +56,7 @@ async fn a_killed_demo_leaves_nothing() {
 #[tokio::test]
 async fn a_demo_killed_while_a_holder_is_stopped_leaves_nothing() {
     let place = tempfile::tempdir().expect("a directory");
-    let (child, pid) = under_way(place.path(), "another waits for the lock").await;
+    let (child, pid) = under_way(place.path(), "another client is waiting for the lock").await;
     until("a holder to be stopped", WAIT, async || {
         processes_in(place.path()).into_iter().any(is_stopped).then_some(())
     })

@@ -45,11 +45,17 @@ impl Identity {
             [Some(ca), Some(certificate), Some(key)] => {
                 Ok(Some(TlsFiles::new(ca).identity(certificate, key)))
             }
-            [None, ..] => bail!(Usage, "TLS needs the certificate of the CA: give --tls-ca or ATOMIX_TLS_CA"),
+            [None, ..] => bail!(Usage, "TLS requires a CA certificate: set --tls-ca or ATOMIX_TLS_CA"),
             [_, None, _] => {
-                bail!(Usage, "the TLS key needs its certificate: give --tls-cert or ATOMIX_TLS_CERT")
+                bail!(
+                    Usage,
+                    "a TLS key was specified without a certificate: set --tls-cert or ATOMIX_TLS_CERT"
+                )
             }
-            [.., None] => bail!(Usage, "the TLS certificate needs its key: give --tls-key or ATOMIX_TLS_KEY"),
+            [.., None] => bail!(
+                Usage,
+                "a TLS certificate was specified without its key: set --tls-key or ATOMIX_TLS_KEY"
+            ),
         }
     }
 

@@ -102,9 +102,10 @@ async fn run(
 /// the right that the client lacks.
 pub(crate) fn explained<T>(atomix: &Atomix, result: Result<T>) -> Result<T> {
     result.map_err(|failure| match (atomix.session_end(), atomix.missing_right()) {
-        (Some(end @ SessionEnd::Denied), Some(missing)) => {
-            Failure::new(failure.exit, format!("{end}; {}; the last refusal: {missing}", failure.message))
-        }
+        (Some(end @ SessionEnd::Denied), Some(missing)) => Failure::new(
+            failure.exit,
+            format!("{end}; {}; the most recent rejection was: {missing}", failure.message),
+        ),
         (
             Some(
                 end @ (SessionEnd::Restored

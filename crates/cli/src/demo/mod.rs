@@ -54,16 +54,19 @@ pub(crate) async fn run() -> Result {
     stage.cluster.stop().await?;
     result?;
     say!("\n{summary}");
-    let verdict = if all_held { "every check held" } else { "a check did NOT hold" };
-    say!("{verdict}; {:.1} s; no process and no file is left", stage.begin.elapsed().as_secs_f64());
-    ensure(all_held, "a check of the demo did not hold")
+    let verdict = if all_held { "every check passed" } else { "at least one check FAILED" };
+    say!(
+        "{verdict}; the demo took {:.1} s and left no processes or files behind",
+        stage.begin.elapsed().as_secs_f64()
+    );
+    ensure(all_held, "at least one of the demo's checks failed")
 }
 
 fn show_logs(cluster: &Cluster) {
     for server in 0..cluster.size() {
         let log = std::fs::read_to_string(cluster.log(server)).unwrap_or_default();
         let lines: Vec<&str> = log.lines().collect();
-        stderr::line(format_args!("-- the last lines of server {}:", server + 1));
+        stderr::line(format_args!("-- end of the log of server {}:", server + 1));
         for line in &lines[lines.len().saturating_sub(LOG_LINES)..] {
             stderr::line(line);
         }

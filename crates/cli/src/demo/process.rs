@@ -48,7 +48,7 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
     /// Waits for the next event. Returns it with the time of its arrival.
     pub(super) async fn next(&mut self) -> Result<(Instant, E)> {
         let next = in_time(&format!("{} to report an event", self.name), WAIT, self.arriving.recv()).await?;
-        let Some((at, event)) = next else { return Err(self.failure("ended early").await) };
+        let Some((at, event)) = next else { return Err(self.failure("exited early").await) };
         self.events.push(event.clone());
         Ok((at, event))
     }
@@ -73,7 +73,7 @@ impl<E: Clone + DeserializeOwned + Send + 'static> Process<E> {
     /// Has the process end cleanly, and waits for that. Returns all events that were not skipped.
     pub(super) async fn finish(mut self) -> Result<Vec<E>> {
         // `wait` closes the standard input of the child.
-        let status = in_time(&format!("{} to end", self.name), WAIT, self.child.wait()).await??;
+        let status = in_time(&format!("{} to exit", self.name), WAIT, self.child.wait()).await??;
         while let Some((_, event)) = self.arriving.recv().await {
             self.events.push(event);
         }

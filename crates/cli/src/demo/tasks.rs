@@ -36,7 +36,10 @@ impl<E> Tasks<E> {
     /// Closes the log, and waits until the tasks have ended. Returns all events.
     pub(super) async fn finish(self) -> Result<Vec<E>> {
         drop(self.reader);
-        in_time("the writer to end", WAIT, self.running.join_all()).await?.into_iter().collect::<Result>()?;
+        in_time("the writer to finish", WAIT, self.running.join_all())
+            .await?
+            .into_iter()
+            .collect::<Result>()?;
         Ok(self.log.send_replace(Vec::new()))
     }
 }

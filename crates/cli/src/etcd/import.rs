@@ -29,7 +29,8 @@ pub(crate) async fn run(Etcd::Import(args): Etcd) -> Result {
     let imported = imported.map_err(explain)?;
     if imported.has_users {
         note(
-            "etcd's users, passwords and roles are not copied: only this cluster's rules protect the keys now; see `atomix permit`",
+            "etcd's users, passwords and roles are not copied, so only this cluster's ACL rules protect the keys \
+             now: manage them with `atomix permit`",
         );
     }
     say!(
@@ -62,7 +63,11 @@ fn configure(args: &EtcdImport) -> Result<Import> {
 /// Returns the text of a file, without a byte order mark.
 fn read(file: &Path) -> Result<String> {
     let text = std::fs::read_to_string(file).map_err(|error| {
-        failure!(Usage, "can't read {}: {error}; name a text file in UTF-8", file.display())
+        failure!(
+            Usage,
+            "can't read {}: {error}; the file must be readable and contain UTF-8 text",
+            file.display()
+        )
     })?;
     Ok(text.trim_start_matches('\u{feff}').to_owned())
 }
@@ -71,10 +76,10 @@ fn explain(error: ImportError) -> Failure {
     match error {
         ImportError::Cluster(error) => error.into(),
         ImportError::Settings(_) => {
-            failure!(Usage, "{error}; see --source-ca, --source-cert and --source-key")
+            failure!(Usage, "{error}; check --source-ca, --source-cert and --source-key")
         }
         ImportError::Source(_) => {
-            failure!(Unreachable, "{error}; check its address, and the options --source-*")
+            failure!(Unreachable, "{error}; check etcd's address and the --source-* options")
         }
         ImportError::Changed { .. } => failure!("{error}, or add --despite-changes"),
         ImportError::OpenCluster => failure!("{error}, or add --despite-open-cluster"),

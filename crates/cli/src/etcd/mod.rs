@@ -17,4 +17,5 @@ pub(crate) use self::absent::{Listener, Listener as Gateway, register, run};
 pub(crate) use self::{import::run, serve::Listener};
 
 /// The problem of a build without the feature.
-pub(crate) const ABSENT: &str = "this build lacks etcd's API: build atomix-cli with `--features etcd`";
+pub(crate) const ABSENT: &str =
+    "this build doesn't include the etcd gateway: build atomix-cli with `--features etcd`";

@@ -11,19 +11,20 @@ use super::{Failure, changes, failure};
 use crate::output::text::message;
 
 /// The denial of a client without any rule. The server refuses it before it has named a path.
-const NO_RULES: &str = "no rule allows anything to this client";
+const NO_RULES: &str = "no rule allows this client to access the cluster";
 /// The remedy for that, if the command line has no path either.
-const FIRST_RULE: &str = "an operator adds its first rule with `atomix permit add CLIENT RIGHTS PREFIX`";
+const FIRST_RULE: &str =
+    "ask an operator to add its first rule with `atomix permit add CLIENT RIGHTS PREFIX`";
 /// Where to find the name for a rule. A client with a token does not know its own name.
-const NAME: &str = "the server's log has its name";
+const NAME: &str = "the server's log shows the name to use for CLIENT";
 
 /// Converts the error of a request that needs the right `manage` at `/`.
 pub(crate) fn of_manager(error: Error) -> Failure {
     match error {
         Error::Denied(Denial::Forbidden) | Error::Resource(ResourceError::NotDone(NotDone::Forbidden)) => {
             failure!(
-                "no rule allows this to this client, which lacks the right `manage` at /: use the certificate or token of a \
-                 manager, or have one run `atomix permit add CLIENT manage /`"
+                "no rule allows this request, which requires the `manage` permission at /: use a certificate or token \
+                 that has this permission, or ask an operator to run `atomix permit add CLIENT manage /`"
             )
         }
         error => error.into(),
@@ -45,7 +46,7 @@ pub(crate) fn naming(missing: &MissingRight, failure: Failure) -> Failure {
         // The proposed rule would hold for everybody.
         words.insert_str(
             0,
-            "this client has shown no token: if it has one, give it with --token-file; otherwise ",
+            "this client didn't send an access token: if you have one, pass it with --token-file. Without a token, ",
         );
     }
     Failure { message: failure.message.replacen(&Denial::Forbidden.to_string(), &words, 1), ..failure }
@@ -62,10 +63,11 @@ pub(crate) fn of_command(line: &ArgMatches, failure: Failure) -> Failure {
         return instead_of_read(right, failure);
     }
     let rule = format!(
-        "the command needs the right `{right}` at {path}, which an operator adds with `atomix permit add CLIENT {right} {}`",
+        "the command needs the `{right}` permission at {path}, so ask an operator to run \
+         `atomix permit add CLIENT {right} {}`",
         shell_word(&path)
     );
-    let unnamed = format!("no rule allows this to this client: {rule}; {NAME}");
+    let unnamed = format!("no rule allows this request: {rule}; {NAME}");
     let message = failure.message.replacen(FIRST_RULE, &rule, 1);
     Failure { message: message.replacen(&Denial::Forbidden.to_string(), &unnamed, 1), ..failure }
 }

@@ -118,7 +118,9 @@ pub(crate) fn try_write(bytes: &[u8]) -> Result<bool> {
             )
         }
         Err(error) => {
-            bail!("can't write to standard output: {error}; free disk space, or choose another target")
+            bail!(
+                "can't write to standard output: {error}; free up disk space, or redirect the output somewhere else"
+            )
         }
     }
 }
@@ -174,36 +176,42 @@ impl From<Error> for Failure {
             Error::DataDirectory { path, problem, .. } => (DataDirectory, &*advice(path, *problem)),
             Error::DuplicateIdentity(_) => (
                 DuplicateIdentity,
-                "don't empty either directory before you know which one is the copy. If this server is the original or replaces the other process, stop that one; otherwise give this server an empty data directory of its own",
+                "don't empty either data directory until you know which one is the copy. If this server is the \
+                 original, or is meant to replace the other process, stop the other process. Otherwise, start this \
+                 server with its own empty data directory",
             ),
             Error::CannotListen { reason, .. } if reason.contains("Permission denied") => (
                 Refused,
-                "a port below 1024 needs root or CAP_NET_BIND_SERVICE: choose a higher one in --listen",
+                "ports below 1024 require root or CAP_NET_BIND_SERVICE: use a higher port in --listen",
             ),
             Error::CannotListen { reason, .. } if reason.contains("assign requested address") => (
                 Refused,
-                "this machine has no such address: give --listen one of its own, and --advertise the one that others use",
+                "that address doesn't belong to this machine: set --listen to one of this machine's addresses, and \
+                 --advertise to the address that others use to reach it",
             ),
             Error::CannotListen { reason, .. } if reason.contains("lookup address") => {
                 (Refused, "check the host name in --listen")
             }
-            Error::CannotListen { .. } => {
-                (Refused, "does another process listen there? choose another --listen")
-            }
+            Error::CannotListen { .. } => (
+                Refused,
+                "another process may be using that address: stop it, or use a different --listen address",
+            ),
             Error::Unreachable { reason, .. } if reason.contains("TLS") => {
                 (Unreachable, "check --tls-ca, --tls-cert and --tls-key")
             }
             Error::Unreachable { .. } => (
                 Unreachable,
-                "is a majority of the servers running? check --cluster, and see `atomix status`",
+                "check --cluster, and run `atomix status` to see whether a majority of the servers is running",
             ),
-            Error::DifferentClusters(_) => (Usage, "check --cluster, and see `atomix status`"),
+            Error::DifferentClusters(_) => {
+                (Usage, "list the servers of only one cluster in --cluster; see `atomix status`")
+            }
             Error::DiskFailed(_) => (
                 DataDirectory,
                 "repair the disk, then start the server again; don't replace the disk unless the other servers have a leader, because it may hold the last copy of the data",
             ),
             Error::Stopped(_) | Error::Storage(_) => {
-                (DataDirectory, "remove the cause, then start the server again")
+                (DataDirectory, "fix the cause, then start the server again")
             }
             Error::Resource(ResourceError::NotDone(NotDone::TooLarge)) => {
                 return Failure::new(Refused, format!("{error}; {}", too_large::advice()));
@@ -265,42 +273,48 @@ from!(
 fn by_effect(effect: Effect) -> (Exit, &'static str) {
     match effect {
         Effect::NotDone => (Exit::Refused, "nothing was changed"),
-        Effect::Unknown => (Exit::OutcomeUnknown, "check whether it was done before you retry"),
-        Effect::Done => (Exit::OutcomeUnknown, "do not repeat it"),
+        Effect::Unknown => (Exit::OutcomeUnknown, "check whether the operation took effect before you retry"),
+        Effect::Done => (Exit::OutcomeUnknown, "the operation took effect, so don't repeat it"),
     }
 }
 
 fn resource(error: &ResourceError) -> (Exit, &'static str) {
     let advice = match error {
         ResourceError::Undecodable if !changes::is_expected() => {
-            "this resource holds other types than this command reads"
+            "this command can't read the type of data that the resource contains"
         }
         error if !error.is_not_done() => return by_effect(error.effect()),
         ResourceError::NotDone(NotDone::TimedOut) => {
-            return (Exit::Unreachable, "is a majority of the servers running?");
+            return (
+                Exit::Unreachable,
+                "run `atomix status` to see whether a majority of the servers is running",
+            );
         }
         ResourceError::NotDone(NotDone::AnswerLost) => {
-            return (Exit::Unreachable, "check the network, or ask for less at once");
+            return (Exit::Unreachable, "check the network, or request less data at a time");
         }
-        ResourceError::BadPath(_) => "a path is `/` and names, such as /users",
+        ResourceError::BadPath(_) => "use a path such as /users or /jobs/nightly",
         ResourceError::WrongKind { .. } => "choose another path",
         ResourceError::OtherConfiguration { .. } => {
             "all clients must use the same settings, so change this client's or use another path; only if nobody needs its contents, delete the resource and create a new one"
         }
         ResourceError::Stopped(_) => {
-            "correct its code, start all servers with the new code, then use `atomix resume`"
+            "fix the resource's code, restart all servers with the new code, and then run `atomix resume`"
         }
         ResourceError::Unencodable => {
-            "this map is of the first release and takes only text here; use a new map"
+            "this map was created by Atomix 0.1.0, so this command can only store strings in it: use a new map"
         }
         ResourceError::NotDone(NotDone::Full) => {
-            "nothing was changed. Never delete files in a data directory: enlarge the servers' disks, or delete data that you no longer need (`atomix list --sort bytes` finds the largest), and they accept commands again"
+            "nothing was changed. To make the servers accept writes again, enlarge their disks, or delete resources \
+             that you no longer need (`atomix list --sort bytes` finds the largest). Never delete files in a data \
+             directory"
         }
         ResourceError::NotDone(NotDone::OverQuota) => {
             "nothing was changed; `atomix list --sort bytes` finds the largest resources"
         }
         ResourceError::NotUnderstood { .. } => {
-            "if all servers are upgraded, `atomix upgrade finish` ends the hold, and rules out a rollback"
+            "if all servers already run the new version, the upgrade may be on hold: run `atomix upgrade finish` to \
+             enable the new features, after which you can no longer roll back"
         }
         ResourceError::InUse(_) => {
             "if its holders are still working, let them finish (`atomix holders` lists them); otherwise use --force to revoke what they hold and delete it"
@@ -308,7 +322,7 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
         ResourceError::NotDone(NotDone::Forbidden | NotDone::TooManyResources | NotDone::TooManyHandles) => {
             "nothing was changed"
         }
-        ResourceError::NotDone(_) => "retry",
+        ResourceError::NotDone(_) => "you can safely retry",
         _ => "nothing was changed",
     };
     (Exit::Refused, advice)
@@ -316,14 +330,17 @@ fn resource(error: &ResourceError) -> (Exit, &'static str) {
 
 /// Returns the remedy for a problem of a data directory.
 fn advice(path: &Path, problem: DirectoryProblem) -> String {
-    let verify = format!("`atomix log verify {}` reports what is wrong", path.display());
+    let verify = format!("`atomix log verify {}` shows what is wrong", path.display());
     let advice = match problem {
         DirectoryProblem::InUse => "stop the other server, or choose another --data-dir",
         DirectoryProblem::Unusable if files::is_data_directory(path) => {
-            "remove that cause, such as a read-only mount, then start the server again; in another --data-dir it would lack its data"
+            "fix the cause, such as a read-only mount, and start the server again. Don't switch to another \
+             --data-dir, because the server would start without its data"
         }
-        DirectoryProblem::Unusable => "choose a --data-dir that can be created and written",
-        DirectoryProblem::Failing => "check its disk, and the rights to its files, then start it again",
+        DirectoryProblem::Unusable => "choose a --data-dir that the server can create and write to",
+        DirectoryProblem::Failing => {
+            "check the disk and the permissions of the files, then start the server again"
+        }
         DirectoryProblem::Corrupt => {
             &format!("{verify}; {REJOIN}. Restore a backup only if no other server has the data")
         }
@@ -340,11 +357,14 @@ fn advice(path: &Path, problem: DirectoryProblem) -> String {
             &format!("the data is intact, so start the version that wrote it. If you can't, {REJOIN}")
         }
         DirectoryProblem::Unreadable => {
-            "nothing is lost: start the program that wrote it; or correct the type of the state, for example with `#[serde(default)]` at \
-             a field that can be missing"
+            "the data is intact, so start the application that wrote it, or make your state type compatible with \
+             the stored data, for example by adding `#[serde(default)]` to a new field"
         }
         DirectoryProblem::Sealed => &verify,
-        DirectoryProblem::OtherCluster => "check --data-dir, and --seeds, --bootstrap or --join",
+        DirectoryProblem::OtherCluster => {
+            "check that --data-dir is the right directory, and that --seeds, --bootstrap or --join lists the \
+             servers of its cluster"
+        }
         _ => "choose another --data-dir",
     };
     advice.into()
@@ -411,7 +431,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         std::fs::write(directory.path().join("lock"), "").unwrap();
         let said = advice(directory.path(), DirectoryProblem::Unusable);
-        assert!(said.contains("lack its data") && !said.contains("choose"), "{said}");
+        assert!(said.contains("without its data") && !said.contains("choose"), "{said}");
     }
 
     /// Each remedy fits its problem, and names an empty directory at most once.
@@ -419,8 +439,12 @@ mod tests {
     fn each_problem_of_a_data_directory_has_advice_of_its_own() {
         for (problem, words, wrong) in [
             (DirectoryProblem::InUse, &["in use", "stop"][..], &["empty"][..]),
-            (DirectoryProblem::Unusable, &["created and written"], &["empty"]),
-            (DirectoryProblem::Failing, &["disk", "rights", "start it again"], &["choose", "empty"]),
+            (DirectoryProblem::Unusable, &["create and write to"], &["empty"]),
+            (
+                DirectoryProblem::Failing,
+                &["disk", "permissions", "start the server again"],
+                &["choose", "empty"],
+            ),
             (
                 DirectoryProblem::Corrupt,
                 &["`atomix log verify d/1`", "empty one and its seeds, or --join"],

@@ -12,11 +12,11 @@ pub(crate) static LIMIT: OnceLock<usize> = OnceLock::new();
 pub(crate) fn advice() -> String {
     let size = match INPUT.load(Ordering::Relaxed) {
         0 => String::new(),
-        bytes => format!("the input has {bytes} bytes, and "),
+        bytes => format!("the input is {bytes} bytes, but "),
     };
     let limit = LIMIT.get().map_or_else(|| "1 MiB by default".to_owned(), |limit| format!("{limit} bytes"));
     format!(
-        "{size}a command may have {limit}, including its key, value or message: \
-        send less at once, or raise max-command-bytes on all servers"
+        "{size}a single write is limited to {limit}, including its key and its value or message: \
+        send less data at a time, or raise max-command-bytes on all servers"
     )
 }

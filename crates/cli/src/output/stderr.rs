@@ -52,7 +52,7 @@ impl Queue {
         let text = match mem::take(&mut self.lost) {
             0 => text.into(),
             lost => [
-                format!("atomix: {lost} lines are missing here, because standard error was not read\n")
+                format!("atomix: {lost} lines are missing here because nothing was reading standard error\n")
                     .as_bytes(),
                 text,
             ]

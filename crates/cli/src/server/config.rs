@@ -60,7 +60,8 @@ pub(crate) fn run(Config::Check { file, json, serve }: &Config, line: &ArgMatche
     }
     if checked.is_open {
         note(
-            "warning: without TLS, every process that reaches this server can read, change and remove everything",
+            "warning: without TLS, any process that can connect to this server can read, change and delete \
+             all data",
         );
     }
     if let Some(warning) =
@@ -86,7 +87,7 @@ fn memory_warning(limits: &[(Limit, u64)], max: u64) -> Option<String> {
     let [memory, bytes] =
         [Limit::StateMemory, Limit::StateBytes].map(|it| quota(it).filter(|it| *it != u64::MAX));
     let (problem, remedy) = atomix::doctor::memory_shortage(max, memory, bytes, None)?;
-    Some(format!("warning: here {problem}: {remedy}"))
+    Some(format!("warning: on this machine, {problem}: {remedy}"))
 }
 
 /// Returns a command that inherits no credentials, and no settings but the log filter. Those belong to the

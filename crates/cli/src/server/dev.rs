@@ -48,7 +48,7 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
         set(builder, args.data_dir.clone(), atomix::ClusterBuilder::data_dir).await.map_err(|error| {
             match error {
                 Error::CannotListen { .. } => {
-                    failure!("{error}; stop the process that listens there, or choose another --port")
+                    failure!("{error}; stop the process that is using that port, or choose another --port")
                 }
                 error => error.into(),
             }
@@ -71,7 +71,9 @@ pub(crate) async fn run(args: Dev, register: impl FnOnce(Registry) -> Registry) 
     loop {
         tokio::select! {
             _ = signals.next() => break,
-            () = reload_signals.next() => note("SIGHUP: `atomix dev` has no files to reload; SIGINT or SIGTERM stops it"),
+            () = reload_signals.next() => {
+                note("SIGHUP: `atomix dev` has no files to reload; to stop it, press Ctrl-C or send SIGTERM");
+            }
         }
     }
     let stopping = async {

@@ -56,7 +56,7 @@ impl Log {
             Err(problem) => {
                 let rest = without_mistakes(wanted.unwrap_or_default());
                 let used = rest.as_ref().map_or(default.into(), ToString::to_string);
-                tracing::warn!(target: LOG_TARGET, "{problem}; the log uses `{used}`");
+                tracing::warn!(target: LOG_TARGET, "{problem}; using the filter `{used}` instead");
                 if let Some(rest) = rest {
                     log.set(rest);
                 }
@@ -88,7 +88,8 @@ impl Drop for Log {
 pub(crate) fn parse(text: &str) -> Result<Option<EnvFilter>, String> {
     let wrong = |why: &str| {
         format!(
-            "`{}` is no log filter, {why}: write error, warn, info, debug or trace, or a list such as info,atomix_server=debug",
+            "`{}` is not a valid log filter ({why}): use error, warn, info, debug or trace, or a list such as \
+             info,atomix_server=debug",
             excerpt(text)
         )
     };
@@ -146,15 +147,15 @@ fn mistake(part: &str, may_be_crate: bool) -> Option<String> {
         is_name && (may_be_crate || target == "atomix" || target.contains('_') || target.contains("::"));
     let (target, word) = (excerpt(target), excerpt(word));
     if let Some((_, meant)) = meant {
-        Some(format!("the level is `{meant}`, not `{word}`"))
+        Some(format!("the level is called `{meant}`, not `{word}`"))
     } else if target.starts_with("atomix-") {
-        Some(format!("the log calls that crate `{}`", target.replace('-', "_")))
+        Some(format!("write that crate's name as `{}`", target.replace('-', "_")))
     } else if level.is_none() && !is_crate {
-        Some(format!("`{word}` is no level"))
+        Some(format!("`{word}` is not a log level"))
     } else {
         let is_for_all = ["*", "default", "level", "log", "root"].contains(&&*target.to_lowercase());
         let is_log_crate = may_be_crate && target == "log";
-        (is_for_all && !is_log_crate).then(|| format!("`{target}` is no crate"))
+        (is_for_all && !is_log_crate).then(|| format!("`{target}` is not the name of a crate"))
     }
 }
 
@@ -194,16 +195,16 @@ mod tests {
     #[test]
     fn a_mistyped_level_is_no_filter() {
         for (written, cause) in [
-            ("Warning", "the level is `warn`"),
-            ("warning,atomix_server=debug", "the level is `warn`"),
-            ("info,atomix_server=verbose", "the level is `debug`"),
-            ("inof", "`inof` is no level"),
-            ("inof,atomix_server=debug", "`inof` is no level"),
-            ("info;debug", "is no level"),
-            ("debug2", "is no level"),
-            ("level=debug", "`level` is no crate"),
+            ("Warning", "the level is called `warn`"),
+            ("warning,atomix_server=debug", "the level is called `warn`"),
+            ("info,atomix_server=verbose", "the level is called `debug`"),
+            ("inof", "`inof` is not a log level"),
+            ("inof,atomix_server=debug", "`inof` is not a log level"),
+            ("info;debug", "is not a log level"),
+            ("debug2", "is not a log level"),
+            ("level=debug", "`level` is not the name of a crate"),
             ("info,atomix-server=debug", "`atomix_server`"),
-            ("atomix=loud", "write error, warn"),
+            ("atomix=loud", "use error, warn"),
         ] {
             assert!(parse(written).is_err_and(|problem| problem.contains(cause)), "{written}");
         }

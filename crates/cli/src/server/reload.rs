@@ -71,7 +71,10 @@ impl<'a> Reloader<'a> {
         loop {
             reload_signals.next().await;
             if let Err(failure) = self.reload(service, etcd).await {
-                error!(target: LOG_TARGET, "SIGHUP: nothing was reloaded, and the server keeps its settings: {failure}");
+                error!(
+                    target: LOG_TARGET,
+                    "SIGHUP: nothing was reloaded, so the server keeps its current settings: {failure}"
+                );
             }
         }
     }
@@ -107,7 +110,7 @@ impl<'a> Reloader<'a> {
             replacing.await.map_err(io::Error::other)??;
             if has_own {
                 changed.retain(|name| !HTTPS.contains(name));
-                reloaded.push("the certificate for HTTPS");
+                reloaded.push("the HTTPS certificate");
             }
         }
         if let Some(token) = token.filter(|_| self.has_token) {
@@ -126,7 +129,7 @@ impl<'a> Reloader<'a> {
         if let Some(gateway) = etcd {
             gateway.replace_quota(flags.etcd_quota);
             changed.remove("etcd-quota");
-            reloaded.push("etcd's quota");
+            reloaded.push("the etcd quota");
         }
         info!(target: LOG_TARGET, "SIGHUP: reloaded {}", reloaded.join(", "));
         if !changed.is_empty() {

@@ -43,7 +43,7 @@ impl<S: Subscriber> Layer<S> for Repetitions {
         if number == MAX_LINES + 1 {
             let target = statement.target();
             stderr::tell(format_args!(
-                "a warning of {target} keeps repeating, and is left out for up to a minute"
+                "a warning from {target} keeps repeating, so it is suppressed for up to a minute"
             ));
         }
         number <= MAX_LINES

@@ -47,7 +47,7 @@ pub(crate) async fn report(replica: &Replica) -> Infallible {
     if env::var_os(SOCKET).is_some()
         && let Err(error) = follow(replica).await
     {
-        warn!(target: LOG_TARGET, "can't tell systemd the server's state: {error}; check {SOCKET}");
+        warn!(target: LOG_TARGET, "can't report the server's state to systemd: {error}; check {SOCKET}");
     }
     future::pending().await
 }

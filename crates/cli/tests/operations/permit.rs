@@ -93,14 +93,17 @@ async fn a_denial_names_path_and_right_and_its_remedy_works() {
         assert!(remedy.starts_with(&format!("permit add app {right} /")), "{line}: {refused:?}");
         // The server refuses a client without rules before it names a path.
         let without_rules = shell.run(&line.replace("app", "new")).await;
-        without_rules.check(1, &["no rule allows anything", &remedy.replace("app", "CLIENT")]);
+        without_rules.check(1, &["no rule allows this client to access", &remedy.replace("app", "CLIENT")]);
         shell.out(remedy).await;
         shell.out(line).await;
     }
     for line in ["backup b", "backup -", "member transfer", "permit list"] {
-        shell.run(&format!("{line} --token-file app")).await.check(1, &["the right `manage` at /:"]);
+        shell.run(&format!("{line} --token-file app")).await.check(1, &["`manage`", "at /:"]);
     }
-    shell.run("status --token-file new").await.check(1, &["no rule allows anything", "first rule"]);
+    shell
+        .run("status --token-file new")
+        .await
+        .check(1, &["no rule allows this client to access", "first rule"]);
 }
 
 #[tokio::test]

@@ -60,7 +60,7 @@ async fn a_full_volume_is_read_backed_up_and_freed_by_a_deletion() {
     for key in 0.. {
         let ended = shell.run(&format!("map put /runaway {key} --file value")).await;
         if ended.code != Some(0) {
-            ended.check(1, &["full", "delete data"]);
+            ended.check(1, &["full", "delete resources"]);
             break;
         }
         assert!(key < 32, "the volume does not fill");

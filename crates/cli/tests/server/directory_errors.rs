@@ -55,7 +55,7 @@ async fn of_a_data_directory_say_what_helps_and_say_it_once() {
         data.lose("manifest-0");
         fs::create_dir(data.file("manifest-0")).expect("made");
     });
-    check(refused.await, &["manifest-0", "check its disk", "rights"], &["choose", "empty", "--join"]);
+    check(refused.await, &["manifest-0", "check the disk", "permissions"], &["choose", "empty", "--join"]);
 
     let damaged = start(&address, &directory, |data| {
         data.change("log-0000000000000001.seg", |bytes| {

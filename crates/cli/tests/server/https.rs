@@ -163,9 +163,10 @@ async fn a_separate_certificate_is_renewed_and_callers_still_show_those_of_the_c
         shell.write(&format!("web.{ending}"), shell.read(&format!("renewed.{ending}")));
         assert_eq!(shell.curl(&trusting(ca)).await.0, 404, "{ending}");
     }
-    for (name, words, ca) in
-        [("missing", "keeps its settings", "second"), ("moved", "certificate for HTTPS, the log", "third")]
-    {
+    for (name, words, ca) in [
+        ("missing", "keeps its current settings", "second"),
+        ("moved", "HTTPS certificate, the log", "third"),
+    ] {
         shell.write("more.toml", settings(name));
         cluster.servers[0].signal(Signal::HUP);
         cluster.servers[0].says(words).await;

@@ -20,7 +20,10 @@ async fn a_raised_limit_counts_and_a_refusal_names_it() {
     shell.write("fitting", &fitting);
     shell.write("large", &large);
     shell.out("map put /m k --file fitting").await;
-    shell.run("map put /m k --file large").await.check(1, &["the input has 11264", "may have 1126400 bytes"]);
+    shell
+        .run("map put /m k --file large")
+        .await
+        .check(1, &["the input is 11264", "limited to 1126400 bytes"]);
     // The gateway connects a moment after the server has a leader.
     open_session(http, "").await;
     for (value, words) in [(fitting, "\"version\""), (large, "1126400 bytes")] {

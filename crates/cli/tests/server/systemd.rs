@@ -37,7 +37,7 @@ async fn a_server_is_ready_only_with_its_cluster_and_tells_of_its_stop() {
     // A server whose socket is missing serves all the same.
     shell.export("NOTIFY_SOCKET", "missing");
     let mut second = shell.start(&serve(1));
-    second.says("can't tell systemd").await;
+    second.says("can't report the server's state to systemd").await;
     while !next(&socket).await.starts_with("READY=1\nSTATUS=ready, ") {}
 
     first.signal(Signal::TERM);

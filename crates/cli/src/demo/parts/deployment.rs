@@ -20,7 +20,7 @@ const ELECTION_TIMEOUT: Duration = Duration::from_millis(300);
 pub(super) async fn run(stage: &mut Stage) -> Result {
     stage.part(
         "a deployment that replaces all servers",
-        "(j) a deployment replaces every server, under a stream of writes",
+        "(j) a deployment replaces every server while a client is writing",
     );
     let atomix = stage.connect().await?;
     let count = atomix.long("/demo/deployed").await?;
@@ -34,14 +34,14 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
         // A leader with a fixed role stops at once, even if its successor can't be elected yet.
         tokio::time::sleep(ELECTION_TIMEOUT).await;
     }
-    stage.step("one after another, the servers were restarted with --seeds");
+    stage.step("restarted the servers with --seeds, one at a time");
     for server in old.clone() {
         let new = stage.cluster.size();
         start(stage, new).await?;
         stop(stage, server).await?;
         writer.more(STRETCH).await?;
         stage.step(&format!(
-            "server {} started with an empty disk, and server {} stopped",
+            "started server {} with an empty disk, and stopped server {}",
             new + 1,
             server + 1
         ));
@@ -60,7 +60,7 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     let voters = Vec::from_iter(members.iter().filter(|member| member.kind == MemberKind::Voter));
     let of_new = voters.iter().filter(|voter| new.contains(&voter.peer_address.to_string())).count();
     let measured = format!("{of_new} of {} voters", voters.len());
-    stage.check("the new servers have the votes", &measured, of_new == old.len() && voters.len() == of_new);
+    stage.check("the new servers are the voters", &measured, of_new == old.len() && voters.len() == of_new);
     Ok(())
 }
 

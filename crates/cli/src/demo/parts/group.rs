@@ -33,23 +33,23 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     let start = |id| Ok((id, Process::start(stage, "a member", &["demo-member", "--id", id])?));
     let mut members = IDS.into_iter().map(start).collect::<Result<_>>()?;
     all_answered(&mut members).await?;
-    stage.step("each member has run tasks of both others");
+    stage.step("each member has run tasks for both of the others");
     let killed = IDS[1];
     members.remove(killed).expect("a member").signal(Signal::KILL)?;
     for member in members.values_mut() {
         member.reports(1, |event| event == Event::Left(killed.into())).await?;
     }
-    stage.step("one was killed, and the others have noticed that it has left");
+    stage.step("killed one member, and the others noticed that it left");
     all_answered(&mut members).await?;
-    stage.step("they go on to run tasks for each other");
+    stage.step("the remaining members continue to run tasks for each other");
     let mut events = BTreeMap::new();
     for (id, member) in members {
         events.insert(id, member.finish().await?);
     }
     let (answered, wrong) = count(&events);
-    let measured = format!("{answered} answered, {wrong} of them ran more or less than once");
+    let measured = format!("{answered} completed, {wrong} didn't run exactly once");
     let held = answered > 2 * ANSWERS && wrong == 0;
-    stage.check("each task that was answered ran once, and none ran twice", &measured, held);
+    stage.check("every completed task ran once, and none ran twice", &measured, held);
     Ok(())
 }
 

@@ -38,28 +38,28 @@ struct Holder {
 pub(super) async fn fenced(stage: &mut Stage) -> Result {
     stage.part(
         "a lock whose holder freezes",
-        "(d) a holder of a lock is stopped for longer than its session lasts, and goes on",
+        "(d) a lock holder freezes for longer than its session timeout, and then resumes",
     );
     let mut holders = Holders::new(stage, false).await?;
     let first = granted(holders.start()?).await?;
     holders
         .stage
-        .step(&format!("a holder has the lock, token {}, and writes to what it guards", first.token));
+        .step(&format!("a client holds the lock with token {}, and writes to a fenced store", first.token));
     let waiter = holders.waiter(1).await?;
-    holders.stage.step("another waits for the lock");
+    holders.stage.step("another client is waiting for the lock");
     let second = holders.stop(first, waiter).await?;
-    holders.stage.part("a lock whose holder is killed", "(e) a holder of a lock is killed");
+    holders.stage.part("a lock whose holder is killed", "(e) a lock holder is killed");
     let waiter = holders.waiter(1).await?;
-    holders.stage.step("another waits for the lock");
+    holders.stage.step("another client is waiting for the lock");
     let third = holders.kill(second, waiter).await?;
     third.process.finish().await?;
     let is_free = holders.status().await? == (0, false);
     let measured = if is_free { "free" } else { "not free" };
-    holders.stage.check("the last holder has given the lock back", measured, is_free);
+    holders.stage.check("the last holder released the lock", measured, is_free);
     let done = holders.guarded.take_done();
     let measured = format!("{} writes since (d)", done.len());
     let held = !done.is_empty() && in_order(&done);
-    stage.check("the killed holder wrote nothing once the next had written", &measured, held);
+    stage.check("the killed holder wrote nothing after its successor's first write", &measured, held);
     Ok(())
 }
 
@@ -67,19 +67,21 @@ pub(super) async fn fenced(stage: &mut Stage) -> Result {
 pub(super) async fn elected(stage: &mut Stage) -> Result {
     stage.part(
         "an election whose leaders fail",
-        "(f) three candidates stand for an election: the leader is killed, and the next one freezes",
+        "(f) three candidates run in an election; the winner is killed, and the next one freezes",
     );
     let mut candidates = Holders::new(stage, true).await?;
     let first = granted(candidates.start()?).await?;
     let second = candidates.waiter(1).await?;
     let third = candidates.waiter(2).await?;
-    candidates.stage.step(&format!("the first leads, with token {}; two others wait", first.token));
+    candidates
+        .stage
+        .step(&format!("the first candidate was elected with token {}; two others are waiting", first.token));
     let second = candidates.kill(first, second).await?;
     let third = candidates.stop(second, third).await?;
     third.process.finish().await?;
     let done = candidates.guarded.take_done();
     let measured = format!("{} more writes", done.len());
-    stage.check("no earlier leader wrote once the next had written", &measured, in_order(&done));
+    stage.check("no leader wrote after its successor's first write", &measured, in_order(&done));
     Ok(())
 }
 
@@ -117,7 +119,7 @@ impl<'a> Holders<'a> {
     async fn waiter(&self, length: usize) -> Result<Process<Event>> {
         let waiter = self.start()?;
         let is_waiting = async || self.status().await.map(|(waiting, _)| (waiting >= length).then_some(()));
-        until("the waiter to stand in the queue", WAIT, async || is_waiting().await.transpose()).await??;
+        until("the waiter to join the queue", WAIT, async || is_waiting().await.transpose()).await??;
         Ok(waiter)
     }
 
@@ -129,11 +131,12 @@ impl<'a> Holders<'a> {
         let new = granted(waiter).await?;
         let token = new.token;
         let after = milliseconds(new.since - begin);
-        let fate = if signal == Signal::KILL { "killed" } else { "stopped" };
-        self.stage.step(&format!("the holder was {fate}; the next one has token {token}, and has written"));
+        let fate = if signal == Signal::KILL { "killed" } else { "frozen" };
+        self.stage
+            .step(&format!("the holder was {fate}; the next one got token {token} and started writing"));
         let sessions = format!("session timeout {}", milliseconds(SESSION));
-        let measured = format!("{token} after {}; {after} after the signal; {sessions}", old.token);
-        self.stage.check("the next holder has a greater token", &measured, token > old.token);
+        let measured = format!("token {token} follows {}; took over after {after}; {sessions}", old.token);
+        self.stage.check("the next holder has a higher token", &measured, token > old.token);
         Ok(new)
     }
 
@@ -159,15 +162,16 @@ impl<'a> Holders<'a> {
         }
         let writes = self.guarded.take_done();
         let done = last_done(&writes, old.token);
-        self.stage.step(&format!("the old holder went on after a stop of {}", milliseconds(resumed - stop)));
-        let refusal =
-            refused.map(|(number, greatest)| format!("write {number} refused: {} < {greatest}", old.token));
-        let measured = format!("{done} writes done, {}", refusal.unwrap_or("none refused".into()));
+        self.stage
+            .step(&format!("the old holder resumed after being frozen for {}", milliseconds(resumed - stop)));
+        let refusal = refused
+            .map(|(number, greatest)| format!("write {number} rejected: token {} < {greatest}", old.token));
+        let measured = format!("{done} writes accepted, {}", refusal.unwrap_or("none rejected".into()));
         let held = refused == Some((done + 1, new.token)) && done > 0 && in_order(&writes);
-        self.stage.check("the next write of the old holder was refused for its token", &measured, held);
+        self.stage.check("the store rejected the old holder's next write", &measured, held);
         let lost = lost.filter(|lost| *lost >= resumed).map(|lost| milliseconds(lost - resumed));
-        let measured = lost.as_ref().map_or("it has not".into(), |time| format!("{time} after it went on"));
-        self.stage.check("the old holder's lost() has resolved", &measured, lost.is_some());
+        let measured = lost.as_ref().map_or("it wasn't".into(), |time| format!("{time} after it resumed"));
+        self.stage.check("the old holder was notified that it was replaced", &measured, lost.is_some());
         Ok(new)
     }
 
@@ -176,9 +180,9 @@ impl<'a> Holders<'a> {
         let new = self.succeed(&old, waiter, Signal::KILL).await?;
         let greatest = Write { token: old.token, number: u64::MAX }.send(self.guarded.port).await?.err();
         let measured =
-            greatest.map_or("it was done".into(), |greatest| format!("{} < {greatest}", old.token));
+            greatest.map_or("it was accepted".into(), |greatest| format!("{} < {greatest}", old.token));
         let held = greatest == Some(new.token);
-        self.stage.check("a write with the token of the killed holder is refused", &measured, held);
+        self.stage.check("the store rejects a write with the killed holder's token", &measured, held);
         Ok(new)
     }
 }
@@ -186,11 +190,14 @@ impl<'a> Holders<'a> {
 /// Waits until a process was granted the lock or the leadership, and has written.
 async fn granted(mut process: Process<Event>) -> Result<Holder> {
     let (since, Event::Granted(token)) = process.next().await? else {
-        bail!("a holder wrote before its grant")
+        bail!("a client wrote before it acquired the lock or was elected")
     };
     for number in 1..=WRITES {
         let (_, event) = process.next().await?;
-        ensure(event == Event::Written(number), format!("a holder lost its grant: {event:?}"))?;
+        ensure(
+            event == Event::Written(number),
+            format!("a holder lost its lock or leadership unexpectedly: {event:?}"),
+        )?;
     }
     Ok(Holder { process, token, since })
 }

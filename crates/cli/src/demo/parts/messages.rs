@@ -49,24 +49,28 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
         clients.running.spawn(talk(id, stage.connect().await?, clients.log.clone()));
     }
     more(&mut clients, |got| got.message.is_none()).await?;
-    stage.step("each has answers from all");
+    stage.step("each client has received responses from every client");
     let known = clients.log.borrow().len();
     signal_all(stage, Signal::STOP)?;
     let answered = more(&mut clients, |got| got.message.is_none()).await;
     signal_all(stage, Signal::CONT)?;
     answered?;
-    stage.step("all servers were frozen, and the requests went on");
+    stage.step("froze all servers, and requests on the bus continued");
     more(&mut clients, |got| got.message.is_some()).await?;
     let received = clients.log.send_replace(Vec::new());
     let unanswered = received[known..].iter().filter(|got| got.from.is_none()).count();
-    stage.check("each request was answered", &format!("{unanswered} had no answer"), unanswered == 0);
+    stage.check("each request was answered", &format!("{unanswered} unanswered"), unanswered == 0);
     let [first, others @ ..] = IDS.map(|id| {
         let own = received.iter().filter(|got| got.client == id);
         own.filter_map(|got| Some((&got.from, got.message?))).collect::<Vec<_>>()
     });
     let same = others.iter().map(|other| in_common(&first, other)).min().flatten();
     let measured = same.map_or("they differ".into(), |same| format!("{same} messages"));
-    stage.check("all have got the same messages, in the same order", &measured, same > Some(ANSWERS));
+    stage.check(
+        "all subscribers received the same messages in the same order",
+        &measured,
+        same > Some(ANSWERS),
+    );
     Ok(())
 }
 

@@ -14,7 +14,7 @@ use crate::exit::{Result, say};
 pub(super) async fn run(stage: &mut Stage) -> Result {
     say!("three servers: {}", stage.cluster.addresses().join(", "));
     let leader = stage.cluster.leader(WAIT).await?;
-    stage.step(&format!("the cluster has formed; server {} leads", leader + 1));
+    stage.step(&format!("the cluster has formed; server {} is the leader", leader + 1));
     writes::run(stage).await?;
     holders::fenced(stage).await?;
     holders::elected(stage).await?;

@@ -27,7 +27,7 @@ type Change = MapChange<String, u64>;
 pub(super) async fn run(stage: &mut Stage) -> Result {
     stage.part(
         "a watch while the leader is killed",
-        "(g) a map is watched while the leader is killed under writes, one after another",
+        "(g) the leader is killed while one client writes to a map and another watches it",
     );
     let watching = stage.connect().await?;
     let writing = stage.connect().await?;
@@ -47,18 +47,20 @@ pub(super) async fn run(stage: &mut Stage) -> Result {
     let seen = in_time("the last change", WAIT, watcher).await?;
     let (times, seen): (Vec<Instant>, Vec<Change>) = seen.expect("it does not panic")?.into_iter().unzip();
     session::close(&watching, WAIT).await;
-    stage.step(&format!("the writer has finished: {} writes", writes.len()));
+    stage.step(&format!("the writer finished: {} writes", writes.len()));
     let pause = longest_pause(&times, kill.at..);
     let measured = pause.map_or("none".into(), |pause| format!("longest pause {}", milliseconds(pause)));
-    stage.check("changes were seen after the kill", &measured, pause.is_some());
+    stage.check("the watcher kept receiving changes after the kill", &measured, pause.is_some());
     let Comparison { acknowledged, unknown, missing, repeated, disordered, strange } =
         Comparison::of(&writes, &seen);
-    let measured =
-        format!("{} of {acknowledged}, {unknown} unknown, {strange} strange", acknowledged - missing);
+    let measured = format!(
+        "{} of {acknowledged}, {unknown} unacknowledged, {strange} unexpected",
+        acknowledged - missing
+    );
     let held = missing == 0 && strange == 0 && acknowledged > 0;
     stage.check("the watcher saw every acknowledged change", &measured, held);
     let measured = format!("{repeated} repeated, {disordered} out of order");
-    stage.check("each of them exactly once, in order", &measured, repeated == 0 && disordered == 0);
+    stage.check("each change arrived exactly once and in order", &measured, repeated == 0 && disordered == 0);
     Ok(())
 }
 

@@ -40,15 +40,15 @@ enum Write {
 pub(super) async fn run(stage: &mut Stage) -> Result {
     let users = every_server(stage).await?;
     let writes = leader_killed(stage).await?;
-    stage.part("a crash of all servers", "(c) all three are killed, and restarted");
+    stage.part("a crash of all servers", "(c) all three servers are killed and restarted");
     stage.cluster.kill_all().await?;
-    stage.step("all three were killed");
+    stage.step("killed all three servers");
     (0..stage.cluster.size()).try_for_each(|server| stage.cluster.start_server(server))?;
     let leader = stage.cluster.leader(WAIT).await?;
-    stage.step(&format!("all three were restarted; server {} leads", leader + 1));
+    stage.step(&format!("restarted all three servers; server {} is the leader", leader + 1));
     let found = entries(at(USERS, stage.cluster.addresses())).await?;
     let measured = format!("{} of {} keys", found.len(), users.len());
-    stage.check("the map of (a) is there", &measured, found == users);
+    stage.check("the map from (a) survived", &measured, found == users);
     check_written(stage, "after the restart", &writes).await
 }
 
@@ -64,14 +64,14 @@ async fn entries(at: At) -> Result<BTreeMap<String, String>> {
 
 /// (a) Writes a key through each server, and reads all keys through each. Returns what was written.
 async fn every_server(stage: &mut Stage) -> Result<BTreeMap<String, String>> {
-    stage.part("reads through every server", "(a) a map, written and read through every server");
+    stage.part("reads through every server", "(a) a map is written and read through every server");
     let servers = stage.cluster.addresses();
     let mut written = BTreeMap::new();
     for server in &servers {
         let key = format!("written-through-{server}");
         at(USERS, vec![server.clone()]).open(async |map: Map| Ok(map.put(&key, "hello").await?)).await?;
         written.insert(key, "hello".to_owned());
-        stage.step(&format!("put through {server}"));
+        stage.step(&format!("wrote a key through {server}"));
     }
     let mut same = 0;
     for server in &servers {
@@ -80,13 +80,17 @@ async fn every_server(stage: &mut Stage) -> Result<BTreeMap<String, String>> {
         same += usize::from(found == written);
     }
     let all = servers.len();
-    stage.check("every server gives every key", &format!("{same} of {all} servers"), same == all);
+    stage.check(
+        "every key can be read through every server",
+        &format!("{same} of {all} servers"),
+        same == all,
+    );
     Ok(written)
 }
 
 /// (b) Kills the leader while a client writes. Returns the writes.
 async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
-    stage.part("writes while the leader is killed", "(b) the leader is killed under a stream of writes");
+    stage.part("writes while the leader is killed", "(b) the leader is killed while a client is writing");
     let atomix = stage.connect().await?;
     let mut writer = Tasks::new();
     let keys = atomix.map(KEYS).await?;
@@ -108,16 +112,16 @@ async fn leader_killed(stage: &mut Stage) -> Result<Vec<Outcome<Write>>> {
     let additions = count(Write::Addition);
     let done_twice = count(Write::DoneTwice);
     let keys = writes.len() - additions - done_twice;
-    stage.step(&format!("the writer has finished: {keys} keys, {additions} additions"));
+    stage.step(&format!("the writer finished: {keys} keys, {additions} counter increments"));
     let times: Vec<_> = writes.iter().filter(|write| write.is_acknowledged).map(|write| write.at).collect();
     let mut pauses =
         kills.iter().map(|kill| longest_pause(&times, kill.at..=kill.passed).unwrap_or_default());
-    let measured = format!("paused {}", Vec::from_iter(pauses.clone().map(milliseconds)).join(", "));
-    stage.check("the writer went on after the kill", &measured, pauses.all(|pause| pause < WAIT));
+    let measured = format!("paused for {}", Vec::from_iter(pauses.clone().map(milliseconds)).join(", "));
+    stage.check("writes resumed after the kill", &measured, pauses.all(|pause| pause < WAIT));
     let from_table: u64 = kills.iter().map(|kill| kill.from_table).sum();
-    let measured = format!("{retries} commands retried, {from_table} answered from the table");
-    stage.check("retries were answered from the table", &measured, retries > 0 && from_table > 0);
-    stage.check("no command was done twice", &format!("{done_twice} found"), done_twice == 0);
+    let measured = format!("{retries} commands retried, {from_table} already applied");
+    stage.check("the new leader recognized retried commands", &measured, retries > 0 && from_table > 0);
+    stage.check("no command was applied twice", &format!("{done_twice} found"), done_twice == 0);
     check_written(stage, "after the kill", &writes).await?;
     Ok(writes)
 }
@@ -142,16 +146,17 @@ async fn check_written(stage: &mut Stage, when: &str, writes: &[Outcome<Write>])
     let [acknowledged, unknown] = split(writes).map(|writes| BTreeSet::from_iter(writes.filter(is_key)));
     let there = found.iter().filter(|key| acknowledged.contains(key)).count();
     let strange = found.iter().filter(|key| !acknowledged.contains(key) && !unknown.contains(key)).count();
-    let measured = format!("{there} of {}, {} unknown, {strange} strange", acknowledged.len(), unknown.len());
+    let measured =
+        format!("{there} of {}, {} unacknowledged, {strange} unexpected", acknowledged.len(), unknown.len());
     let held = there == acknowledged.len() && strange == 0 && there > 0;
-    stage.check(&format!("every acknowledged key is there {when}"), &measured, held);
+    stage.check(&format!("every acknowledged key exists {when}"), &measured, held);
 
     let additions = at(ADDITIONS, stage.cluster.addresses());
     let sum = additions.open(async |long: DistributedLong| Ok(long.get().await?)).await?;
     let is_addition = |write: &&Write| **write == Write::Addition;
     let [acknowledged, unknown] = split(writes).map(|writes| writes.filter(is_addition).count() as i64);
-    let measured = format!("{sum}; {acknowledged} acknowledged, {unknown} unknown");
+    let measured = format!("value {sum}; {acknowledged} increments acknowledged, {unknown} unacknowledged");
     let held = (acknowledged..=acknowledged + unknown).contains(&sum) && sum > 0;
-    stage.check(&format!("the counter is right {when}"), &measured, held);
+    stage.check(&format!("the counter is correct {when}"), &measured, held);
     Ok(())
 }
