@@ -21,7 +21,7 @@ const OF_CLIENTS: [&str; 8] =
     ["CLUSTER", "CLUSTER_NAME", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
 /// Variables that commands give to their jobs, and that of HTTP callers. A job may start a server or a
 /// client.
-const OTHERS: [&str; 19] = [
+const OTHERS: [&str; 21] = [
     "ELECTION_PATH",
     "EPOCH",
     "GROUP_PATH",
@@ -35,6 +35,8 @@ const OTHERS: [&str; 19] = [
     "SHARD_TOKEN",
     "TASK",
     "TASK_ATTEMPT",
+    "TASK_GROUP",
+    "TASK_HEADERS",
     "TASK_ID",
     "TASK_KEY",
     "TASK_PROGRESS",
@@ -218,6 +220,8 @@ mod tests {
             "ATOMIX_URL",
             "ATOMIX_HTTP_PORT=tcp://127.0.0.1:8700",
             "ATOMIX_LOCK_TOKEN",
+            "ATOMIX_TASK_GROUP",
+            "ATOMIX_TASK_HEADERS",
             "ATOMIX_LOG",
             "ATOMIX_DATADIR=",
             "ATOMIC_WRITES",
