@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 
 use atomix_protocol::address_report::{AddressReport, Reach};
 use atomix_protocol::codec::Frame;
-use atomix_protocol::handshake::RefusalReason;
+use atomix_protocol::handshake::{ADDRESS_CHECKS, RefusalReason};
 use atomix_protocol::nameplate::Nameplate;
 use atomix_protocol::{Address, BootNonce, LinkId, LocalTime, ServerId};
 use bytes::Bytes;
@@ -178,9 +178,35 @@ impl AddressCheck {
         }
     }
 
+    /// Tells the leader what this server has found so far, unless this server is the leader.
+    pub(crate) fn report_to_leader(&self, node: &mut Node) {
+        let link = node.known_leader().and_then(|leader| node.peers.links_of(leader).first().copied());
+        if let Some(link) = link.filter(|link| checks_addresses(node, *link)) {
+            let report = self.own_report(node);
+            node.push(Output::Send(link, report.encode()));
+        }
+    }
+
+    /// Continues after a successful attempt at the new address, without waiting for the member's next report.
+    ///
+    /// The member is already ready, so a rolling deployment may be moving the next server. That server forgets any
+    /// address that isn't recorded by the time it restarts.
+    fn follow_up(&mut self, node: &mut Node) {
+        match self.advertised.reach() {
+            Reach::Pending => self.advertised.start(node),
+            Reach::Confirmed => self.report_to_leader(node),
+            _ => {}
+        }
+    }
+
     fn attempts_on(&mut self, id: LinkId) -> Option<&mut Attempts> {
         [&mut self.advertised, &mut self.recorded].into_iter().find(|attempts| attempts.link == Some(id))
     }
+}
+
+/// Returns whether the version at the other end of a link can check addresses.
+pub(crate) fn checks_addresses(node: &Node, link: LinkId) -> bool {
+    node.links.link(link).is_some_and(|link| link.feature_level >= ADDRESS_CHECKS)
 }
 
 /// Keeps a voter's report, if it is about the process and the address that this server is checking.
@@ -204,7 +230,9 @@ pub(super) fn on_dialed(node: &mut Node, id: LinkId) {
 /// Finishes an attempt with the first frame that arrives on its connection.
 pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
     let origin = node.links.link(id).map(|link| link.origin.clone()).unwrap_or_default();
+    let mut succeeded = None;
     for check in node.roster.address_checks.values_mut() {
+        let is_advertised = check.advertised.link == Some(id);
         let (server, process) = (check.server, check.process);
         let Some(attempts) = check.attempts_on(id) else { continue };
         let result = match (Nameplate::decode(bytes), Frame::decode_first(bytes)) {
@@ -216,8 +244,15 @@ pub(crate) fn on_answer(node: &mut Node, id: LinkId, bytes: &Bytes) {
             (None, _) => Reach::Unreachable,
         };
         attempts.finish(result, node.now);
+        if is_advertised && result == Reach::Confirmed {
+            succeeded = Some(server);
+        }
     }
     node.close(id);
+    if let Some(mut check) = succeeded.and_then(|server| node.roster.address_checks.remove(&server)) {
+        check.follow_up(node);
+        node.roster.address_checks.insert(check.server, check);
+    }
 }
 
 /// Finishes an attempt whose connection closed without a response.

@@ -7,13 +7,12 @@
 use core::time::Duration;
 
 use atomix_protocol::address_report::Reach;
-use atomix_protocol::handshake::ADDRESS_CHECKS;
 use atomix_protocol::{Address, LinkId, ServerId};
 
 use super::presence::Presences;
-use crate::connections::address_checks::AddressCheck;
+use crate::connections::address_checks::{AddressCheck, checks_addresses};
 use crate::node::Node;
-use crate::output::{Notice, Output};
+use crate::output::Notice;
 
 /// How long a check runs before the leader explains what it is waiting for. A check that succeeds is over sooner.
 const EXPLAIN_AFTER: Duration = Duration::from_secs(4);
@@ -68,19 +67,11 @@ pub(super) fn check(
         decide(node, presences, &mut check, link)
     } else {
         check.explanation = None;
-        report_to_leader(node, &check);
+        check.report_to_leader(node);
         Decision::Wait
     };
     node.roster.address_checks.insert(server, check);
     decision
-}
-
-fn report_to_leader(node: &mut Node, check: &AddressCheck) {
-    let link = node.known_leader().and_then(|leader| node.peers.links_of(leader).first().copied());
-    if let Some(link) = link.filter(|link| checks_addresses(node, *link)) {
-        let report = check.own_report(node);
-        node.push(Output::Send(link, report.encode()));
-    }
 }
 
 fn decide(
@@ -142,10 +133,6 @@ fn objections(node: &Node, presences: &Presences, check: &AddressCheck) -> Vec<O
         }
     });
     findings.filter(|finding| finding.reach != Some(Reach::Confirmed)).collect()
-}
-
-fn checks_addresses(node: &Node, link: LinkId) -> bool {
-    node.links.link(link).is_some_and(|link| link.feature_level >= ADDRESS_CHECKS)
 }
 
 /// Returns whether this server's own connection to the member behind `link` goes through `advertised`, and the

@@ -6,10 +6,11 @@
 use core::time::Duration;
 
 use atomix_protocol::status::Status;
-use atomix_protocol::{Index, LocalTime, MemberKind};
+use atomix_protocol::{Index, LocalTime, Member, MemberKind};
 use atomix_raft::Raft;
 
 use crate::node::Node;
+use crate::node::membership::Membership;
 
 /// A follower has caught up when it reaches an announced commit index within this time.
 const CLOSE: Duration = Duration::from_secs(1);
@@ -107,15 +108,26 @@ pub(crate) fn is_being_promoted(node: &Node) -> bool {
     used.is_voter(own) && !has_voted
 }
 
-/// Returns whether another voter has this server's address. That is the lost data directory whose vote this
-/// server has to take over.
+/// Returns whether this server has to take over the vote of a lost data directory that had its address.
+///
+/// Sharing an address with a voter's record isn't enough, because intact members can swap their addresses, and the
+/// leader records those one at a time.
 pub(crate) fn replaces_voter(node: &Node) -> bool {
-    let mut members = node.configuration().into_iter().flat_map(|configuration| &configuration.members);
-    members.any(|member| {
+    let (Some(own), Some(configuration)) = (node.server(), node.configuration()) else { return false };
+    let address = &node.options.address;
+    // A server that started empty can't have moved, so even with a vote it waits until the lost voter is removed.
+    let is_intact = matches!(node.membership, Membership::Member { recovered: true })
+        && configuration
+            .member(own)
+            .is_some_and(|record| record.kind == MemberKind::Voter || record.peer_address != *address);
+    // A replacement joins after the voter that it replaces, so it has the higher ID.
+    let is_lost = |member: &Member| {
         member.kind == MemberKind::Voter
-            && member.peer_address == node.options.address
-            && Some(member.id) != node.server()
-    })
+            && member.peer_address == *address
+            && member.id < own
+            && !node.peers.reaches(member.id)
+    };
+    !is_intact && configuration.members.iter().any(is_lost)
 }
 
 #[cfg(test)]

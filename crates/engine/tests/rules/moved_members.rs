@@ -1,7 +1,10 @@
 //! Members that come back with their data directories at other addresses (R7).
 
-use atomix_protocol::{Address, Member};
+use std::time::Duration;
 
+use atomix_protocol::{Address, Member, MemberKind};
+
+use crate::support::seeds::address;
 use crate::support::world::World;
 
 /// Restarts a server at another address and with another list.
@@ -48,5 +51,139 @@ fn r7_a_server_that_moves_tells_the_others() {
         list[server] = Address::new("elsewhere");
         restart(&mut world, server, &list[server].clone(), &list);
         world.until("the new address", |world| know(world, &list));
+    }
+}
+
+/// Returns a cluster that started from seeds, and its voters. The leader comes first.
+fn service(count: usize, seed: u64) -> (World, Vec<usize>) {
+    let mut world = World::new(0).seeded(seed);
+    world.scale_out(count);
+    world.run(Duration::from_secs(3));
+    let mut voters = world.with_role(MemberKind::Voter);
+    voters.sort_by_key(|voter| Some(*voter) != world.leader());
+    (world, voters)
+}
+
+/// Restarts the servers at once, each at the address of the next one.
+fn rotate(world: &mut World, servers: &[usize]) {
+    servers.iter().for_each(|server| world.crash(*server));
+    for (server, next) in servers.iter().zip(servers.iter().cycle().skip(1)) {
+        world.servers[*server].address = address(*next);
+        world.start(*server);
+    }
+}
+
+/// Runs until the leader has recorded the address of every running server. Until then, none of them may claim to
+/// replace a lost data directory.
+#[track_caller]
+fn until_recorded(world: &mut World) {
+    world.until("the new addresses", |world| {
+        for server in world.running() {
+            let notice = world.status(server).notice;
+            assert!(!notice.contains("lost data directory"), "server {server}: {notice}");
+        }
+        let members = world.leader().map(|leader| world.status(leader).members).unwrap_or_default();
+        world.running().into_iter().all(|server| {
+            let (id, address) = (world.id(server), &world.servers[server].address);
+            members.iter().any(|member| member.id == id && member.peer_address == *address)
+        })
+    });
+}
+
+#[test]
+fn r7_members_that_swap_addresses_keep_their_roles_and_replace_nobody() {
+    for (count, seed) in [3, 5, 7].into_iter().flat_map(|count| (0..4).map(move |seed| (count, seed))) {
+        for is_reversed in [false, true] {
+            let (mut world, _) = service(count, seed);
+            let roles = |world: &World| -> Vec<_> {
+                let members = world.status(world.leader().expect("a leader")).members;
+                members.iter().map(|member| (member.id, member.kind)).collect()
+            };
+            let before = roles(&world);
+            let mut servers = world.running();
+            if is_reversed {
+                servers.reverse();
+            }
+            rotate(&mut world, &servers);
+            until_recorded(&mut world);
+            world.until_ready();
+            world.run(Duration::from_secs(2));
+            assert_eq!(roles(&world), before, "{count} servers, seed {seed}");
+        }
+    }
+}
+
+#[test]
+fn r7_a_voter_at_the_address_of_a_voter_that_is_down_becomes_ready() {
+    for (moved, down) in [(1, 2), (2, 1), (0, 1), (0, 2)] {
+        let (mut world, voters) = service(3, 0);
+        let (moved, down) = (voters[moved], voters[down]);
+        world.crash(down);
+        world.crash(moved);
+        world.servers[moved].address = address(down);
+        world.start(moved);
+        until_recorded(&mut world);
+        world.until_ready();
+
+        world.servers[down].address = address(moved);
+        world.start(down);
+        until_recorded(&mut world);
+        world.until_ready();
+        assert_eq!(world.roles(), [3, 0, 0]);
+    }
+}
+
+#[test]
+fn r7_every_kind_of_member_moves_while_the_others_run() {
+    for keeps_old_address in [false, true] {
+        let (mut world, _) = service(7, 0);
+        assert_eq!(world.roles(), [3, 2, 2]);
+        for server in world.running() {
+            world.crash(server);
+            world.servers[server].alias = keeps_old_address.then(|| address(server));
+            world.servers[server].address = Address::new(format!("new-{server}"));
+            world.start(server);
+            until_recorded(&mut world);
+            world.until_ready();
+            world.run(Duration::from_secs(1));
+        }
+        assert_eq!(world.roles(), [3, 2, 2]);
+    }
+}
+
+/// The seeds name only the old addresses, so each server depends on the addresses that were recorded before it stopped.
+#[test]
+fn r7_a_quick_rolling_move_does_not_lose_the_cluster() {
+    for seed in 0..4 {
+        let (mut world, voters) = service(3, seed);
+        for server in voters.into_iter().rev() {
+            world.crash(server);
+            world.servers[server].address = Address::new(format!("new-{server}"));
+            world.start(server);
+            world.until_ready();
+            world.run(Duration::from_millis(1_100));
+        }
+        until_recorded(&mut world);
+        world.until_ready();
+    }
+}
+
+#[test]
+fn r7_the_replacement_of_a_lost_directory_is_not_ready_while_that_directory_has_the_vote() {
+    for (lost, restarts) in (0..3).flat_map(|lost| [(lost, false), (lost, true)]) {
+        let (mut world, voters) = service(3, 0);
+        let lost = voters[lost];
+        let lost_id = world.id(lost);
+        world.crash(lost);
+        world.wipe(lost);
+        world.start(lost);
+        if restarts {
+            world.until("a new member", |world| world.engine(lost).raft().is_some());
+            world.crash(lost);
+            world.start(lost);
+        }
+        world.until("a ready replacement", |world| world.status(lost).is_ready());
+        let status = world.status(lost);
+        assert!(status.votes && status.members.iter().all(|member| member.id != lost_id), "{status:?}");
     }
 }
