@@ -54,6 +54,7 @@ const FILES: &[(&str, &str)] = files![
     "parts/editor.js",
     "parts/frame.js",
     "parts/text.js",
+    "parts/trace.js",
     "route.js",
     "styles/pages.css",
     "styles/parts.css",

@@ -138,3 +138,23 @@ async fn values_and_counters_are_edited_unless_another_client_wrote_first() {
     assert_eq!(counter.get().await.unwrap(), -9_007_199_254_740_993);
     browser.close(&[412]).await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+#[ignore = "needs chromium and chromedriver"]
+async fn an_entry_whose_key_is_bytes_is_edited_in_place() {
+    let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
+    let map = atomix.map::<Any, u8>("/m").await.unwrap();
+    let key = Any::Bytes(vec![0xfc].into());
+    map.put(&key, &1).await.unwrap();
+    let browser = Browser::open(&http, "/#/resources?path=/m").await;
+    browser.click("[aria-label='Edit entry [252]']").await;
+    browser.fill("Value", "2").await;
+    save(&browser).await;
+    assert_eq!(map.get(&key).await.unwrap(), Some(2));
+
+    browser.click("[aria-label='Edit entry [252]']").await;
+    map.remove(&key).await.unwrap();
+    browser.confirm("another client updated or removed the entry").await;
+    assert_eq!(map.get(&key).await.unwrap(), None);
+    browser.close(&[404]).await;
+}

@@ -74,11 +74,13 @@ async fn the_list_shows_which_queues_have_dead_tasks_or_no_workers() {
 async fn a_task_shows_its_details_and_can_be_canceled_while_it_waits() {
     let World { http, atomix, cluster: _cluster, .. } = World::new(1).await;
     let tasks: DistributedTaskQueue<u8> = atomix.get("/mail").await.unwrap();
-    let trace = "Traceback (most recent call last):\r\n  File \"mail.py\", line 7\r\n  \tsend()\r\n\u{1b}[31mKeyError: 'to'\u{1b}[0m";
+    // This is how `atomix tasks work --keep-stderr` reports a Python script that failed.
+    let trace = "exit code 1: Traceback (most recent call last):\r\n  File \"mail.py\", line 7\r\n  \tsend()\r\n\u{1b}[31mKeyError: 'to'\u{1b}[0m";
     tasks.submit(&1).await.unwrap();
     tasks.take().await.unwrap().fail(Failure::permanent(Failure::new(trace))).await.unwrap();
     let options = TaskOptions::new().group("customer-7").priority(-5).header("traceparent", "00-4bf9");
-    tasks.submit_with(&2, options.delay(Duration::from_hours(2))).await.unwrap();
+    // A header can have the same name as one of the task's own fields.
+    tasks.submit_with(&2, options.header("id", "42").delay(Duration::from_hours(2))).await.unwrap();
     tokio::spawn(tasks.schedule("digest", Schedule::every(Duration::from_hours(24_000)), &3));
 
     let browser = Browser::open(&http, "/#/tasks?path=/mail").await;
@@ -87,12 +89,13 @@ async fn a_task_shows_its_details_and_can_be_canceled_while_it_waits() {
     let shown = browser.run("return $('.trace').innerText").await;
     assert_eq!(
         shown,
-        "Traceback (most recent call last):\n  File \"mail.py\", line 7\n  \tsend()\nKeyError: 'to'"
+        "exit code 1: Traceback (most recent call last):\n  File \"mail.py\", line 7\n  \tsend()\nKeyError: 'to'"
     );
     browser.until(r#"Date.parse($("[data-label='Next run'] time")?.dateTime) % 86_400_000_000 === 0"#).await;
 
     browser.go("#/tasks?path=/mail&state=waiting").await;
     browser.until("shows('customer-7') && shows('Priority-5') && shows('traceparent: 00-4bf9')").await;
+    browser.shows("id: 42").await;
     let hours = "return all('.tasks time').map((time) => Math.abs(Math.round((Date.parse(time.dateTime) - Date.now()) / 3.6e6)))";
     assert_eq!(browser.run(hours).await, json!([0, 2]));
     browser.choose("Cancel").await;

@@ -3,7 +3,8 @@
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
 
 /**
- * Parses an answer. The fields with these names keep their JSON, as a string.
+ * Parses a response, but leaves the fields with these names as strings of JSON. Only fields at the same depth as
+ * the first match count, because a nested object, such as a task's headers, may use the same names.
  * @param {string} text
  * @param {string[]} rawFields
  */
@@ -15,15 +16,18 @@ export function parse(text, rawFields) {
   let previous = "";
   let start = -1;
   let depth = 0;
+  /** @type {number | undefined} */
+  let rawDepth;
   for (const { 0: token, index } of text.matchAll(TOKEN)) {
-    if (start < 0) {
-      if (token === ":" && names.has(previous)) start = index + 1;
-      previous = token;
-      continue;
-    }
     if (token === "{" || token === "[") depth += 1;
     if (token === "}" || token === "]") depth -= 1;
-    if (depth === 0) {
+    if (start < 0) {
+      if (token === ":" && names.has(previous)) {
+        rawDepth ??= depth;
+        if (depth === rawDepth) start = index + 1;
+      }
+      previous = token;
+    } else if (depth === rawDepth) {
       result += text.slice(copied, start) + JSON.stringify(text.slice(start, index + token.length).trim());
       copied = index + token.length;
       start = -1;

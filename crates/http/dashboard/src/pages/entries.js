@@ -28,7 +28,7 @@ export function ttlButton(path, entry) {
   const ttl = useState(`ttl ${path} ${entry.version} ${entry.key}`, { isKnown: false, expires: Infinity });
   const read = async () => {
     try {
-      const left = await timeToLive(at("maps/ttl", path), keyOf(entry));
+      const left = await timeToLive(at("maps/ttl", path), keyOf(entry), "The entry no longer exists.");
       ttl.expires = performance.now() + (left ?? Infinity);
       ttl.isKnown = true;
       redraw();
@@ -99,6 +99,9 @@ export function askToAdd(path, example) {
     seconds = target.value.trim();
   };
   const ttlField = h("input", { inputmode: "numeric", placeholder: "No expiration", oninput });
+  const caution = example?.is_lossy
+    ? " This map's values contain types that JSON doesn't have, such as bytes, and you can't enter those here."
+    : "";
   confirm({
     title: "Add an entry",
     subject: [["Map", paragraph(visible(path), "mono")]],
@@ -107,7 +110,7 @@ export function askToAdd(path, example) {
       value.view(true),
       h("label.beside", {}, h("strong", {}, "TTL in seconds"), ttlField),
     ],
-    consequence: "Use the same types as the map's other entries, or applications may fail to read the map.",
+    consequence: `Use the same types as the map's other entries, or applications may fail to read the map.${caution}`,
     verb: "Add entry",
     tone: "primary",
     run: async () => {
@@ -145,7 +148,7 @@ function askToEdit(path, entry) {
     tone: "primary",
     run: async () => {
       const { body, query } = request();
-      const ttl_ms = await timeToLive(at("maps/ttl", path), keyOf(entry));
+      const ttl_ms = await timeToLive(at("maps/ttl", path), keyOf(entry), changedMeanwhile("entry"));
       await write(path, entry, { method: "PUT", query: { ...query, ttl_ms }, body });
       return "Entry saved.";
     },

@@ -4,6 +4,7 @@ import { at, call } from "../data/api.js";
 import { counted } from "../format.js";
 import { confirm } from "../parts/dialog.js";
 import { paragraph, visible } from "../parts/text.js";
+import { errorSummary } from "../parts/trace.js";
 
 /**
  * @param {string} action
@@ -27,7 +28,7 @@ function subject(path, task) {
   if (task) {
     rows.push(["Task", paragraph(task.data, "mono", 300)]);
     const error = task.errors.at(-1);
-    if (error) rows.push(["Last error", paragraph(error.text, "mono", 300)]);
+    if (error) rows.push(["Last error", paragraph(errorSummary(error.text), "mono", 300)]);
   }
   return rows;
 }

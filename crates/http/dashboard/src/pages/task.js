@@ -4,16 +4,14 @@ import { h } from "../dom.js";
 import { counted, dateAndTime, duration } from "../format.js";
 import { useState } from "../live.js";
 import { badge, button, facts } from "../parts/blocks.js";
-import { jsonCell, paragraph, text } from "../parts/text.js";
+import { jsonCell, text } from "../parts/text.js";
+import { errorText } from "../parts/trace.js";
 import { askToCancel, askToDiscard, askToRevive } from "./queue_actions.js";
 
 /** @import { View } from "../dom.js" */
 
 /** The delay of a response varies, so a clock time only moves if it is off by more than this. */
 const JITTER_MS = 2500;
-const MAX_TRACE_CHARACTERS = 50_000;
-// biome-ignore lint/suspicious/noControlCharactersInRegex: terminal color codes start with an escape character
-const COLOR_CODES = /\u001b\[[\d;]*m/g;
 
 /**
  * Shows a clock time along with its distance from now. The API only reports the distance.
@@ -39,28 +37,6 @@ export function clockTime(time) {
   return [
     h("time", { datetime: date.toISOString(), title: date.toString() }, dateAndTime(date)),
     h("span.muted.distance", {}, ` (${distance})`),
-  ];
-}
-
-/**
- * Shows an error's message, with the stack trace folded below it.
- * @param {string} raw
- * @returns {View}
- */
-function errorText(raw) {
-  const plain = raw.replace(COLOR_CODES, "").trim();
-  const lines = plain.split(/\r?\n/);
-  if (lines.length === 1) return paragraph(plain, "mono", MAX_TRACE_CHARACTERS);
-  // Python prints the exception after the stack trace, whereas other languages start with it.
-  const lastFrame = plain.startsWith("Traceback") ? lines.findLastIndex((line) => line.startsWith("  ")) : -1;
-  return [
-    paragraph(lines[lastFrame + 1] ?? lines[0] ?? "", "mono"),
-    h(
-      "details",
-      {},
-      h("summary.muted.small", {}, `Full error (${counted(lines.length, "line")})`),
-      h("pre.trace", { tabindex: 0 }, paragraph(plain, "", MAX_TRACE_CHARACTERS)),
-    ),
   ];
 }
 

@@ -99,7 +99,7 @@ async function askToEdit(path) {
       tone: "primary",
       run: async () => {
         const { body, query } = request();
-        const ttl_ms = await timeToLive(at("values/ttl", path));
+        const ttl_ms = await timeToLive(at("values/ttl", path), {}, changedMeanwhile("value"));
         await writeIf(
           route,
           { method: "PUT", query: { ...query, ttl_ms }, body, version },

@@ -13,16 +13,18 @@ export const EDIT_ADVICE =
  * Reading a TTL adds an entry to the cluster's log, so only call this when the user asks for something.
  * @param {string} route
  * @param {Query} query
+ * @param {string} ifMissing the error message to use if there is no such entry or value
  * @returns {Promise<number | null>}
  */
-export async function timeToLive(route, query = {}) {
+export async function timeToLive(route, query, ifMissing) {
   try {
     const { ttl_ms } = await call(route, { query });
     return ttl_ms === null ? null : Math.max(ttl_ms, 1);
   } catch (error) {
-    // Resources created by 0.1.0 have no TTLs. If the value is gone, the write that follows reports that.
-    if (error instanceof Problem && error.isFinal) return null;
-    throw error;
+    if (!(error instanceof Problem) || !error.isFinal || [401, 403].includes(error.status)) throw error;
+    if (error.status === 404) throw Problem.notDone(ifMissing);
+    // Resources created by 0.1.0 don't support TTLs, so they reject the request.
+    return null;
   }
 }
 
