@@ -103,7 +103,7 @@ impl fmt::Display for MissingRight {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let MissingRight { client, right, path, right_to_change } = self;
         let (name, prefix) = (shell_word(client), shell_word(path));
-        write!(f, "no rule allows this to the client {client}, which lacks the right `{right}` at {path}: ")?;
+        write!(f, "no rule allows this for client {client}, which lacks the right `{right}` at {path}: ")?;
         match right_to_change {
             Some(more) => write!(
                 f,
