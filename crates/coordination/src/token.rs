@@ -23,7 +23,7 @@ use serde::{Deserialize, Serialize};
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
-// Implements L1 of protocol.md.
+// Implements L1 of protocol/locks.md.
 pub struct Token(u64);
 
 impl Token {

@@ -30,7 +30,7 @@
 //!
 //! The key space is stored in a single resource at [`PATH`], so etcd clients can't see Atomix maps or locks.
 //! To copy the data of a running etcd cluster into the key space, use [`Import`]. The differences from etcd
-//! are listed in `docs/reference/etcd.md`.
+//! are listed in `docs/operations/etcd.md#differences-from-etcd`.
 
 #![forbid(unsafe_code)]
 

@@ -29,7 +29,7 @@ pub struct HardState {
 /// If the server crashes during the write, the storage must afterward contain either the whole batch or a
 /// prefix of it, in the order in which the fields are listed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-// Implements D1, D4 of protocol.md.
+// Implements D1, D4 of protocol/disks.md.
 pub struct WriteBatch {
     /// The Raft group that the batch belongs to.
     pub group: GroupId,

@@ -119,7 +119,7 @@ impl Hello {
     /// it refuses with [`RefusalReason::WrongRole`] instead. A listener with TLS refuses with
     /// [`RefusalReason::Version`].
     #[must_use]
-    // Implements A7 of protocol.md.
+    // Implements A7 of protocol/access.md.
     pub const fn plain_probe() -> Self {
         Hello { role: Role::Server, ..Hello::of_client(None, BootNonce(0)) }
     }

@@ -105,7 +105,7 @@ number! {
     /// The ID of a Raft group.
     ///
     /// The ID is part of the wire and disk formats, but its value is currently always [`GroupId::DEFAULT`].
-    // Implements I6 of protocol.md.
+    // Implements I6 of protocol/identity.md.
     GroupId(u32)
 }
 number! {

@@ -23,7 +23,7 @@ pub enum MemberKind {
 
 /// A server's record in the cluster configuration, with its ID, addresses and role.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-// Implements I4 of protocol.md.
+// Implements I4 of protocol/identity.md.
 pub struct Member {
     /// The server's ID, which is never reused.
     pub id: ServerId,

@@ -20,7 +20,7 @@ impl Raft {
     ///
     /// # Errors
     /// If nothing was appended.
-    // Implements R5, R8 of protocol.md.
+    // Implements R5, R8 of protocol/consensus.md.
     pub fn propose(
         &mut self,
         now: LocalTime,
@@ -51,7 +51,7 @@ impl Raft {
     ///
     /// # Errors
     /// If this server does not lead.
-    // Implements Q3 of protocol.md.
+    // Implements Q3 of protocol/reads.md.
     pub fn read(&mut self, _now: LocalTime, read: u64) -> Result<(), Refused> {
         self.require_leader()?.reads.waiting.push(read);
         Ok(())
@@ -91,7 +91,7 @@ impl Raft {
     /// As [`Raft::plan`], but counts only the servers that have answered a round from
     /// [`Raft::begin_round`] or a later one.
     #[must_use]
-    // Implements R7 of protocol.md.
+    // Implements R7 of protocol/consensus.md.
     pub fn plan_since(&self, now: LocalTime, change: &Change, round: Round) -> Plan {
         let current = self.server.log.configuration();
         let target = target(current, change);
@@ -123,7 +123,7 @@ impl Raft {
     ///
     /// # Errors
     /// If nothing was changed.
-    // Implements R7 of protocol.md.
+    // Implements R7 of protocol/consensus.md.
     pub fn change(&mut self, now: LocalTime, change: &Change) -> Result<EntryId, ChangeRefused> {
         let target = target(self.server.log.configuration(), change);
         self.begin_change(now, change, target)

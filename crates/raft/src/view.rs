@@ -255,7 +255,7 @@ impl Raft {
     /// The reserve of a full disk is not for commands: it lets a new leader begin its term.
     #[must_use]
     #[doc(alias = "lacks_disk_space")]
-    // Implements D5 of protocol.md.
+    // Implements D5 of protocol/disks.md.
     pub fn lacks_room(&self, now: LocalTime) -> bool {
         self.as_leader().is_some_and(|leader| leader.lacks_room(&self.server, now))
     }
@@ -265,7 +265,7 @@ impl Raft {
     /// An established leader may. A follower may if it received an AppendEntries of the current term within
     /// `age`, and has applied the commit index in it.
     #[must_use]
-    // Implements Q4 of protocol.md.
+    // Implements Q4 of protocol/reads.md.
     pub fn is_fresh(&self, now: LocalTime, age: Duration) -> bool {
         let fresh = |(at, commit)| now.since(at) <= age && commit <= self.applied_index();
         if self.as_leader().is_some() {

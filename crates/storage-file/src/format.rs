@@ -284,7 +284,7 @@ pub(crate) const fn record_bytes(payload: u64) -> u64 {
 /// The position up to which the log is known to have been synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-// Implements D3 of protocol.md.
+// Implements D3 of protocol/disks.md.
 pub struct Mark {
     /// The number of the segment that contains the position.
     pub segment: u64,

@@ -22,7 +22,7 @@ use crate::version_mark::VersionMark;
 use crate::{Disk, FileOptions};
 
 /// A [`Storage`] that keeps all of a server's data in the files of one directory.
-// Implements D5 of protocol.md.
+// Implements D5 of protocol/disks.md.
 pub struct FileStorage {
     disk: Box<dyn Disk>,
     options: FileOptions,
@@ -419,7 +419,7 @@ impl Storage for FileStorage {
         })
     }
 
-    // Implements D11 of protocol.md.
+    // Implements D11 of protocol/disks.md.
     fn begin_repair(&mut self) -> Result<(), StorageError> {
         self.run(|disk, open| {
             open.repair_small_files(disk)?;

@@ -12,7 +12,7 @@ use thiserror::Error;
 /// system's error.
 #[derive(Clone, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
-// Implements D5 of protocol.md.
+// Implements D5 of protocol/disks.md.
 pub enum StorageError {
     /// A write, sync or read failed on the device or file system.
     #[error("{0}")]

@@ -97,7 +97,7 @@ pub struct Recovered {
 /// None of these tests corrupts stored data, fills the device, makes the device fail or calls
 /// [`set_aside`](Storage::set_aside). Even a backend without checksums passes them, so you must test those
 /// cases yourself.
-// Implements D1 of protocol.md.
+// Implements D1 of protocol/disks.md.
 pub trait Storage: Send {
     /// Reads the stored state when the server starts.
     ///

@@ -254,7 +254,7 @@ impl ReplicaBuilder {
     ///
     /// **Turning this on for an existing cluster in a rollout at new addresses can lose the majority.** The
     /// old servers can keep their votes when they stop, and readiness checks don't prevent this. You must
-    /// follow the procedure in `docs/operations/automatic-roles.md#switch-to-ephemeral-disks` instead of an
+    /// follow the procedure in `docs/operations/membership.md#switch-to-ephemeral-disks` instead of an
     /// ordinary rollout.
     ///
     /// ```

@@ -36,7 +36,7 @@ const EXPLAINED_ELSEWHERE: &[(&str, &str, &str)] = &[
 const INTRODUCTION: &str = "\
 This page contains the `--help` text of every `atomix` command. Where another page of the manual explains a
 command in more detail, this page links to it instead of repeating the notes. For an introduction, see
-[The command line](../operations/command-line.md).
+[Command line](../operations/command-line.md).
 
 ## Global options
 

@@ -223,7 +223,7 @@ impl fmt::Debug for Subscription {
 
 /// The state of a session, as seen by its client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-// Implements S10 of protocol.md.
+// Implements S10 of protocol/sessions.md.
 pub enum SessionState {
     /// The client is in contact with the leader.
     Connected,

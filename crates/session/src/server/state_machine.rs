@@ -578,7 +578,7 @@ impl<'a> Context<'a> {
     ///
     /// Returns the recipients that were skipped because their sessions have too many unacknowledged events.
     /// Every server skips the same recipients, because only acknowledgments that are in the log count.
-    // Implements E7 of protocol.md.
+    // Implements E7 of protocol/events.md.
     pub fn publish_optional(
         &mut self,
         to: Vec<(SessionId, InstanceId)>,

@@ -18,7 +18,7 @@ pub struct TimerId(pub u64);
 /// Timers are included in snapshots, and are cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(try_from = "Image", into = "Image")]
-// Implements T2 of protocol.md.
+// Implements T2 of protocol/time.md.
 pub struct Timers {
     /// Id of the next timer, greater than all earlier ones.
     next: u64,

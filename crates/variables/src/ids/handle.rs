@@ -42,7 +42,7 @@ impl DistributedIdGenerator {
     /// # Errors
     /// Fails if the client needs a new block of IDs and can't reserve one, for example because its session
     /// has ended. It is safe to retry the call or to drop its future. At worst, some IDs are never used.
-    // Implements L14 of protocol.md.
+    // Implements L14 of protocol/data-and-messaging.md.
     pub async fn next_id(&self) -> Result<u64, ResourceError> {
         // While one call reserves more ids, the others wait for it.
         let mut reserved = self.reserved.ids.lock().await;

@@ -157,7 +157,7 @@ fn a_restarted_broken_worker_is_recognized_by_tasks_that_also_failed_elsewhere()
     assert_eq!(dead(&one), 3);
 }
 
-/// Turning a feature on doesn't wake a queue, so the release notes say to pause and resume one that is stuck.
+/// Turning a feature on doesn't wake a queue, so the manual says to pause and resume one that is stuck.
 #[test]
 fn a_wait_that_began_under_0_1_5_ends_when_the_queue_is_next_used() {
     let loopback = Loopback::new(register(Registry::new()).as_of(Feature::BoundedWaits.name(), 0));

@@ -115,7 +115,7 @@ impl LeaderWatch {
         self.poll_change(cx).map_err(|end| *self.end.insert(end))
     }
 
-    // Implements L24 of protocol.md.
+    // Implements L24 of protocol/locks.md.
     fn poll_change(&mut self, cx: &mut Context<'_>) -> Poll<Result<Option<LeaderWithData>, StreamEnd>> {
         loop {
             let reading = self.reading.get_mut();

@@ -21,7 +21,7 @@ use super::hold::Lost;
 /// Drops `work` and returns [`Lost`] if the grant is lost. This includes a loss during the poll in which
 /// `work` finished, in which case the output is discarded.
 #[doc(hidden)]
-// Implements L2 of protocol.md.
+// Implements L2 of protocol/locks.md.
 pub async fn run_while_valid<F: Future>(
     is_valid: impl Fn() -> bool,
     lost: impl Future<Output = ()>,

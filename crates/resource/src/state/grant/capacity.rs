@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 ///
 /// For example, [`Exclusive`] allows one holder at a time, and [`Permits`] shares a number of permits among
 /// several holders.
-// Implements L6 of protocol.md.
+// Implements L6 of protocol/locks.md.
 pub trait Capacity: Clone + Serialize + DeserializeOwned {
     /// What a request asks for, such as a number of permits.
     type Wants: Clone + Serialize + DeserializeOwned;

@@ -113,7 +113,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     ///
     /// `request` must be the command that is being applied. If the request has to wait, its client receives
     /// the outcome later as an event.
-    // Implements L4 of protocol.md.
+    // Implements L4 of protocol/locks.md.
     pub fn request(
         &mut self,
         cx: &mut Context<'_>,
@@ -147,7 +147,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     ///
     /// Waiting requests that now fit are granted in the same log entry. Calling this method again for the
     /// same request has no effect.
-    // Implements L5 of protocol.md.
+    // Implements L5 of protocol/locks.md.
     pub fn leave(&mut self, cx: &mut Context<'_>, request: Caller) -> bool {
         let left = self.take_back(request) || self.queue.leave(cx, request).is_some();
         if left {
@@ -291,7 +291,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
     ///
     /// Waiting requests get the revoked capacity only after its holders have released it or lost their
     /// sessions.
-    // Implements L3 of protocol.md.
+    // Implements L3 of protocol/locks.md.
     pub fn revoke(&mut self, cx: &mut Context<'_>) {
         self.revoked = cx.index();
         cx.publish(self.held.keys().copied(), &E::from(GrantEvent::Revoked { through: self.revoked }));
@@ -391,7 +391,7 @@ impl<C: Capacity, E: From<GrantEvent<()>> + Serialize> Grants<C, E> {
 
     /// Grants waiting requests in queue order, and stops at the first one that doesn't fit.
     #[doc(hidden)]
-    // Implements L1 of protocol.md.
+    // Implements L1 of protocol/locks.md.
     pub fn serve(&mut self, cx: &mut Context<'_>) {
         if self.deleting && self.held.is_empty() {
             cx.finish_deletion();

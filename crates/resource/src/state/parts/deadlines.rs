@@ -120,7 +120,7 @@ impl<K: Ord + Clone> Deadlines<K> {
     /// To avoid delaying commands, one log entry handles at most 8 keys, and stops early once it has
     /// published 256 KiB of events. If more keys are due, the timer fires again immediately, and the next
     /// entry continues with them.
-    // Implements L11 of protocol.md.
+    // Implements L11 of protocol/data-and-messaging.md.
     pub fn next_due(&mut self, cx: &mut Context<'_>, timer: TimerId) -> Option<K> {
         if self.timer.is_some_and(|(pending, _)| pending == timer) {
             self.timer = None;

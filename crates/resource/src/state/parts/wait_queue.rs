@@ -127,7 +127,7 @@ impl<T: Clone> WaitQueue<T> {
     ///
     /// This method first removes any commands at the front whose session has ended, because nothing may be
     /// granted to them.
-    // Implements S9 of protocol.md.
+    // Implements S9 of protocol/sessions.md.
     pub fn first(&mut self, cx: &mut Context<'_>) -> Option<(Caller, &T)> {
         while let Some(command) = self.queue.get_min().map(|(_, (command, _))| *command) {
             if !cx.has_ended(command.session) {

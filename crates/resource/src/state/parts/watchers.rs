@@ -126,7 +126,7 @@ impl<S: Ord + Clone> Watchers<S> {
     ///
     /// If a client is too far behind to accept the event, all the watches of that instance are removed, and
     /// their streams end with a lag error.
-    // Implements E7 of protocol.md.
+    // Implements E7 of protocol/events.md.
     pub fn tell<E: Serialize>(
         &mut self,
         cx: &mut Context<'_>,

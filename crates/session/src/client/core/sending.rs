@@ -45,7 +45,7 @@ impl Core {
         is_fit && self.reader_use.avoided_until <= now
     }
 
-    // Implements Q6 of protocol.md.
+    // Implements Q6 of protocol/reads.md.
     pub(super) fn avoid_reader(&mut self, now: LocalTime) {
         let ReaderUse { avoided_until, avoided_for, .. } = &mut self.reader_use;
         if now < *avoided_until {

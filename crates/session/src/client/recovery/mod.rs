@@ -104,7 +104,7 @@ pub type Sessions = RecoveringSession;
 ///
 /// Commands that were sent in an ended session are never resent in a new one, because the cluster couldn't
 /// recognize them as duplicates.
-// Implements S14 of protocol.md.
+// Implements S14 of protocol/sessions.md.
 pub struct RecoveringSession {
     myself: Weak<RecoveringSession>,
     inner: Mutex<Inner>,

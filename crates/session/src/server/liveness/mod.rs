@@ -215,7 +215,7 @@ impl Liveness {
     ///
     /// If the frame was a keep-alive, `contact` is its number. `round` is the most recent quorum round that
     /// the leader started. Only a later round can confirm the keep-alive.
-    // Implements S6 of protocol.md.
+    // Implements S6 of protocol/sessions.md.
     pub fn contact(&mut self, now: LocalTime, session: SessionId, contact: Option<u64>, round: Round) {
         let Some(now) = self.read_clock(now) else {
             return;
@@ -279,7 +279,7 @@ impl Liveness {
     /// keep-alive is only confirmed once the client has acknowledged the events that preceded it.
     /// Acknowledging `first` does count as a contact, so a client that stays in contact gets one session
     /// timeout for each event.
-    // Implements E6 of protocol.md.
+    // Implements E6 of protocol/events.md.
     pub fn await_events(&mut self, now: LocalTime, session: SessionId, first: Option<Index>, applied: Index) {
         let Some(now) = self.read_clock(now) else {
             return;
@@ -362,7 +362,7 @@ impl Liveness {
     /// only once.
     ///
     /// The caller must propose the expiry of these sessions in its current term.
-    // Implements S7 of protocol.md.
+    // Implements S7 of protocol/sessions.md.
     pub fn due(&mut self, now: LocalTime) -> Vec<SessionId> {
         let Some(now) = self.read_clock(now) else {
             return Vec::new();

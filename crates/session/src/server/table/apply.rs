@@ -21,7 +21,7 @@ impl Table {
     /// # Panics
     /// Panics if the entry doesn't directly follow the last applied entry, which indicates a bug in Raft or
     /// in the caller.
-    // Implements T2, M2 of protocol.md.
+    // Implements T2 of protocol/time.md and M2 of protocol/state-machines.md.
     pub fn apply(&mut self, entry: &Entry, machine: &mut dyn StateMachine) -> Vec<Effect> {
         let mut effects = Vec::new();
         self.apply_into(entry, machine, &mut effects);
@@ -76,7 +76,7 @@ impl Table {
         }
     }
 
-    // Implements R8 of protocol.md.
+    // Implements R8 of protocol/consensus.md.
     fn apply_decoded(
         &mut self,
         term: Term,

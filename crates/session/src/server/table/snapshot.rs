@@ -185,7 +185,7 @@ struct Source {
 impl Table {
     /// Returns a snapshot of the table and the state machine.
     #[must_use]
-    // Implements M4 of protocol.md.
+    // Implements M4 of protocol/state-machines.md.
     pub fn snapshot(&self, machine: &dyn StateMachine) -> Box<dyn SnapshotSource> {
         Box::new(Source { state: self.state.clone(), machine: machine.snapshot() })
     }

@@ -22,7 +22,7 @@ impl Step {
 }
 
 impl Schedule {
-    // Implements L18 of protocol.md.
+    // Implements L18 of protocol/queues.md.
     pub(super) fn plan(&self, record: &ScheduleRecord, now: u64) -> Step {
         let Some(from) = self.last_covered(&record.covered, now) else { return Step::begin(now) };
         let next = self.tick_after(from);
