@@ -1,4 +1,5 @@
-//! A handle warns once when a read-modify-write erases fields that a newer release of the application added.
+//! Tests that a handle warns once when a read-modify-write erases fields that a newer release of the
+//! application added.
 
 #![cfg(all(unix, feature = "collections", feature = "variables"))]
 

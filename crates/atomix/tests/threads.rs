@@ -1,5 +1,5 @@
-//! Clients on real threads: beside tasks that compute, in a program without async code, and when their
-//! cluster is gone.
+//! Tests clients on real threads: alongside CPU-bound tasks, in a synchronous application, during a runtime
+//! shutdown, and after their cluster was replaced by a new one.
 
 #![cfg(all(unix, feature = "tcp", feature = "file", feature = "coordination", feature = "variables"))]
 

@@ -1,4 +1,4 @@
-//! The demo: passes, and leaves nothing behind, however it ends.
+//! Tests that `atomix demo` succeeds, and that it cleans up even if it is interrupted or killed.
 
 use std::fs;
 use std::path::{Path, PathBuf};

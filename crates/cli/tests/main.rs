@@ -1,5 +1,6 @@
-//! The binary, as its users meet it: processes, exit codes, messages. One executable: each more would be
-//! linked anew.
+//! Tests the `atomix` binary by running it and checking its output and exit codes.
+//!
+//! All tests share one executable, because each additional executable would have to be linked separately.
 
 mod bad_input;
 mod demo;

@@ -1,5 +1,5 @@
-//! Drops every future of the client at each of its await points, and checks that nothing is left of it in the
-//! client or on the server.
+//! Tests cancellation safety by dropping each of the client's futures at every await point, and checking that
+//! no state leaks in the client or on the server.
 
 use std::future::{Future, poll_fn};
 use std::pin::pin;

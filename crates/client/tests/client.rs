@@ -1,5 +1,5 @@
-//! Tests the driver against a scripted server: outputs that it carries out, and the end of pending commands
-//! when the driver stops.
+//! Tests the client's driver against a scripted server, including how pending commands fail when the driver
+//! stops.
 
 use std::sync::Arc;
 use std::time::Duration;

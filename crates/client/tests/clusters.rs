@@ -1,4 +1,4 @@
-//! Configured servers that belong to different clusters.
+//! Tests a client whose server list contains servers from different clusters.
 
 use std::sync::Arc;
 use std::time::Duration;

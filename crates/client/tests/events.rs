@@ -1,5 +1,5 @@
-//! Events through the driver: sinks get those of their instance, in order, until the subscription or the
-//! session ends.
+//! Tests event delivery. Each sink must receive the events of its resource instance in order, until its
+//! subscription or the session ends.
 
 use std::sync::{Arc, Weak};
 use std::thread;

@@ -1,4 +1,4 @@
-//! Tests the driver of a client against scripted servers.
+//! Tests the client's driver against scripted servers.
 
 mod cancel;
 mod client;

@@ -1,5 +1,5 @@
-//! Operators' requests against scripted servers: which servers get them, when they are repeated, and the
-//! outcome reported.
+//! Tests operator requests against scripted servers: where the client sends them, when it retries, and which
+//! outcome it reports.
 
 use std::sync::Arc;
 use std::time::Duration;

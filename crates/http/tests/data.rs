@@ -1,4 +1,4 @@
-//! Maps, values, numbers and topics.
+//! Tests the routes for maps, values, counters and topics.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Streams of events.
+//! Tests server-sent event streams.
 
 use atomix::DistributedMap;
 use atomix_http::Limits;

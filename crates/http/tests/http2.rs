@@ -1,4 +1,5 @@
-//! Errors of callers in HTTP/2. The client writes frames itself, because a library makes no errors.
+//! Tests how the server handles a caller's HTTP/2 protocol errors. The test client writes raw frames, because
+//! an HTTP/2 library wouldn't make these errors.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

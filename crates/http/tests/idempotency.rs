@@ -1,4 +1,4 @@
-//! Writes with an idempotency key, repeated at other gateways.
+//! Tests retrying writes with an idempotency key, including at a different gateway.
 
 use std::collections::BTreeSet;
 

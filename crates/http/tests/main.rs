@@ -1,4 +1,4 @@
-//! Tests of the HTTP API, against clusters in the test's process.
+//! Tests the HTTP API against clusters that run inside the test process.
 #![allow(clippy::unwrap_used, reason = "tests")]
 
 mod dashboard;

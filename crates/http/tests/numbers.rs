@@ -1,5 +1,5 @@
-//! No number of Atomix's own is lost in a parser that reads numbers as floats. The tests of the command line
-//! check the answers of a restored cluster.
+//! Tests that the numbers Atomix generates remain exact in JSON parsers that read numbers as floats. The
+//! command-line tests check the actual responses of a restored cluster.
 
 use std::time::Duration;
 

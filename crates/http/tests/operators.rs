@@ -1,4 +1,4 @@
-//! What operators read and do.
+//! Tests the routes that operators use to monitor and manage a cluster.
 
 use atomix::{AccessToken, Atomix, Cluster, Loss, Right, new_token};
 use atomix_http::{Controls, Gateway};

@@ -1,6 +1,7 @@
-//! Each option that several routes share, on all of them. The description of the API lists the routes, so a
-//! new route is tested as soon as it exists. At the full size, each is tried with all combinations of its other
-//! options.
+//! Tests each shared option on every route that accepts it.
+//!
+//! The list of routes comes from the OpenAPI description, so new routes are covered automatically. When the
+//! tests run at full size, each route is also tried with every combination of its other options.
 
 use atomix::collections::queue::TaskOptions;
 use atomix::{Atomix, Fencing as _, FencingToken, QueueSettings};

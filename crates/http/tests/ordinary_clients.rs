@@ -1,4 +1,4 @@
-//! What the usual libraries, browsers and proxies send, and what they need of an answer.
+//! Tests compatibility with common HTTP libraries, browsers and proxies.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Requests as a browser sends them for a page of another origin.
+//! Tests that the gateway rejects a browser's cross-origin requests.
 
 use crate::support::World;
 

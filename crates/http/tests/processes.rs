@@ -1,4 +1,4 @@
-//! The process that operators see with a caller's sessions.
+//! Tests the process details that operators see for an HTTP caller's sessions.
 
 use atomix::guests::{Guest, Reception};
 use atomix::overview::Introduction;

@@ -1,4 +1,4 @@
-//! Queues and tasks without a session.
+//! Tests the queue and task routes that don't need a session.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Callers have the rights that the cluster's rules give them, and never those of the gateway.
+//! Tests that callers get the permissions that the ACL gives them, and never the gateway's own permissions.
 
 use std::collections::BTreeSet;
 

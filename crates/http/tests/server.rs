@@ -1,4 +1,4 @@
-//! The server's limits and its stop, with a router of the test's own.
+//! Tests the HTTP server's connection limits, timeouts and shutdown, mostly with a minimal test router.
 
 use std::io;
 use std::net::SocketAddr;

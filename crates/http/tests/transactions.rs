@@ -1,4 +1,4 @@
-//! Transactions.
+//! Tests transactions over HTTP.
 
 use std::collections::BTreeSet;
 

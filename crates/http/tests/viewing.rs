@@ -1,4 +1,4 @@
-//! The parts of the API that the dashboard needs to show a cluster and to edit its data safely.
+//! Tests the parts of the API that the dashboard needs to show a cluster and to edit its data safely.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

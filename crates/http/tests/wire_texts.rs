@@ -1,4 +1,5 @@
-//! Texts that released Python clients and dashboards match on. If one of these tests fails, restore the text.
+//! Pins the messages that released Python clients and dashboards match on. If one of these tests fails, you
+//! must restore the original message.
 
 use std::net::SocketAddr;
 

@@ -1,9 +1,9 @@
-//! Checks the formats on the wire and in the log, by golden bytes for every kind of frame and entry, and that
-//! decoders accept any input.
+//! Tests the wire and log formats against golden bytes for every type of frame and entry, and checks that the
+//! decoders handle invalid input.
 //!
-//! If a golden text changes, servers of earlier versions no longer understand this one. Formats may only be
-//! extended. After a deliberate addition, `UPDATE=1 cargo test -p atomix-protocol --test wire` records the
-//! texts again.
+//! If existing golden bytes change, servers that run an older version can no longer understand this one, so
+//! you may only extend a format. After a deliberate addition, run
+//! `UPDATE=1 cargo test -p atomix-protocol --test wire` to record the golden bytes again.
 
 mod damage;
 mod membership;

@@ -1,4 +1,5 @@
-//! Tests of consensus, with one server or a few. `support` has their clocks, links, disks and checker.
+//! Tests consensus with single servers and small clusters. `support` provides their simulated clocks, network
+//! and disks, and a safety checker.
 
 #![expect(clippy::unwrap_used, reason = "a test fails where something is not there")]
 

@@ -1,8 +1,8 @@
-//! Random histories.
+//! Tests Raft with randomly generated histories.
 //!
-//! Messages are lost, repeated and reordered. Links are cut. Crashes lose unwritten data, and disks lose
-//! written data. Snapshots are taken at any time. The cluster checks every step against Figure 3.2. At the
-//! end all faults stop, and the servers must agree.
+//! A history drops, duplicates and reorders messages, cuts connections, and takes snapshots at arbitrary
+//! times. Crashes lose unwritten data, and faulty disks also lose written data. The test cluster checks every
+//! step against the safety properties of Figure 3.2. Finally, all faults stop and the servers must converge.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

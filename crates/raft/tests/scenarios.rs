@@ -1,4 +1,5 @@
-//! Runs the texts in `scenarios/`. `UPDATE=1` rewrites them with the actual outputs.
+//! Runs the scenario scripts in `scenarios/`. Set `UPDATE=1` to replace their expected output with the actual
+//! output.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `Deadlines` against a naive model: a list of keys, each with the time at which it rings.
+//! Tests `Deadlines` against a simple model, which is a list of keys and their expiry times.
 
 #![allow(unreachable_pub, reason = "a resource for tests")]
 

@@ -1,4 +1,4 @@
-//! Deleting resources, and looking them up by path (M1, L3).
+//! Tests deleting resources and looking them up by path (M1, L3).
 
 use std::sync::Arc;
 

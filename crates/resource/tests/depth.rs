@@ -1,4 +1,4 @@
-//! Deep values in resources of a program.
+//! Tests deeply nested values in custom resources.
 
 use atomix_protocol::envelope::{Envelope, OpenResource, Operation};
 use atomix_resource::prelude::*;

@@ -1,7 +1,8 @@
-//! Encodes random values of many types, which together use every serde attribute that affects data. Each
-//! value must read back equal, or be refused with a reason.
+//! Tests the encoding with random values of many types, which together use every serde attribute that affects
+//! data.
 //!
-//! To check more values, or others, set `ATOMIX_VALUES=100000` or `ATOMIX_SEED=..`.
+//! Each value must either survive a round trip or be rejected with a reason. To check more values, set
+//! `ATOMIX_VALUES=100000`. To check different ones, set `ATOMIX_SEED`.
 
 #![expect(clippy::disallowed_types, reason = "programs have hash maps in their values")]
 #![expect(clippy::type_complexity, reason = "types are nested to test just that")]

@@ -1,5 +1,5 @@
-//! Events reach the clients that have the resource open: once, in order, and before the reply of the same log
-//! entry (E1, E5).
+//! Tests that clients with a resource open receive its events once, in order, and before the response to the
+//! command that caused them (E1, E5).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Writes that carry the fencing token of a lock, and guards of own resources.
+//! Tests writes that carry a lock's fencing token, and guards for custom resources.
 
 use std::sync::Arc;
 

@@ -1,5 +1,7 @@
-//! Levels of kinds (M2, M3). All replicas refuse operations above the level of their kind. A replica stops if
-//! its binary lacks an operation at or below the level.
+//! Tests the feature versions (levels) of resource types (M2, M3).
+//!
+//! Every replica must reject operations above the enabled version. A replica must stop if its binary doesn't
+//! support an operation at or below that version.
 
 use crate::desk::Desk;
 use atomix_protocol::envelope::{self, Envelope, OpenReply, OpenResource, OperationStatus, Sharing};

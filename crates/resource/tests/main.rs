@@ -1,4 +1,4 @@
-//! Tests what all resources share, through the public API and with resources of their own.
+//! Tests the behavior that all resources share, using the public API and purpose-built test resources.
 
 mod attribute;
 mod deadlines;

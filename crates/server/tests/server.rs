@@ -1,4 +1,4 @@
-//! The server with a state machine of its own: how it starts, ends, and reports failures.
+//! Tests how a server with a custom state machine starts, stops and reports failures.
 
 mod damage;
 mod ending;

@@ -1,5 +1,5 @@
-//! The embedding guide must recommend the versions of the metrics crates that Atomix uses. An application
-//! with other versions silently exports none of Atomix's metrics.
+//! Checks that the embedding guide recommends the versions of the metrics crates that Atomix uses. An
+//! application with other versions would silently export none of Atomix's metrics.
 
 const GUIDE: &str = include_str!("../../../docs/guide/embedding.md");
 const MANIFEST: &str = include_str!("../../../Cargo.toml");

@@ -1,4 +1,5 @@
-//! Tests the rules of the replicated session table. The engine's tests join the table with clients.
+//! Tests the rules of the replicated session table in isolation. The engine's tests cover the table together
+//! with real clients.
 
 mod support;
 mod table;

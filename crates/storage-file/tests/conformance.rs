@@ -1,4 +1,4 @@
-//! The conformance suite over files.
+//! Runs the storage conformance suite against the file backend.
 
 use std::rc::Rc;
 

@@ -1,8 +1,8 @@
-//! Particular crashes and errors: torn batches in every detail, failing operations, full disks. The test
-//! `crash_points` covers all crashes of whole workloads.
+//! Tests specific crashes and errors: torn batches, failed disk operations and full disks. `crash_points`
+//! covers every crash point of whole workloads.
 //!
-//! After each, everything acknowledged must be found, nothing else may be found, and the storage must
-//! continue to work.
+//! After each fault, the storage must recover all acknowledged data, return nothing that was never written,
+//! and keep working.
 
 use atomix_storage::{Recovered, Storage, StorageError};
 

@@ -1,5 +1,5 @@
-//! Rare combinations that could lose data: crashes during repairs, a disk that fills up at the wrong moment,
-//! and corruption of repaired data.
+//! Tests rare combinations of faults that could lose data: crashes during repairs, a disk that fills up at
+//! the wrong moment, and corruption of repaired data.
 
 use std::io::ErrorKind;
 

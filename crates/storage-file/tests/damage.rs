@@ -1,8 +1,10 @@
-//! Corruption that no crash causes: flipped bits, lost files, misdirected writes, foreign files. The storage must
-//! detect it, unless it changed nothing. Corrupt data is never returned, and never taken for a torn batch.
+//! Tests corruption that a crash can't cause: flipped bits, lost files, misdirected writes and foreign files.
 //!
-//! Data before the corruption is returned. The server does not vote until a leader has sent the rest again. Then
-//! everything must be as before.
+//! The storage must detect any corruption that affects its data. It must never return corrupt data or mistake
+//! it for a torn batch.
+//!
+//! The data before the corruption must remain readable, and the server must not vote until a leader has sent
+//! the rest again. After that repair, the storage must be back in its original state.
 
 use crate::support::workload::{
     self, Model, SEGMENT, Step, after, append, describe, entries, entry, id, identify, index, repair_until,

@@ -1,4 +1,4 @@
-//! The real directory as a disk.
+//! Tests the disk implementation that is backed by a real directory.
 
 use std::fs::Permissions;
 use std::io::{BufRead, BufReader, Read, Write};

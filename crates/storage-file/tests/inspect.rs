@@ -1,5 +1,5 @@
-//! Inspects directories for every row of the decision table. The report must match the decision of a start,
-//! and nothing may change.
+//! Tests directory inspection for every row of the recovery decision table. The report must match what a real
+//! startup would decide, and inspection must not modify anything.
 
 use crate::support::workload::{
     SEGMENT, Step, after, append, entries, id, identify, index, log, repair_until, replace, run, term,

@@ -1,4 +1,4 @@
-//! Inspects real directories. Nothing in them changes, and no permission to write is needed.
+//! Tests that inspecting a real directory neither modifies it nor needs write permission.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;

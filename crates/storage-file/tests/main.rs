@@ -1,4 +1,5 @@
-//! Tests the storage on simulated and real disks: crashes, corruption, repair, and the format of its files.
+//! Tests the file storage on simulated and real disks, covering crashes, corruption, repair and the file
+//! format.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

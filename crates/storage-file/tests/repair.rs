@@ -1,4 +1,4 @@
-//! A running storage finds corruption in its files, and a snapshot replaces them (D11).
+//! Tests that a running storage detects corrupt files and replaces them with a snapshot (D11).
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The data of a removed member is set aside in one step (U4), and a start gives up no other data.
+//! Tests that a removed member's data is set aside atomically (U4), and that startup discards no other data.
 
 use atomix_protocol::{ClusterId, Configuration, WriteBatch};
 use atomix_storage::{Recovered, Storage, StorageError};

@@ -1,4 +1,4 @@
-//! The log leaves room for a snapshot, and gives space back.
+//! Tests that the log leaves enough free space for a snapshot, and releases space that it no longer needs.
 
 use crate::support::workload::{Step, append, entries, id, identify, index, run, term};
 use crate::support::{CrashDisk, Image, open};

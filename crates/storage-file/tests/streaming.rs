@@ -1,4 +1,4 @@
-//! The server reads a snapshot while the storage verifies it.
+//! Tests reading a snapshot while the storage is still verifying it.
 
 use std::io::Read;
 

@@ -1,4 +1,4 @@
-//! Segments that a newer part of the log has replaced. Their entries must never return after a later loss.
+//! Tests that entries from superseded log segments never reappear, even if the newer data is later lost.
 
 use crate::support::workload::{
     SEGMENT, Step, after, append, entries, entry, id, identify, index, replace, run, term,

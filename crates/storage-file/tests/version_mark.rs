@@ -1,4 +1,4 @@
-//! The file that makes versions before 0.1.3 refuse a directory (M13).
+//! Tests the marker file that makes versions older than 0.1.3 reject a data directory (M13).
 
 use atomix_protocol::feature::Feature;
 use atomix_protocol::peer::SnapshotMeta;

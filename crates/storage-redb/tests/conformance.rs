@@ -1,4 +1,4 @@
-//! The conformance suite over redb.
+//! Runs the storage conformance suite against the redb backend.
 
 use std::rc::Rc;
 

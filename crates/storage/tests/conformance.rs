@@ -1,4 +1,4 @@
-//! The conformance suite over the storage in memory.
+//! Runs the storage conformance suite against the in-memory backend.
 
 use atomix_storage::{MemoryStorage, Storage};
 use atomix_testkit::conformance::storage;

@@ -1,4 +1,4 @@
-//! Frames over real sockets, valid and invalid.
+//! Tests the TCP transport with valid and invalid frames over real sockets.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The default provider of a process can be installed only once, so this test has a process of its own.
+//! Tests the use of the process-wide default crypto provider. The default can be installed only once, so this
+//! test runs in a separate process.
 
 use std::sync::Arc;
 

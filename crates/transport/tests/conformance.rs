@@ -1,4 +1,4 @@
-//! The in-process network keeps the contract of transports.
+//! Runs the transport conformance suite against the in-process network.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! Many connections by number.
+//! Tests `Links`, which manages many connections and identifies each by a number.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests the in-process network, and the table of connections.
+//! Tests the in-process network and the connection table.
 
 mod conformance;
 mod links;

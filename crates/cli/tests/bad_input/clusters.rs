@@ -1,4 +1,4 @@
-//! Clusters that are not there, or not what they were.
+//! Cases in which the cluster is unreachable, or in which one or all of its servers were wiped.
 
 use std::fs;
 use std::time::Duration;

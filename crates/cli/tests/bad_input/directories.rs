@@ -1,4 +1,4 @@
-//! Data directories that a server must not use.
+//! Cases in which a server must reject its data directory.
 
 use std::fs;
 use std::io;

@@ -1,4 +1,4 @@
-//! Bytes and frames that a server can't want.
+//! Cases that send a server malformed bytes, or frames that aren't a valid handshake.
 
 use std::fs::{self, File};
 use std::path::PathBuf;

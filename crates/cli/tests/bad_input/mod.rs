@@ -1,6 +1,7 @@
-//! Bad input against real servers: each is refused by name, with its exit code, and a put works afterwards.
+//! Tests real servers with bad input. Each case checks the resulting error message or exit code, and then
+//! checks that the cluster still accepts a write.
 //!
-//! `cargo xtask bad-input` prints the table.
+//! `cargo xtask bad-input` prints the results as a table.
 
 mod clusters;
 mod directories;

@@ -1,4 +1,4 @@
-//! Commands and queries that no client of ours would send, and those that ours refuses.
+//! Cases with malformed commands and queries, the wrong resource type, or requests that exceed a size limit.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! What a command that runs under a lock leaves behind, and how it ends with the lock.
+//! Tests how a command that runs under a lock is stopped, and what happens to the processes that it started.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! A job ends before the next holder begins, whatever state its processes are in, and whatever `/proc` shows.
+//! Tests that a job exits before the next lock holder starts, regardless of the state of its processes and
+//! even if `/proc` is missing or misleading.
 
 use std::fs;
 use std::path::Path;

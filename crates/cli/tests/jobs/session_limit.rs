@@ -1,4 +1,4 @@
-//! Commands whose session timeout is shortened by the servers.
+//! Tests commands that get a shorter session timeout from the servers than they asked for.
 
 use atomix_cli::cluster::free_addresses;
 use rustix::process::Signal;

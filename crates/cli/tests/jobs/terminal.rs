@@ -1,4 +1,5 @@
-//! `atomix lock run` at a terminal. `script` (util-linux) makes one, and passes on what is typed.
+//! Tests `atomix lock run` in a terminal. The `script` tool from util-linux creates the terminal and forwards
+//! the test's keystrokes to it.
 
 use std::path::Path;
 

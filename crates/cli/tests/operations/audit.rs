@@ -1,4 +1,4 @@
-//! The audit log names each act of an operator.
+//! Tests that the audit log records each operator action.
 
 use std::collections::BTreeSet;
 use std::fs::File;

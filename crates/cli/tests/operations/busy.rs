@@ -1,4 +1,4 @@
-//! An operator finds the clients and resources that cause the load.
+//! Tests that an operator can find the clients and resources that are causing load.
 
 use atomix_cli::cluster::{free_addresses, until};
 

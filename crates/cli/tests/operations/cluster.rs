@@ -1,4 +1,4 @@
-//! Three servers, and the commands of an operator.
+//! Tests basic map and status commands against a cluster of server processes.
 
 use std::fs::File;
 

@@ -1,4 +1,4 @@
-//! The output and the exit codes of `atomix doctor`. The end-to-end tests cause each of its findings.
+//! Tests the output and exit codes of `atomix doctor`. The end-to-end tests cover its individual findings.
 
 use atomix_cli::cluster::until;
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! `atomix log`: the data directory of a real server, whole and corrupt, and one that a server runs in.
+//! Tests `atomix log` on a real server's data directory when it is intact, corrupt or in use.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

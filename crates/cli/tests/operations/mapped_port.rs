@@ -1,4 +1,5 @@
-//! Commands from outside a network of containers. They reach one server, and can't resolve any member's name.
+//! Tests commands that run outside a container network, where they can reach only one server and can't
+//! resolve any member's host name.
 
 use atomix_cli::cluster::free_addresses;
 use serde_json::Value;

@@ -1,4 +1,4 @@
-//! Servers under several names, and members that commands name by their addresses.
+//! Tests servers that are reachable under several names, and commands that identify a member by its address.
 
 use std::net::SocketAddrV4;
 

@@ -1,4 +1,4 @@
-//! `atomix member`: nobody leaves by mistake, nothing that was asked for is passed over in silence.
+//! Tests that `atomix member` never removes a member by mistake or silently ignores part of a request.
 
 use std::fs;
 use std::io::{Read, Write};

@@ -1,4 +1,4 @@
-//! `atomix member`: members come and go, as an operator has it.
+//! Tests adding, listing, replacing and removing members with `atomix member`, and transferring leadership.
 
 use std::collections::BTreeMap;
 use std::fs;

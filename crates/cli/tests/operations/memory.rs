@@ -1,4 +1,4 @@
-//! The quota of the memory, and the return of memory after a deletion.
+//! Tests the memory quota, and that a server returns memory to the operating system after a deletion.
 
 use std::fmt::Display;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Commands of operators.
+//! Tests the commands that operators use to administer a cluster.
 
 mod audit;
 mod backup;

@@ -1,4 +1,4 @@
-//! Rules, tokens and limits, without TLS.
+//! Tests ACL rules, access tokens and client limits on clusters without TLS.
 
 use atomix_cli::cluster::{free_addresses, until};
 use serde_json::json;

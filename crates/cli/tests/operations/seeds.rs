@@ -1,4 +1,4 @@
-//! What the commands show of a service whose instances are the servers.
+//! Tests the operator commands against an application whose embedded servers form a cluster from seeds.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `atomix list --long`, the quota, and a volume that the data have filled.
+//! Tests `atomix list --long`, and how an operator recovers from a full quota or a full volume.
 
 use atomix_cli::cluster::{Cluster, free_addresses, until};
 

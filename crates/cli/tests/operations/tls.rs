@@ -1,4 +1,4 @@
-//! `atomix cert`, and servers with TLS.
+//! Tests `atomix cert` and servers that use TLS.
 
 use std::os::unix::fs::MetadataExt;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};

@@ -1,4 +1,4 @@
-//! `atomix upgrade`, and the setting `hold-upgrades`.
+//! Tests `atomix upgrade` and the `hold-upgrades` setting.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Commands for sets, multimaps, queues and variables.
+//! Tests the commands for sets, multimaps, queues and variables.
 
 use crate::support::process::start;
 use crate::support::run::{command, ended, run};

@@ -1,4 +1,4 @@
-//! `atomix election`: one instance of a command among many processes.
+//! Tests `atomix election`, which runs a command in only one of several competing processes.
 
 use std::fs;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! `atomix group`.
+//! Tests `atomix group`.
 
 use crate::support::process::{Process, start};
 use crate::support::run::run;

@@ -1,4 +1,5 @@
-//! Operators see clients, holders and waiters: `atomix session`, `atomix holders`, and `status` of a resource.
+//! Tests how operators find clients, holders and waiters with `atomix session`, `atomix holders` and each
+//! resource's `status` command.
 
 use std::time::{Duration, Instant};
 

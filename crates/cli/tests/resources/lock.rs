@@ -1,4 +1,4 @@
-//! `atomix lock`: the binary runs commands under locks.
+//! Tests `atomix lock`, which runs a command while holding a lock.
 
 use std::fs;
 use std::path::Path;

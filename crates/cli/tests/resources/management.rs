@@ -1,4 +1,4 @@
-//! `atomix exists` and `atomix delete`.
+//! Tests `atomix exists` and `atomix delete`.
 
 use atomix_cli::cluster::Cluster;
 

@@ -1,4 +1,4 @@
-//! Commands that use resources.
+//! Tests the commands that work with resources.
 
 mod collections;
 mod election;

@@ -1,4 +1,4 @@
-//! `atomix revoke` and `atomix session end`.
+//! Tests `atomix revoke` and `atomix session end`.
 
 use std::fs;
 

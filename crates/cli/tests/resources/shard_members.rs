@@ -1,6 +1,8 @@
-//! 1,000 shards on three real servers, with member processes that join, leave, are killed and are stopped.
+//! Tests that none of 1,000 shards ever has two owners while member processes join, leave, pause and are
+//! killed.
 //!
-//! The members are copies of this test's process. Each logs when it relies on which shard.
+//! The cluster has three real servers. Each shard member is a copy of the test executable, and logs the
+//! periods during which it relies on owning each shard.
 
 use std::collections::BTreeMap;
 use std::env;

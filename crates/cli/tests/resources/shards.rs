@@ -1,4 +1,4 @@
-//! `atomix shards`.
+//! Tests `atomix shards`.
 
 use atomix_cli::cluster::until;
 use rustix::process::Signal;

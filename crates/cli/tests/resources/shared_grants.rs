@@ -1,4 +1,4 @@
-//! `atomix lock run --shared`, `atomix semaphore`, `atomix barrier`, `atomix latch`.
+//! Tests `atomix lock run --shared`, `atomix semaphore`, `atomix barrier` and `atomix latch`.
 
 use atomix_cli::cluster::until;
 use rustix::process::Signal;

@@ -1,4 +1,4 @@
-//! Arguments that are valid but probably don't do what the user meant.
+//! Tests arguments that are valid but probably don't do what the user meant.
 
 use rustix::process::Signal;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! `atomix tasks`: submitting, configuring, listing and scheduling.
+//! Tests submitting, configuring, listing and scheduling tasks with `atomix tasks`.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! `atomix topic`.
+//! Tests `atomix topic`.
 
 use crate::support::process::start;
 use crate::support::run::run;

@@ -1,4 +1,4 @@
-//! `atomix txn`.
+//! Tests `atomix txn`.
 
 use serde_json::{Value, json};
 

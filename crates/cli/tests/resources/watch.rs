@@ -1,4 +1,4 @@
-//! `atomix map watch`: the binary prints changes.
+//! Tests `atomix map watch`, which prints the changes to a map.
 
 use atomix::{Atomix, DistributedMap};
 use atomix_cli::cluster::Cluster;

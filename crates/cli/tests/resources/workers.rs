@@ -1,4 +1,4 @@
-//! `atomix tasks run` and `atomix tasks work`: results, losses and signals.
+//! Tests how `atomix tasks run` and `atomix tasks work` handle exit codes, lost tasks and signals.
 
 use atomix_cli::cluster::{Cluster, until};
 use rustix::process::{Pid, Signal, kill_process, kill_process_group};

@@ -1,4 +1,4 @@
-//! The admin address.
+//! Tests the health checks and metrics that a server offers at its admin address.
 
 use atomix_cli::cluster::free_addresses;
 use serde_json::json;

@@ -1,4 +1,4 @@
-//! The layers of settings, and the examples in `docs/operations/deploy`.
+//! Tests the precedence and validation of server settings, and the examples in `docs/operations/deploy`.
 
 use crate::support::shell::Shell;
 

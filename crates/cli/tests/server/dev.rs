@@ -1,4 +1,4 @@
-//! `atomix dev`, and the cluster behind it.
+//! Tests `atomix dev` and the development cluster that it runs.
 
 use atomix::{Cluster, Error};
 use rustix::process::Signal;

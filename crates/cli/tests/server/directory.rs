@@ -1,4 +1,4 @@
-//! A data directory: one process at a time, and nobody else's business.
+//! Tests that only one process at a time can use a data directory, and that only its owner can access it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

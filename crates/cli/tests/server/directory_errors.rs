@@ -1,5 +1,5 @@
-//! What an operator is told whose data directory can't be used: what is wrong, what helps, and nothing that
-//! does not.
+//! Tests that the error for an unusable data directory explains the problem and suggests only fixes that
+//! apply.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! SIGHUP ends no server, and reloads its settings.
+//! Tests that SIGHUP makes a server reload its settings instead of exiting.
 
 use std::fs::File;
 use std::io::Write;

@@ -1,4 +1,4 @@
-//! One host name for all servers, whose first address is of no use.
+//! Tests a host name that resolves to all servers when its first address leads to an unusable server.
 
 use std::net::Ipv4Addr;
 

@@ -1,4 +1,4 @@
-//! The HTTP address without TLS.
+//! Tests a server's HTTP listener without TLS.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The HTTP address of servers with TLS.
+//! Tests a server's HTTP listener with TLS.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! The command line and the HTTP API follow `max-command-bytes`.
+//! Tests that the command line and the HTTP API respect `max-command-bytes`.
 
 use atomix_cli::cluster::free_addresses;
 

@@ -1,4 +1,4 @@
-//! `atomix serve` and `atomix dev`.
+//! Tests `atomix serve` and `atomix dev`.
 
 mod admin;
 mod config;

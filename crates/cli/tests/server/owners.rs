@@ -1,4 +1,5 @@
-//! Files of another user. These tests need root, and are skipped without it.
+//! Tests data directories with files that belong to another user. These tests need root, so they are ignored
+//! by default.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt, chown};

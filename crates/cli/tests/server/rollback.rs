@@ -1,4 +1,5 @@
-//! Two of three machines are put back to earlier snapshots of their disks, and elect a leader.
+//! Tests that the third server keeps its committed entries when the other two are rolled back to older disk
+//! snapshots and elect a leader.
 
 use std::fs;
 

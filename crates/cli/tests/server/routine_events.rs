@@ -1,4 +1,5 @@
-//! What happens to every server one day, and must not end it.
+//! Tests how a server copes with common problems in its environment, such as unwritable log output, a deleted
+//! data directory or a shortage of file descriptors.
 
 use std::process::Stdio;
 

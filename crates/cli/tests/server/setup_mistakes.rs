@@ -1,4 +1,4 @@
-//! Settings that are valid, but that would lose the data or keep other machines from connecting.
+//! Tests settings that are valid, but that would lose data or keep other machines from connecting.
 
 use std::fs;
 

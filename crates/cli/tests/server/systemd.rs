@@ -1,4 +1,4 @@
-//! What a server tells systemd, and when the example unit restarts it.
+//! Tests the notifications that a server sends to systemd, and when the example unit restarts the server.
 
 use std::process::Stdio;
 use std::time::{Duration, SystemTime};

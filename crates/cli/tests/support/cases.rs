@@ -1,4 +1,4 @@
-//! Runs independent cases that mostly wait.
+//! Runs independent test cases concurrently, which saves time when they mostly wait.
 
 use futures_util::{StreamExt as _, stream};
 

@@ -1,4 +1,4 @@
-//! Calls curl, as the users of the HTTP API do.
+//! Calls the HTTP API with curl, as a user would.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! A copy of a data directory, to be corrupted.
+//! Copies a data directory so that a test can corrupt the copy.
 
 use std::fs;
 use std::path::{Path, PathBuf};

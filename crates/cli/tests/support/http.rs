@@ -1,4 +1,4 @@
-//! Calls the HTTP API without a tool.
+//! Sends HTTP requests directly over a socket.
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;

@@ -1,4 +1,4 @@
-//! Runs commands under locks or as tasks, and looks at their state.
+//! Runs commands under locks or as tasks, and inspects their state.
 
 use std::fs;
 

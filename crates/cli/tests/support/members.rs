@@ -1,4 +1,4 @@
-//! Runs `atomix member`, and reads its output.
+//! Runs `atomix member` and parses its output.
 
 use std::collections::BTreeMap;
 

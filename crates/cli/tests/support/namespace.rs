@@ -1,4 +1,4 @@
-//! Runs the binary in namespaces of its own, with other mounts.
+//! Runs the binary in new user and mount namespaces, so that a test can change the mounts that it sees.
 
 use std::path::Path;
 

@@ -1,4 +1,4 @@
-//! Runs the binary, and hears what it says meanwhile.
+//! Runs the binary in the background and reads its output while it is running.
 
 use std::process::Stdio;
 

@@ -1,4 +1,4 @@
-//! Runs the binary.
+//! Runs the binary to completion and checks its exit code and output.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! Starts servers, and asks their admin address.
+//! Starts servers and queries their admin addresses.
 
 use atomix_cli::cluster::{Cluster, until};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};

@@ -1,4 +1,4 @@
-//! What an import does with content that is there already, and what an export leaves out.
+//! Tests how an import handles existing data, and what an export leaves out.
 
 use super::{client, import};
 use crate::support::servers::served;

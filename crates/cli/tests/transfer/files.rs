@@ -1,4 +1,4 @@
-//! Files as editors save them, and files with faults.
+//! Tests importing files that have different encodings or line endings, contain errors, or are out of date.
 
 use crate::support::servers::served;
 

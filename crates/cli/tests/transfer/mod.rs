@@ -1,4 +1,4 @@
-//! `atomix export`, `atomix import` and `atomix delete --recursive`.
+//! Tests `atomix export`, `atomix import` and `atomix delete --recursive`.
 
 mod conflicts;
 mod files;

@@ -1,4 +1,4 @@
-//! An export, an import and a second export give the same content for every kind.
+//! Tests that exporting, importing and exporting again preserves the content of every resource type.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! What the binary says before any cluster is involved.
+//! Tests the help text, and the errors that the binary reports before it contacts a cluster.
 
 use atomix_cli::cluster::{Cluster, free_addresses};
 

@@ -1,4 +1,4 @@
-//! Control characters and long input in the output of commands.
+//! Tests how commands print control characters and report very long input.
 
 use crate::support::run::run;
 use crate::support::servers::cluster;

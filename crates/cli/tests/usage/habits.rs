@@ -1,4 +1,4 @@
-//! What users of other command lines expect: global options, `--output`, completions and man pages.
+//! Tests common command-line conventions: global options, `--output`, shell completions and man pages.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! What all commands share: help, arguments and output.
+//! Tests the behavior that all commands share: help, argument parsing and output.
 
 mod arguments;
 mod escaping;

@@ -1,4 +1,4 @@
-//! The modules of the command line do not import each other in a circle.
+//! Checks that there are no import cycles between this crate's modules.
 
 use std::fs;
 use std::path::Path;

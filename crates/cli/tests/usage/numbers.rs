@@ -1,5 +1,7 @@
-//! The JSON of a restored cluster, whose ids exceed 2^53, means the same in each language. The test of `--json`
-//! in `options` applies the same check to each command of a client.
+//! Tests that JSON output remains exact in languages that parse numbers as floats.
+//!
+//! These tests use a restored cluster, because its IDs exceed 2^53. The `--json` test in `options` applies
+//! the same check to every client command.
 
 use atomix_cli::cluster::{Cluster, free_addresses};
 use atomix_http::json::MAX_EXACT;

@@ -1,5 +1,5 @@
-//! Each option that several commands share, on all of them. The help lists the commands, so a new command is
-//! tested as soon as it exists.
+//! Tests each shared option on every command that accepts it. The list of commands comes from the help text,
+//! so new commands are covered automatically.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Lists of servers with mistakes in them.
+//! Tests server lists that contain mistakes or unusual formatting.
 
 use atomix_cli::cluster::{Cluster, free_addresses};
 use atomix_cli::exit::Exit;

@@ -1,4 +1,4 @@
-//! Commands and servers whose standard error can't be written.
+//! Tests that commands and servers keep working when they can't write to standard error.
 
 use std::fs::File;
 use std::io::{self, PipeReader, Write};

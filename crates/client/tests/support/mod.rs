@@ -1,4 +1,5 @@
-//! A scripted server, complete enough for the driver. It reports the sessions that are left on it.
+//! A scripted server that implements just enough of the protocol for the client's driver. Tests can ask it
+//! which sessions are still open.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Every future of a lock dropped at each of its await points leaves nothing behind: no hold, no waiter, no
-//! sink.
+//! Tests cancellation safety by dropping each of a lock's futures at every await point. Doing so must not
+//! leak a held lock, a waiter or an event sink.
 
 use std::future::Future;
 use std::pin::Pin;

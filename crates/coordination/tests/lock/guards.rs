@@ -1,4 +1,4 @@
-//! How long a guard counts, and how it is given back.
+//! Tests how long a lock guard remains valid, and how it is released.
 
 use std::sync::Arc;
 use std::time::Duration;

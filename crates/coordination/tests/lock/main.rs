@@ -1,4 +1,4 @@
-//! What users of a lock see: over the loop-back session, without a cluster, and without a runtime.
+//! Tests the public API of locks over a loopback session, which needs neither a cluster nor an async runtime.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

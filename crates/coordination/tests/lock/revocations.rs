@@ -1,4 +1,4 @@
-//! An operator revokes locks, shares, permits and leaderships (L19).
+//! Tests an operator's revocation of exclusive locks, read locks, permits and leaderships (L19).
 
 use std::sync::Arc;
 use std::task::Poll;

@@ -1,4 +1,4 @@
-//! Who gets the lock, and when.
+//! Tests which client acquires a lock and when, including after timeouts, session expiry and deletion.
 
 use std::future::Future;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Rules and tokens: which requests a server refuses.
+//! Tests which requests a server rejects because of ACL rules and access tokens.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! The leader keeps the number of voters while servers come and go (U2 to U4).
+//! Tests that the leader maintains the configured number of voters as servers join, leave and fail (U2 to
+//! U4).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Forming a cluster from empty directories, tested by rule (I1–I3).
+//! Tests forming a cluster from empty data directories (I1–I3).
 
 use std::time::Duration;
 

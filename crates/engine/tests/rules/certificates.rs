@@ -1,4 +1,4 @@
-//! Which certificates and tokens pass for a server.
+//! Tests which certificates and access tokens authenticate a peer as a server.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Crashes, restarts and cuts together, while clients write and read. A small version of the simulator, for
-//! this crate alone.
+//! Tests concurrent reads and writes under a mix of crashes, restarts and network partitions. This is a small
+//! version of the simulator that covers only this crate.
 
 use std::time::Duration;
 

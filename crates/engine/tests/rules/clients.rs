@@ -1,4 +1,4 @@
-//! Single requests of clients, and the answer to each.
+//! Tests how a server responds to individual client requests.
 
 use std::time::Duration;
 

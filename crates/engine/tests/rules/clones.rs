@@ -1,4 +1,5 @@
-//! Copies of data directories that start at new addresses while their originals run (I7, U8).
+//! Tests clones, which are servers that start at a new address from a copy of a running server's data
+//! directory (I7, U8).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A running server that finds its files corrupt replaces them, and goes on (D11).
+//! Tests that a running server replaces its corrupt files and keeps working (D11).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A server that finds its log corrupt, as operators and clients see it (D4).
+//! Tests what operators and clients see when a server finds that its log is corrupt (D4).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A server reports a long time without a leader (O1), and votes that its cluster has lost (O3).
+//! Tests that a server reports long periods without a leader (O1) and voters that were lost but not replaced
+//! (O3).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Forming one cluster from seeds, and never a second one (U1).
+//! Tests that servers starting from seeds form exactly one cluster (U1).
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Events, frame by frame (E1–E6).
+//! Tests event delivery and acknowledgment at the level of individual frames (E1–E6).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Sessions whose expiry is in the log, and is not committed yet.
+//! Tests sessions whose expiry is in the log but not yet committed.
 
 use std::cell::RefCell;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! An operator takes permits away and ends sessions: the right for that, the wait for the timeout, and what
-//! clients learn (L19).
+//! Tests an operator revoking permits and ending sessions: the permission that this needs, how long the next
+//! holder waits, and what clients are told (L19).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! A server whose disk has failed (D5). It gives up its leadership first, then takes part no more, and its
-//! status names the cause.
+//! Tests a server whose disk has failed (D5). The server must give up its leadership, stop participating in
+//! the cluster, and report the cause in its status.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Events while leaders fail, with real clients (E1–E6).
+//! Tests that real clients receive each event once and in order while leaders fail (E1–E6).
 
 use std::time::Duration;
 

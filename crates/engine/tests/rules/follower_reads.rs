@@ -1,4 +1,4 @@
-//! Linearizable reads at followers (Q6).
+//! Tests linearizable reads on followers (Q6).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Full disks (D5): which server takes commands, what is refused, and what goes on.
+//! Tests full disks (D5): which server accepts commands, which requests are rejected, and what keeps working.
 
 use std::time::Duration;
 

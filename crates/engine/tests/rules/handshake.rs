@@ -1,4 +1,4 @@
-//! Handshakes: which processes may connect (I5).
+//! Tests which processes the connection handshake accepts and rejects (I5).
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
-//! Clients that have seen more than the cluster has, after all servers were restored from an older copy (S12,
-//! S13).
+//! Tests clients that have seen newer state than the cluster has, because all servers were restored from an
+//! older copy (S12, S13).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Arbitrary frames on links in every stage. At worst the link is closed.
+//! Tests malformed and unexpected frames at every stage of a connection. At worst, they may cause that
+//! connection to be closed.
 
 use std::time::Duration;
 

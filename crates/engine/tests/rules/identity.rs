@@ -1,4 +1,5 @@
-//! Handshakes while the cluster changes (I5), and two clusters at one address.
+//! Tests handshakes during membership changes (I5), and what happens when another cluster takes over an
+//! address.
 
 use std::time::Duration;
 

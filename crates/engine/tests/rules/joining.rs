@@ -1,4 +1,4 @@
-//! Servers that join a cluster by themselves, with new and with wiped directories (I3, I4, R7).
+//! Tests servers that join a cluster automatically, from a new or wiped data directory (I3, I4, R7).
 
 use std::time::Duration;
 

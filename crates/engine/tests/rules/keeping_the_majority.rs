@@ -1,4 +1,5 @@
-//! A change of the voters is refused if a server that it needs has just stopped (R7).
+//! Tests that the leader rejects a change to the voters if the change depends on a server that just stopped
+//! (R7).
 
 use std::time::Duration;
 

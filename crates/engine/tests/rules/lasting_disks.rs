@@ -1,4 +1,5 @@
-//! Lasting and ephemeral disks in one cluster (U9). The simulator for programs draws the usual cases.
+//! Tests clusters that mix persistent and ephemeral disks (U9). The randomized tests in `atomix-sim` cover
+//! the common cases.
 
 use atomix_engine::{Input, KeptVote, Notice};
 use atomix_protocol::MemberKind::{Learner, Voter};

@@ -1,4 +1,4 @@
-//! Elections, and the effect of a new leader on links and clients (R4).
+//! Tests how broken connections are detected, and how a leader change affects connections and clients (R4).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Answers that only the leader's lease allows (R3).
+//! Tests reads that the leader answers under its lease, without a round of heartbeats (R3).
 
 use std::time::Duration;
 

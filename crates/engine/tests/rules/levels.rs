@@ -1,4 +1,5 @@
-//! Levels of resource kinds: only what all members with a state know may be used (M3).
+//! Tests the feature versions (levels) of resource types. A version can be used only once every member that
+//! stores the state supports it (M3).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Limits of clients. Each has a typed refusal and a counter, and leaves other clients alone.
+//! Tests per-client limits. Exceeding a limit must produce a typed error, increment a counter and leave other
+//! clients unaffected.
 
 use std::time::Duration;
 

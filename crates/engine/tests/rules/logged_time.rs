@@ -1,4 +1,4 @@
-//! The time that queries see (Q5).
+//! Tests the cluster time that queries observe (Q5).
 
 use std::time::Duration;
 

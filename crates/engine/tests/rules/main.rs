@@ -1,5 +1,7 @@
-//! The rules of docs/internals/protocol.md, tested with one server, with a few servers, and with clients.
-//! Tests are named by rule.
+//! Tests the protocol rules in `docs/internals/protocol/` with single servers, small clusters and real
+//! clients.
+//!
+//! Most test names start with the code of the rule that they cover.
 
 mod access;
 mod autopilot;

@@ -1,4 +1,4 @@
-//! Changes of the configuration on request of operators (R7).
+//! Tests membership changes that an operator requests (R7).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Which right a server names when it refuses a request.
+//! Tests that a server reports which permission is missing when it rejects a request.
 
 use atomix_coordination::semaphore::Semaphore;
 use atomix_protocol::access::Right;

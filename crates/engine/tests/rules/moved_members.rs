@@ -1,4 +1,4 @@
-//! Members that come back with their data directories at other addresses (R7).
+//! Tests members that restart with the same data directory at a different address (R7).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Two clusters whose addresses get mixed up, with names (U6) and without (U7).
+//! Tests two clusters whose addresses get mixed up, both with cluster names (U6) and without them (U7).
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Members that advertise a new address while their old one still works (I8).
+//! Tests members that advertise a new address while their old one still works (I8).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What operators learn of clients, holders and waiters, also after failures and during upgrades.
+//! Tests the information that operators get about clients, holders and waiters, including after failures and
+//! during upgrades.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A reader opens a resource that goes between the admission of the command and its application.
+//! Tests that a read-only client can't create a resource by opening it, even if the resource is removed after
+//! the leader accepts the command but before the command is applied.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! How long a client that may only read delays the writers that wait for its acknowledgements.
+//! Tests the limit on how long a read-only client can delay writers that wait for it to acknowledge events.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! When a server is ready: it has caught up, and if it is to vote, it votes.
+//! Tests that a server becomes ready only once it has caught up and, if it is meant to be a voter, has its
+//! vote.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Queries and their consistency (Q1–Q4).
+//! Tests the consistency guarantees of queries (Q1–Q4).
 
 use std::time::Duration;
 

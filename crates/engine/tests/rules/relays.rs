@@ -1,4 +1,5 @@
-//! A server relays the clients that can't reach the leader. They keep their own rights and limits.
+//! Tests servers that relay connections for clients that can't reach the leader. A relayed client must keep
+//! its own permissions and limits.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Servers that were restored, and whose lists name other servers (I2).
+//! Tests how a restored server starts when its server list also contains other servers (I2).
 
 use std::time::Duration;
 

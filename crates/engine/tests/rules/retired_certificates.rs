@@ -1,4 +1,4 @@
-//! The certificate of a server that is no member.
+//! Tests what a server certificate still allows when its server isn't a member, for example after a removal.
 
 use std::time::Duration;
 

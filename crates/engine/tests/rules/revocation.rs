@@ -1,4 +1,4 @@
-//! Rules change and limits refuse, while servers crash and links break.
+//! Tests that ACL changes and client limits are enforced while servers crash and connections break.
 
 use std::time::Duration;
 

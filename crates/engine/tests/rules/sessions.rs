@@ -1,4 +1,4 @@
-//! Sessions with real clients (S1–S9, T2).
+//! Tests sessions and timers with real clients (S1–S9, T2).
 
 use std::time::Duration;
 

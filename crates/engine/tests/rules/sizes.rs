@@ -1,4 +1,4 @@
-//! The quota of the state, and how a full volume gets room again.
+//! Tests the quota on the size of the state, and how a server reclaims space on a full volume.
 
 use std::time::Duration;
 

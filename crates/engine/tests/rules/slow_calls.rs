@@ -1,4 +1,4 @@
-//! Calls of the state machine that are slow or hang, and the turns of clients (W1 to W3).
+//! Tests state machine calls that are slow or hang, and fair scheduling between clients (W1 to W3).
 
 use std::time::Duration;
 

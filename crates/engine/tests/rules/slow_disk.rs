@@ -1,4 +1,4 @@
-//! Slow and hanging disks: what clients notice, and what operators see (D6 to D8).
+//! Tests how slow and hung disks affect clients, and how they are reported to operators (D6 to D8).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Own and received snapshots (R6).
+//! Tests taking snapshots and installing snapshots from the leader (R6).
 
 use std::time::Duration;
 

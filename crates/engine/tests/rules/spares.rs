@@ -1,4 +1,5 @@
-//! The clients of a crowd keep spare connections, and need no new one after a change of leader.
+//! Tests spare connections, which clients keep when there are many of them so that they don't all have to
+//! reconnect after a leader change.
 
 use std::time::Duration;
 

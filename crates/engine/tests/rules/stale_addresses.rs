@@ -1,4 +1,5 @@
-//! An address leads to a cluster that was made from copies of this one's directories (U4, U5).
+//! Tests stale addresses, especially ones that now lead to a cluster made from copies of this cluster's data
+//! directories (U4, U5).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A leader that transfers its leadership on request, and before a shutdown, as clients and operators see it.
+//! Tests how leadership transfers appear to clients and operators, both on request and before a shutdown.
 
 use std::time::Duration;
 

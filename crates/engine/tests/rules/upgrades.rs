@@ -1,4 +1,5 @@
-//! Holds of upgrades (M12), programs that lack what the cluster uses (M2), and the mark (M13).
+//! Tests upgrade holds (M12), binaries that don't support a feature that the cluster uses (M2), and the
+//! version mark that keeps older servers out after an upgrade (M13).
 
 use std::time::Duration;
 

@@ -1,8 +1,9 @@
-//! Texts that other versions match on, which makes them part of the wire format.
+//! Pins the messages that other versions match on, which makes their wording part of the wire format.
 //!
-//! The writer and the reader usually share a constant, so no other test notices a new wording, although it would
-//! break a cluster of mixed versions. If one of these tests fails, restore the text. Tests that already set up a
-//! rare situation, such as a disk that hangs, call [`assert_reports`] themselves.
+//! The sender and the receiver usually share a constant, so rewording a message would break a mixed-version
+//! cluster without failing any other test. If one of these tests fails, you must restore the original
+//! message. Tests that already set up a rare situation, such as a hung disk, call [`assert_reports`]
+//! themselves.
 
 use std::time::Duration;
 

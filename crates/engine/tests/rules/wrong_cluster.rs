@@ -1,4 +1,5 @@
-//! A server with a directory in use, whose list names servers that its configuration does not (I2).
+//! Tests a server that starts with existing data, but whose server list contains servers that aren't in its
+//! stored configuration (I2).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What an operator does in the dashboard.
+//! Tests operator actions in the dashboard, such as revoking a lock or ending a session.
 
 use atomix::Loss;
 use axum::Router;

@@ -1,4 +1,4 @@
-//! Headless Chromium, through the WebDriver of chromedriver.
+//! Controls headless Chromium through chromedriver's WebDriver API.
 
 use std::process::Stdio;
 use std::time::Duration;

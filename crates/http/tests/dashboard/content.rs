@@ -1,4 +1,4 @@
-//! Users' text stays text, and live content follows its resource.
+//! Tests that the dashboard never interprets user data as markup, and that pages update as resources change.
 
 use atomix::QueueSettings;
 use atomix::queue::Outcome;

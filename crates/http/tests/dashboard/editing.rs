@@ -1,4 +1,4 @@
-//! Adding and editing data in the dashboard.
+//! Tests adding and editing data in the dashboard.
 
 use atomix::resource::encoding::Any;
 

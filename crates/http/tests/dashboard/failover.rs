@@ -1,4 +1,4 @@
-//! Faults of servers, as the overview shows them.
+//! Tests how the overview page shows server failures.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 

@@ -1,4 +1,5 @@
-//! The dashboard under a host name. Over plain HTTP, a browser sends no `Sec-Fetch-Site` there.
+//! Tests the dashboard when it is opened by host name. Over plain HTTP, browsers don't send `Sec-Fetch-Site`
+//! to such hosts.
 
 use atomix_http::server::Server;
 use axum::Router;

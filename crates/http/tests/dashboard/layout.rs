@@ -1,4 +1,4 @@
-//! What an operator must read stays in sight, on a laptop and on a phone.
+//! Tests that important information remains visible on both laptop and phone screens.
 
 use serde_json::json;
 

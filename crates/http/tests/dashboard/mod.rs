@@ -1,4 +1,4 @@
-//! The dashboard: its files, and its pages in a browser.
+//! Tests how the dashboard's files are served, and how its pages behave in a browser.
 
 mod actions;
 mod browser;

@@ -1,4 +1,4 @@
-//! A tree with very many resources.
+//! Tests the resource tree with thousands of resources.
 
 use futures_util::{StreamExt, stream};
 use tokio::time::Instant;

@@ -1,4 +1,4 @@
-//! The page of task queues.
+//! Tests the dashboard's pages for task queues.
 
 use std::time::Duration;
 

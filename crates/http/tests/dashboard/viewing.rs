@@ -1,4 +1,4 @@
-//! What every page shows, and what leaving a page open costs.
+//! Tests the information that pages display, and that leaving a page open puts little load on the cluster.
 
 use atomix::DistributedTaskQueue;
 use atomix::queue::Failure;

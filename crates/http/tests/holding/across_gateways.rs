@@ -1,4 +1,4 @@
-//! A delegated session belongs to the cluster, and any gateway serves it (L31).
+//! Tests delegated sessions, which are stored in the cluster so that any gateway can serve them (L31).
 
 use atomix::coordination::legacy::lock::LockState;
 use atomix::resource::Handle;

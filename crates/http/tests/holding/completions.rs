@@ -1,4 +1,4 @@
-//! A transaction completes the task of a session.
+//! Tests transactions that complete a task held by an HTTP session.
 
 use atomix::{Cluster, Right, new_token};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Locks and semaphores.
+//! Tests locks and semaphores held through an HTTP session.
 
 use atomix::Revocation;
 use serde_json::json;

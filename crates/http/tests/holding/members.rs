@@ -1,4 +1,4 @@
-//! Elections and groups.
+//! Tests elections and groups joined through an HTTP session.
 
 use atomix::DistributedMembershipGroup;
 use serde_json::json;

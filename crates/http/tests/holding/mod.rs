@@ -1,4 +1,4 @@
-//! Sessions, and what they hold.
+//! Tests HTTP sessions and the locks, leaderships and tasks that they hold.
 
 mod across_gateways;
 mod completions;

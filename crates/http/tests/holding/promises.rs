@@ -1,4 +1,5 @@
-//! No other client gets a grant within the validity that a caller has been told (L25).
+//! Tests that no other client can acquire what a caller holds during the validity period that the gateway
+//! promised to that caller (L25).
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The life of a session, its limits and its rights.
+//! Tests the lifecycle, limits and permissions of HTTP sessions.
 
 use atomix::{Right, SessionId, new_token};
 use atomix_http::Limits;

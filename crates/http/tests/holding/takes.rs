@@ -1,4 +1,4 @@
-//! Items and tasks in the hands of a session.
+//! Tests taking queue items and tasks through an HTTP session.
 
 use std::time::{Duration, Instant};
 

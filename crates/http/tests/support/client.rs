@@ -1,4 +1,4 @@
-//! An HTTP client with one connection for each request.
+//! A minimal HTTP client that opens a new connection for each request.
 
 use std::net::SocketAddr;
 use std::time::Duration;

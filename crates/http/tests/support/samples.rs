@@ -1,4 +1,4 @@
-//! Values that the description of the API allows.
+//! Generates sample values that are valid according to the OpenAPI description.
 
 use serde_json::{Value, json};
 

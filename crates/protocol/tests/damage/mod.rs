@@ -1,7 +1,8 @@
-//! Decoders accept any input.
+//! Tests that the decoders never panic, whatever their input.
 //!
-//! Random bytes fail at the group or the length of a frame, before the decoder of any kind sees them. So
-//! these tests corrupt valid messages, and check that the corruption has reached every kind.
+//! Purely random bytes would fail the check of a frame's group or length before they reached the decoder for
+//! any particular message type. These tests therefore corrupt valid messages instead, and check that corrupt
+//! input reached every type's decoder.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;

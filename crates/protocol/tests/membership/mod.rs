@@ -1,4 +1,4 @@
-//! Frames for membership changes.
+//! Sample frames for membership changes, used by the wire format tests.
 
 use atomix_protocol::bootstrap::BootstrapMessage;
 use atomix_protocol::change::{Change, ChangeRefused, NewMember, Plan, Tolerance, TransferRefused};

@@ -1,4 +1,4 @@
-//! Scenarios of disks that fail or lose acknowledged entries.
+//! Handwritten scenarios in which disks fail or lose acknowledged entries.
 
 use atomix_protocol::Index;
 use atomix_raft::Role;

@@ -1,4 +1,4 @@
-//! Scenarios of leases and of disks that hang.
+//! Handwritten scenarios for leases and hung disks.
 
 use std::time::Duration;
 

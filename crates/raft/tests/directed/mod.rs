@@ -1,4 +1,5 @@
-//! Scenarios that random runs seldom produce. The cluster's checker finds the violation if Raft has the bug.
+//! Handwritten scenarios that random runs rarely produce. If the Raft implementation has the bug that a
+//! scenario targets, the cluster's checker reports the violation.
 
 mod damage;
 mod leadership;

@@ -1,5 +1,5 @@
-//! A single server with a corrupt log: what it must not do before the log is repaired, and when the repair
-//! ends.
+//! Tests what a single server with a corrupt log must not do until the log is repaired, and when the repair
+//! is complete.
 
 use atomix_protocol::peer::{
     AppendEntries, AppendOutcome, InstallSnapshot, PeerMessage, RequestVote, SnapshotMeta, TimeoutNow,

@@ -1,4 +1,5 @@
-//! Permanently failed disks: a leader's last message makes another voter campaign.
+//! Tests permanent disk failures. A leader whose disk fails sends one last message, which tells another voter
+//! to campaign.
 
 use std::time::Duration;
 

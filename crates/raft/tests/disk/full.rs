@@ -1,4 +1,4 @@
-//! Full disks: how a leader learns of them, and which server leads instead.
+//! Tests how a leader learns that disks are full, and how leadership moves to a server with free space.
 
 use atomix_protocol::Index;
 use atomix_protocol::peer::{AppendEntriesReply, PeerMessage};

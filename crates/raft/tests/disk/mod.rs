@@ -1,4 +1,4 @@
-//! Consensus with corrupt, full, failed and slow disks.
+//! Tests consensus with corrupt, full, failed and slow disks.
 
 mod damaged;
 mod failed;

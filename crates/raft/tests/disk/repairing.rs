@@ -1,4 +1,4 @@
-//! Leaders whose followers have lost acknowledged entries.
+//! Tests how a leader repairs followers that lost entries they had already acknowledged.
 
 use std::time::Duration;
 

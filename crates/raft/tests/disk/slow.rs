@@ -1,4 +1,4 @@
-//! Slow disks, and disks that hang beside them (D6, D7).
+//! Tests slow disks, including in clusters where other disks hang (D6, D7).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What counts towards a commit, and which entries are applied.
+//! Regression tests for what counts toward a commit and which entries are applied.
 
 use atomix_protocol::*;
 use atomix_raft::{Config, Input, Output, Role};

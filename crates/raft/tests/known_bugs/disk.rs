@@ -1,4 +1,4 @@
-//! Writes that fail, hang, or complete out of order.
+//! Regression tests for disk writes that fail, hang or complete out of order.
 
 use atomix_protocol::peer::*;
 use atomix_protocol::*;

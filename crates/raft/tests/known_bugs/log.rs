@@ -1,4 +1,4 @@
-//! Logs that must agree after reads from storage, compaction and repeated messages.
+//! Regression tests for keeping logs consistent across storage reads, compaction and duplicate messages.
 
 use atomix_protocol::peer::*;
 use atomix_protocol::*;

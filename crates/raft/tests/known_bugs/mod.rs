@@ -1,7 +1,9 @@
-//! Bugs of other Raft implementations, each as the history that revealed it. The numbers are those of their
-//! issue trackers. docs/internals/known-bugs.md has the complete list, and names the tests in other places.
+//! Regression tests that replay the histories that exposed bugs in other Raft implementations.
 //!
-//! A `Machine` is one server. The test plays the other servers.
+//! Issue numbers refer to those projects' trackers. `docs/internals/known-bugs.md` has the complete list,
+//! including the bugs that are tested elsewhere.
+//!
+//! Tests that use a `Machine` run one real server and play the other servers themselves.
 
 mod commit;
 mod disk;

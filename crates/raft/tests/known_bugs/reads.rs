@@ -1,4 +1,4 @@
-//! Reads that returned outdated state.
+//! Regression tests for reads that returned stale state.
 
 use atomix_protocol::*;
 use atomix_raft::{Config, Output, Role};

@@ -1,4 +1,5 @@
-//! Votes and pre-votes that were given twice, forgotten, confused, or refused forever.
+//! Regression tests for votes and pre-votes that were granted twice, forgotten, mistaken for each other or
+//! denied forever.
 
 use atomix_protocol::peer::*;
 use atomix_protocol::*;

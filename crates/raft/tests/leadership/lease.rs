@@ -1,5 +1,7 @@
-//! Reads by lease, and the promises behind them. There is one test per part of the rule, and one per bug in
-//! other implementations. `directed::leadership` covers drifting clocks and closed links.
+//! Tests lease reads, and the followers' promises not to elect another leader, on which a lease depends.
+//!
+//! There is one test for each part of the rule, and one for each related bug in other implementations.
+//! `directed::leadership` covers clock drift and closed connections.
 
 use std::time::Duration;
 

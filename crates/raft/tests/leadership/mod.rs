@@ -1,4 +1,4 @@
-//! Elections, transfers of leadership, and reads by lease (§3.10, §6.4.1).
+//! Tests elections, leadership transfers and lease reads (§3.10, §6.4.1).
 
 mod lease;
 mod single;

@@ -1,4 +1,4 @@
-//! A single server under the control of the test.
+//! A fixture with a single server whose messages and clock the test controls.
 
 use std::time::Duration;
 

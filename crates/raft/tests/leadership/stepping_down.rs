@@ -1,5 +1,7 @@
-//! Leaders that step down because their disk hangs, and returning servers that could disturb a leader (fault
-//! N7). There is one test per rule, and one per bug in other implementations.
+//! Tests leaders that step down because their disk hangs, and returning servers that could disrupt a leader
+//! (fault N7).
+//!
+//! There is one test for each rule, and one for each related bug in other implementations.
 
 use std::time::Duration;
 

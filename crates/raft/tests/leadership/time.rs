@@ -1,4 +1,5 @@
-//! Cluster time across changes of the leader: it never gains on true time, so no deadline fires early.
+//! Tests that cluster time never runs ahead of real time across leader changes, so that no deadline expires
+//! early.
 
 use std::time::Duration;
 

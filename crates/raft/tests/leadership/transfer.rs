@@ -1,5 +1,6 @@
-//! Transfers of leadership (§3.10), on request or to a higher priority. There is one test per rule, and one
-//! per bug in other implementations.
+//! Tests leadership transfers (§3.10), both on request and to a voter with a higher priority.
+//!
+//! There is one test for each rule, and one for each related bug in other implementations.
 
 use atomix_protocol::change::TransferRefused;
 use atomix_protocol::peer::{AppendEntries, PeerMessage, PreVote, TimeoutNow};

@@ -1,4 +1,5 @@
-//! Servers that learn a configuration late: after downtime, from a snapshot, or with an empty log.
+//! Tests servers that learn of a configuration late: after downtime, from a snapshot, or when starting with
+//! an empty log.
 
 use MemberKind::{Learner, Voter};
 use atomix_protocol::peer::SnapshotMeta;

@@ -1,8 +1,8 @@
-//! Voters that lose their vote and learn of it late: through a snapshot, after a restart, or with uncommitted
+//! Tests voters that learn of their demotion late: through a snapshot, after a restart, or with uncommitted
 //! entries in their log.
 //!
-//! A reserve member gets no entries that would correct its log. It must not campaign forever beside a working
-//! cluster.
+//! A reserve member receives no entries that would correct its log. Even so, it must not keep campaigning
+//! forever while the rest of the cluster is healthy.
 
 use MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::peer::{AppendEntries, Configure, PeerMessage};

@@ -1,4 +1,4 @@
-//! Scenarios of membership changes that went wrong in other projects.
+//! Handwritten scenarios for membership changes that went wrong in other projects.
 
 use atomix_protocol::change::ChangeRefused;
 

@@ -1,5 +1,5 @@
-//! Joint consensus: until a change is complete, decisions need a quorum of the old and one of the new voters
-//! (§4.3).
+//! Tests joint consensus (§4.3). Until a change is complete, each decision needs a quorum of both the old
+//! voters and the new voters.
 
 use MemberKind::{Learner, Leaving, Voter};
 use atomix_protocol::change::Tolerance;

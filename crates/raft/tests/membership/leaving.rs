@@ -1,5 +1,5 @@
-//! Removed servers: they learn of their removal and then disturb no election. This also holds for a removed
-//! leader (§4.2.2, §4.2.3).
+//! Tests that a removed server, even a leader, learns of its removal and doesn't disrupt later elections
+//! (§4.2.2, §4.2.3).
 
 use MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::peer::{PeerMessage, PreVote, RequestVote};

@@ -1,4 +1,4 @@
-//! Learners and reserve members: they follow the leader and count in no quorum (§4.2.1).
+//! Tests learners and reserve members, which follow the leader but don't count toward any quorum (§4.2.1).
 
 use MemberKind::{Learner, Reserve, Voter};
 use atomix_protocol::peer::{Configure, PeerMessage, TimeoutNow};

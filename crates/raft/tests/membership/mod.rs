@@ -1,5 +1,7 @@
-//! Changes of the configuration (§4), one test per rule and per refusal. After every step the cluster checks
-//! the properties of Figure 3.2, and that each configuration is a valid successor of the one before.
+//! Tests membership changes (§4), with one test for each rule and each reason to reject a change.
+//!
+//! After every step, the test cluster checks the safety properties of Figure 3.2, and that each configuration
+//! is a valid successor of the previous one.
 
 mod catching_up;
 mod demoted;

@@ -1,4 +1,4 @@
-//! Every reason to refuse a change. A refused change has no effect.
+//! Tests every reason to reject a membership change. A rejected change must have no effect.
 
 use MemberKind::{Learner, Leaving, Reserve, Voter};
 use atomix_protocol::change::{Change, ChangeRefused};

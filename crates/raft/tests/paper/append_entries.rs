@@ -1,4 +1,4 @@
-//! Figure 3.1: the receiver of AppendEntries.
+//! Tests the rules in Figure 3.1 for a server that receives `AppendEntries`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Decisions of a leader (R8), reads (§6.4, Q3, Q4) and cluster time (T1).
+//! Tests entries that record a leader's decision (R8), reads (§6.4, Q3, Q4) and cluster time (T1).
 
 use super::*;
 

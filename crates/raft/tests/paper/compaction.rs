@@ -1,4 +1,4 @@
-//! Snapshots (§5, R6).
+//! Tests snapshots and log compaction (§5, R6).
 
 use super::*;
 

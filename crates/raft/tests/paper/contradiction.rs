@@ -1,4 +1,4 @@
-//! Leaders that lack committed entries.
+//! Tests how a server reacts to a leader that is missing committed entries.
 
 use super::*;
 

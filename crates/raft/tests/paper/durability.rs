@@ -1,4 +1,4 @@
-//! State that is durable before a message depends on it (§3.8, §10.2.1, R2).
+//! Tests that state is durable before a server sends any message that depends on it (§3.8, §10.2.1, R2).
 
 use super::*;
 

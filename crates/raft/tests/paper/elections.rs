@@ -1,5 +1,5 @@
-//! Pre-vote (§9.6), check-quorum (§6.2), stickiness (§4.2.3), the first entry of a term, and a closed link to
-//! the leader (R1, R4).
+//! Tests pre-vote (§9.6), check-quorum (§6.2), leader stickiness (§4.2.3), the first entry of a term, and
+//! what happens when the connection to the leader closes (R1, R4).
 
 use super::*;
 

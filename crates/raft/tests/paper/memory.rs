@@ -1,4 +1,4 @@
-//! The bound of the log in memory (R5).
+//! Tests the limit on how much of the log is kept in memory (R5).
 
 use super::*;
 

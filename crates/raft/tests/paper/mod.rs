@@ -1,7 +1,9 @@
-//! Rules of Figure 3.1 (the RPCs and what servers do) and of docs/internals/protocol.md, one test each. Every
-//! scenario and random history checks the properties of Figure 3.2 after each step.
+//! Tests the rules in Figure 3.1 of the Raft dissertation and in `docs/internals/protocol/`, one at a time.
 //!
-//! A [`Machine`] is one server. The test plays the other servers.
+//! The safety properties of Figure 3.2 are covered by the scenarios and random histories, which check them
+//! after every step.
+//!
+//! Tests that use a [`Machine`] run one real server and play the other servers themselves.
 
 mod append_entries;
 mod clients;

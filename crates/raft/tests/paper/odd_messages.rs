@@ -1,4 +1,4 @@
-//! Late, invalid and unusual messages (§10.2), and invalid settings.
+//! Tests late, invalid and unusual messages (§10.2), and invalid settings.
 
 use super::*;
 

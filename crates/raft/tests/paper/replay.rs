@@ -1,4 +1,4 @@
-//! Recovered entries that stay on the disk until they are applied.
+//! Tests the replay of recovered entries, which remain on disk until the server is ready to apply them.
 
 use atomix_raft::OlderEntries;
 

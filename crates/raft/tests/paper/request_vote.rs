@@ -1,4 +1,4 @@
-//! Figure 3.1: the receiver of RequestVote.
+//! Tests the rules in Figure 3.1 for a server that receives `RequestVote`.
 
 use super::*;
 

@@ -1,4 +1,4 @@
-//! Figure 3.1: the rules for servers.
+//! Tests the rules in Figure 3.1 for followers, candidates and leaders.
 
 use super::*;
 

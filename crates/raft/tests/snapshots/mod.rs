@@ -1,7 +1,7 @@
-//! Transfers of snapshots, and the log that is kept or compacted before them (§5). Transfers are interrupted
-//! at any chunk, resumed, and overtaken by entries.
+//! Tests snapshot transfers, and how much of the log is kept or compacted around them (§5).
 //!
-//! Servers 1 and 2 are up to date, and server 3 has been away.
+//! Transfers are interrupted at every chunk, resumed, and overtaken by new entries. In these tests, servers 1
+//! and 2 are up to date, and server 3 has fallen behind.
 
 mod receiving;
 mod sending;

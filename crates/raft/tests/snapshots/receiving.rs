@@ -1,5 +1,5 @@
-//! A single server with a slow disk receives a snapshot: what it replies, to which leader, and what it
-//! ignores.
+//! Tests a single server that receives a snapshot on a slow disk: how it responds, which leader it responds
+//! to, and which chunks it ignores.
 
 use atomix_protocol::peer::{InstallOutcome, InstallSnapshot, PeerMessage, SnapshotMeta};
 use atomix_protocol::{ClusterTime, Configuration, EntryId, Round, Term};

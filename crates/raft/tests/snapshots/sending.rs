@@ -1,4 +1,4 @@
-//! A single leader that sends a snapshot: when it continues, waits, and gives up.
+//! Tests when a leader that is sending a snapshot continues, waits or gives up.
 
 use atomix_protocol::peer::{
     InstallOutcome, InstallSnapshot, InstallSnapshotReply, PeerMessage, SnapshotMeta,

@@ -1,5 +1,5 @@
-//! The safety properties of Figure 3.2 of the Raft dissertation, checked against the whole history. A
-//! violation panics.
+//! Checks a cluster's whole history against the safety properties in Figure 3.2 of the Raft dissertation, and
+//! panics on a violation.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! A few Raft state machines. Their clocks, links and disks do nothing until the test tells them to.
+//! A simulated cluster of Raft state machines, whose clocks, network and disks advance only when the test
+//! tells them to.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Ways to give a [`Cluster`] a leader.
+//! Helpers for electing a leader in a [`Cluster`].
 
 use atomix_raft::Role;
 

@@ -1,4 +1,4 @@
-//! One Raft state machine with its disk, for tests of single rules. The test plays all other servers.
+//! A single Raft state machine and its disk, for testing individual rules. The test plays all other servers.
 
 use std::time::Duration;
 

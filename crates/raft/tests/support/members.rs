@@ -1,4 +1,4 @@
-//! Members, and the notation of membership changes in scenario texts.
+//! Constructs cluster members, and parses and prints membership changes for scenario scripts.
 
 use atomix_protocol::change::{Change, NewMember};
 use atomix_protocol::{Address, Configuration, Incarnation, Index, Member, MemberKind, ServerId};

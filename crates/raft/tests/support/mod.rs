@@ -1,9 +1,9 @@
-//! Raft state machines under full control of a test.
+//! Fixtures that give a test full control over Raft state machines.
 //!
-//! A [`Cluster`] is a few Raft state machines with disks in memory. Links hold their messages until the test
-//! delivers them, and the clock stands still until the test advances it. A checker compares each step with
-//! the safety properties of Figure 3.2 of the Raft dissertation, and panics at a violation. A text can
-//! control a cluster, with one command per line, and record the outputs:
+//! A [`Cluster`] is a few Raft state machines with in-memory disks. Messages remain queued until the test
+//! delivers them, and time passes only when the test advances it. A checker verifies each step against the
+//! safety properties in Figure 3.2 of the Raft dissertation, and panics on a violation. You can also drive a
+//! cluster from a scenario script, which has one command per line followed by the expected output:
 //!
 //! ```text
 //! servers 3

@@ -1,4 +1,4 @@
-//! Outputs of Raft as text.
+//! Formats Raft's outputs as text.
 
 use atomix_protocol::peer::{AppendOutcome, InstallOutcome, PeerMessage};
 use atomix_protocol::{Entry, ServerId, WriteBatch};

@@ -1,4 +1,4 @@
-//! One server of a [`Cluster`](super::Cluster): Raft, disk and state machine.
+//! One server of a [`Cluster`](super::Cluster), consisting of a Raft instance, a disk and a state machine.
 
 use std::time::Duration;
 

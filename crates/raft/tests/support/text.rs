@@ -1,8 +1,8 @@
-//! The language of scenario texts.
+//! The language of scenario scripts.
 //!
-//! A text consists of blocks with an empty line between them. Each block has commands, a line `----`, and the
-//! outputs of the servers. Lines that start with `#` are comments. Servers are named by their number. `all`
-//! stands for all running servers.
+//! A script consists of blocks separated by empty lines. Each block has commands, a `----` line, and the
+//! expected output of the servers. Lines that start with `#` are comments. Servers are identified by number.
+//! A *link* `A->B` carries the messages from server A to server B.
 //!
 //! | command | effect |
 //! |---|---|
@@ -14,23 +14,24 @@
 //! | `pass MS` | advances the time for all servers |
 //! | `run MS` | advances the time, while links and disks work |
 //! | `deliver A->B [N]` | delivers all messages of the link, or the first N |
-//! | `deliver` | delivers all present messages |
+//! | `deliver` | delivers all queued messages |
 //! | `repeat A->B` | delivers the oldest message of the link and keeps a copy |
 //! | `drop A->B` | drops all messages of the link |
 //! | `cut A->B`, `isolate S`, `heal` | cuts a link or all links of a server, or repairs all links |
-//! | `open A->B`, `close A->B` | opens or closes a link, which A or B notices |
-//! | `persist S` | completes the write of S |
+//! | `open A->B`, `close A->B` | opens or closes a link, and notifies A that it opened or B that it closed |
+//! | `persist S` | completes the pending write of S, or of every running server if S is `all` |
 //! | `settle` | delivers messages and completes writes until nothing is left |
 //! | `propose S COMMAND`, `read S N` | send a command or a read |
 //! | `crash S`, `restart S` | stops or starts S; an incomplete write is lost |
-//! | `snapshot S` | lets S take a snapshot and compact its log |
+//! | `snapshot S` | makes S take a snapshot and compact its log |
 //! | `change S CLAUSE, …`, `plan S CLAUSE, …` | requests a configuration change, or its plan |
 //! | `join S from A` | starts a new server with the committed configuration of A |
 //! | `logs`, `status`, `links`, `members` | print the state |
 //! | `expect leader S`, `expect none`, `expect commit S I`, `expect agreed` | fail if the condition is false |
 //!
-//! The clauses of a change are `add KIND`, with `like S` for the address of another; `make S KIND`;
-//! `prefer S by N`; `remove S`; and `at INDEX` for a configuration that is not the one in use.
+//! The clauses of a change are `add KIND`, `make S KIND`, `prefer S by N`, `remove S` and `at INDEX`.
+//! `add KIND like S` gives the new member the address of S, and `prefer` sets a priority. `at` bases the
+//! change on the configuration at that index instead of the current one.
 
 use std::time::Duration;
 

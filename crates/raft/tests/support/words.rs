@@ -1,4 +1,4 @@
-//! Short constructors and filters of messages and entries for tests.
+//! Shorthand for constructing and filtering messages and entries in tests.
 
 use atomix_protocol::peer::{
     AppendEntries, AppendEntriesReply, AppendOutcome, PeerMessage, PreVote, PreVoteReply, RequestVote,

@@ -1,4 +1,4 @@
-//! An operation declares its flags in its own attribute.
+//! Tests the flags that an operation declares in its attribute.
 
 use atomix_resource::Resource;
 use atomix_resource::prelude::*;

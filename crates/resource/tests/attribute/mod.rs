@@ -1,5 +1,5 @@
-//! What `#[resource]` makes of configurations, refusals, opaque values, and types that a later release has
-//! changed.
+//! Tests how `#[resource]` handles configurations, rejected operations, opaque values, and types that change
+//! in a newer release.
 
 mod capable;
 mod flags;

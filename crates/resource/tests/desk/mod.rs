@@ -1,4 +1,5 @@
-//! A resource for tests: a desk with one seat. Watchers get an event when a session takes or leaves the seat.
+//! A test resource that models a desk with one seat. Watchers get an event when a session takes or leaves the
+//! seat.
 
 #![allow(unreachable_pub, reason = "the resource is written as a user would")]
 

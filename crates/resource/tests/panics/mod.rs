@@ -1,4 +1,4 @@
-//! A resource whose code panics stops, and changes nothing else.
+//! Tests that a panic in a resource's code stops that resource and affects nothing else.
 
 mod journal;
 

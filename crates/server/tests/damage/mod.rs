@@ -1,4 +1,4 @@
-//! A storage without a scrub of its own gets a scrub and a repair from the server (D11).
+//! Tests that the server detects and repairs corruption even if the storage backend has no scrub (D11).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -1,4 +1,4 @@
-//! The status and the metrics of a server that has ended.
+//! Tests the status and metrics that a server reports after it has stopped.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 

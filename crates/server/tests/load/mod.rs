@@ -1,4 +1,4 @@
-//! A server with more client work than one turn takes.
+//! Tests a server that has more client work than fits in one event loop iteration.
 
 use atomix_protocol::client::{ClientRequest, ClientResponse, Consistency, OpenSession, QueryHeader};
 use atomix_protocol::codec::Frame;

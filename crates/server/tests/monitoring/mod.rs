@@ -1,4 +1,4 @@
-//! Metrics and spans of a running server, and the documents that name them.
+//! Tests a running server's metrics and tracing spans, and checks that the documentation matches the metrics.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! A storage with only the required methods keeps committed entries that a leader lacks.
+//! Tests that a server preserves committed entries that the leader is missing, even if its storage backend
+//! implements only the required methods.
 
 use std::sync::Arc;
 

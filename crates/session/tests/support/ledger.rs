@@ -1,4 +1,4 @@
-//! A state machine that records all calls, and publishes events on request.
+//! A state machine that records all calls and publishes events on request.
 
 use std::collections::{BTreeMap, BTreeSet};
 

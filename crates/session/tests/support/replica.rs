@@ -1,4 +1,4 @@
-//! A table with its state machine, and a log that grows by one entry at a time.
+//! A fixture that applies log entries one at a time to a session table and its state machine.
 
 use atomix_protocol::session::{Acknowledged, CommandHeader, Expire, Open, Overflow, SessionEntry};
 use atomix_protocol::{

@@ -1,4 +1,5 @@
-//! Tests commands in the replicated table: one test per rule, a reference model, and the bytes of snapshots.
+//! Tests how the session table handles commands, using a test for each rule, a reference model and golden
+//! snapshot bytes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Tests the leader's record of events: one test per rule.
+//! Tests how the leader tracks which events were sent and acknowledged.
 
 use atomix_protocol::session::{Acknowledged, SessionEntry};
 use atomix_protocol::{Index, Sequence, SessionId};

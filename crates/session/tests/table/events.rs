@@ -1,4 +1,5 @@
-//! Tests events in the replicated table: one test per rule, a reference model, and the snapshot.
+//! Tests how the session table stores events, including in snapshots. `model` has the comparison with a
+//! reference model.
 
 use atomix_protocol::client::ReplyOutcome;
 use atomix_protocol::session::{Close, RaiseLevel, SessionEntry};

@@ -1,5 +1,4 @@
-//! Tests the replicated table and the leader's record of its events, by rules, reference models and the bytes
-//! of snapshots.
+//! Tests the replicated session table and the leader's tracking of event delivery.
 
 mod commands;
 mod deliveries;

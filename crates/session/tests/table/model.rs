@@ -1,4 +1,4 @@
-//! Compares the outboxes of the table with a reference model.
+//! Compares the session table's event outboxes with a reference model.
 
 use std::collections::BTreeMap;
 

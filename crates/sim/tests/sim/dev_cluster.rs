@@ -1,4 +1,5 @@
-//! A cluster on the test's own runtime: in virtual time, and the same faults in real time.
+//! Tests a development cluster that runs on the test's own runtime, injecting the same faults in virtual time
+//! and in real time.
 
 use atomix::{Cluster, Error};
 use tokio::time::{Instant, sleep};

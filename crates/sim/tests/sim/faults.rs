@@ -1,4 +1,4 @@
-//! Each fault has the effect that its description promises.
+//! Tests that each simulated fault has its documented effect.
 
 use std::cell::RefCell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! A service whose instances are the servers, and come and go.
+//! Tests a service with embedded servers whose instances are added, replaced and lost.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

@@ -1,4 +1,6 @@
-//! The simulator, as users call it. One executable: each more would be linked anew.
+//! Tests the simulator through its public API.
+//!
+//! All tests share one executable, because each additional executable would have to be linked separately.
 
 mod crowd;
 mod dev_cluster;

@@ -1,4 +1,4 @@
-//! Frames and streams between machines.
+//! Tests the simulated network's frame and stream connections between machines.
 
 use std::cell::Cell;
 use std::io::ErrorKind;

@@ -1,4 +1,4 @@
-//! What the logs of clients and servers say when they are cut off.
+//! Tests the warnings that clients and servers log when they lose contact with the cluster.
 
 use atomix_sim::{Fault, Simulation, World};
 use test_sizes::pick;

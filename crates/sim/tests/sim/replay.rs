@@ -1,4 +1,4 @@
-//! What replays, and what the simulator reports if something can't.
+//! Tests that simulations replay deterministically, and what the simulator reports when they don't.
 
 use std::collections::{BTreeSet, HashMap};
 use std::time::{Instant, SystemTime};

@@ -1,4 +1,4 @@
-//! How runs fail, and what their reports say.
+//! Tests what makes a simulation fail, and what its failure report contains.
 
 use std::process::Command;
 

@@ -1,4 +1,4 @@
-//! Each machine has a wall clock of its own.
+//! Tests that each simulated machine has an independent wall clock.
 #![cfg(all(feature = "libc", target_os = "linux"))]
 
 use std::cell::RefCell;

@@ -1,6 +1,8 @@
-//! Random sequences of server operations with restarts, power cuts, full disks, changed options and corruption in
-//! between. Everything acknowledged must be found; otherwise the server has no vote until a leader has sent
-//! the rest again. Entries that were never written must never be returned.
+//! Tests random sequences of storage operations, mixed with restarts, power cuts, full disks, option changes
+//! and corruption.
+//!
+//! The storage must either recover all acknowledged data or keep the server from voting until a leader has
+//! sent the missing data again. It must never return an entry that wasn't written.
 
 mod moves;
 mod oracle;

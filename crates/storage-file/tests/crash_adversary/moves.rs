@@ -1,4 +1,4 @@
-//! Everything that may happen to a server and its disk.
+//! Generates the random operations and faults, called *moves*, that a server and its disk go through.
 
 use proptest::collection::vec;
 use proptest::prelude::*;

@@ -1,4 +1,4 @@
-//! Decides which states a server may find when it starts.
+//! Decides whether the state that a server recovers at startup is acceptable.
 
 use atomix_protocol::{Entry, EntryId};
 use atomix_storage::{Recovered, StorageError};

@@ -1,6 +1,7 @@
-//! A full disk that has lost a copy of the manifest, with a corrupt log. There is no room to store that the
-//! server must not vote. It must not vote all the same, as long as the corruption is still visible. When there is
-//! room, this becomes durable.
+//! Tests a corrupt log on a full disk that has also lost one copy of the manifest.
+//!
+//! The server must not vote, but there is no space to record that. The restriction must therefore apply for
+//! as long as the corruption is visible, and become durable once there is free space.
 
 use crate::crash_adversary::check;
 use crate::crash_adversary::moves::Damage;

@@ -1,4 +1,5 @@
-//! Runs one server through the moves, and knows which data it must find.
+//! Runs a sequence of moves against one server's storage, and tracks the data that it must be able to
+//! recover.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The operations of a workload, and the states that may be found after each of its disk operations.
+//! Defines the steps of a workload, and the states that recovery may produce after each disk operation.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! Plays every crash of a workload, and continues afterwards.
+//! Simulates every crash of a workload, and checks that the storage keeps working afterward.
 
 use crate::crash_points::acts::{Ran, Workload, ran};
 use crate::crash_points::images::{Fingerprints, Seen, each_image, salt};

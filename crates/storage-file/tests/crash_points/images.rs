@@ -1,4 +1,4 @@
-//! The images that a power cut may leave on the disk.
+//! Generates the disk images that a power cut could leave behind.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 

@@ -1,13 +1,12 @@
-//! Tests every crash point of small workloads: a power cut after every prefix of their disk operations, with
-//! every fate of the unsynced ones.
+//! Tests every crash point of small workloads by simulating a power cut after each disk operation.
 //!
-//! A workload has at most twelve operations. These are calls of the storage (a batch, a snapshot, a
-//! compaction, a check for room), restarts, and changes between a full and an empty disk. Each causes a few
-//! disk operations: create, write, rename, remove, sync a file, sync names.
+//! A workload has at most twelve steps. A step is a storage call (a batch, a snapshot, a compaction or a
+//! check for free space), a restart, or a change in whether the disk is full. Each step causes a few disk
+//! operations, such as creating, writing, renaming or removing a file, or syncing a file or the directory.
 //!
-//! The machine loses power after each disk operation. Each unsynced operation is then kept, dropped, torn
-//! between sectors, or torn at a byte. The module [`images`] lists the combinations. Equal images count once
-//! for each workload and moment, because other states are allowed at another moment.
+//! In a power cut, each unsynced operation is kept, dropped, torn between sectors or torn within a sector.
+//! [`images`] chooses which combinations of these outcomes to try. Identical disk images are deduplicated
+//! only within one workload and moment, because the acceptable states differ from one moment to the next.
 
 mod acts;
 mod crashes;

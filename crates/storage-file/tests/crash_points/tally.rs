@@ -1,4 +1,4 @@
-//! Opens images, compares their content with the allowed states, and counts.
+//! Opens disk images, compares their contents with the acceptable states, and counts the results.
 
 use std::collections::BTreeSet;
 

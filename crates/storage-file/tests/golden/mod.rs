@@ -1,5 +1,5 @@
-//! The bytes of every kind of file, as this version writes them. They never change, because another format
-//! gets a new version number.
+//! Golden bytes for every type of file that this version writes. These bytes must never change, because a new
+//! format needs a new version number.
 
 use std::fmt::Write;
 

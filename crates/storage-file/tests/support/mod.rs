@@ -1,5 +1,5 @@
-//! A disk in memory that records every operation. A test can simulate a crash after any of them, with any
-//! fate of the unsynced ones.
+//! An in-memory disk that records every operation. A test can simulate a crash after any operation, and
+//! choose what happens to each one that wasn't synced.
 
 use std::collections::BTreeMap;
 use std::io;

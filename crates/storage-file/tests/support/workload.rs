@@ -1,4 +1,4 @@
-//! Workloads of a server on its storage, and the data that it must find after each step.
+//! Storage workloads, and a model of the data that the storage must contain after each step.
 
 use std::ops::RangeInclusive;
 

@@ -1,4 +1,4 @@
-//! A backup, and new clusters out of what is left of old ones.
+//! Tests taking backups, and restoring a new cluster from a backup or a surviving data directory.
 
 mod restoring;
 mod support;

@@ -1,4 +1,4 @@
-//! The source and the new directory of `atomix restore`, and the first start.
+//! Tests how `atomix restore` treats its source and target, and how a restored server first starts.
 
 use std::os::unix::fs::{MetadataExt, chown};
 use std::time::Duration;

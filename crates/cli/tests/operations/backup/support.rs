@@ -1,4 +1,4 @@
-//! A server with one value, and shell scripts beside it.
+//! A fixture with a server that stores one value, and helpers for running shell scripts against it.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -1,4 +1,4 @@
-//! What a backup contains, how many stay, and how an operator learns that backups have stopped.
+//! Tests backup inspection, backup retention, and how an operator can tell that backups have stopped.
 
 use std::fs;
 

@@ -1,4 +1,4 @@
-//! `atomix backup` with files and streams, and `atomix backup verify`.
+//! Tests `atomix backup` with files and streams, and `atomix backup verify`.
 
 use atomix::Atomix;
 use atomix_cli::cluster::free_addresses;

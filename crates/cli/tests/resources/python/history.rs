@@ -1,4 +1,4 @@
-//! What the callers and the Rust client have reported, and its checks.
+//! Collects the events that the Python clients and the Rust client reported, and checks them for violations.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Python programs hold a lock, a leadership and tasks behind the manual's nginx, while servers restart and die.
+//! Tests that Python clients keep their locks, leaderships and tasks while servers restart and crash. The
+//! clients connect through nginx, using the configuration from the manual.
 
 mod history;
 

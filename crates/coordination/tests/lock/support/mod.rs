@@ -1,4 +1,5 @@
-//! A lock in the hands of several clients, one of them on a session to which things can be done.
+//! Fixtures for sharing a lock between several clients, including a session into which tests can inject
+//! faults.
 
 use std::future::Future;
 use std::pin::Pin;

@@ -1,4 +1,4 @@
-//! The results, events and states that a client reports while its links stall and break.
+//! Tests the results, events and session states that a client reports while its connections stall and break.
 
 mod random;
 mod scene;

@@ -1,4 +1,5 @@
-//! Drawn calls and faults. Unlike in `chaos`, calls have deadlines, servers refuse some, and sessions expire.
+//! Tests random calls under random faults. Unlike in `chaos`, calls have deadlines, servers reject some of
+//! them, and sessions expire.
 
 use atomix_protocol::{Index, LocalTime};
 use atomix_session::SessionState;

@@ -1,4 +1,5 @@
-//! Three servers with clients whose calls are recorded, and the check of all results against the journal.
+//! A three-server fixture that records its clients' calls and checks their results against the journal of
+//! applied commands.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

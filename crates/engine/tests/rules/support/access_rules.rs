@@ -1,4 +1,4 @@
-//! A world whose servers have real resources and rules.
+//! Helpers for a `World` whose servers run real resources and enforce ACL rules.
 
 use std::time::Duration;
 

@@ -1,5 +1,7 @@
-//! One server with its disk, and clients whose frames the test writes itself. After a restart it leads in a
-//! later term, with nothing but its log.
+//! A fixture with one server, its disk, and fake clients whose frames the test writes by hand.
+//!
+//! Restarting the server simulates a leader change, because the server then leads in a newer term and knows
+//! only what is on its disk.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! What a server finds on its disk after a restart, and the work that the engine asks of the disk.
+//! A simulated disk that carries out the engine's storage requests and provides the data that a server
+//! recovers after a restart.
 
 use std::collections::BTreeMap;
 

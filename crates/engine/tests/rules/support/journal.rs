@@ -1,4 +1,4 @@
-//! A state machine that keeps every command in order.
+//! A state machine that records every command in the order in which it was applied.
 
 use atomix_protocol::envelope::Envelope;
 use atomix_protocol::{ClusterTime, Index, InstanceId, SessionId};

@@ -1,5 +1,7 @@
-//! Fixtures. A `World` is a few servers with real clients. A `SingleServer` has the test at the other end
-//! of all its links. A `ClientRig` adds a disk and clients to it.
+//! Fixtures for the engine's tests.
+//!
+//! A `World` simulates a few servers with real clients. A `SingleServer` is one server for which the test
+//! plays every peer and client. A `ClientRig` adds a disk and client helpers to a `SingleServer`.
 
 pub(crate) mod access_rules;
 pub(crate) mod client_rig;

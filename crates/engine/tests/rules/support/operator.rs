@@ -1,4 +1,4 @@
-//! What a test does as the operator of a world, and servers that are added later.
+//! Helpers for sending operator requests to a `World` and for adding servers to it.
 
 use atomix_engine::Input;
 use atomix_protocol::change::{Change, ChangeRefused, NewMember, TransferRefused};

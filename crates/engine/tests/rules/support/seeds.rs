@@ -1,4 +1,5 @@
-//! Servers that start from seeds, and what their drivers do.
+//! Helpers for servers that start from seeds. They also stand in for the driver when a server stops or
+//! rejoins.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! One server by itself. The test is the other end of all links.
+//! A fixture with a single server. The test plays the other end of every connection.
 
 use std::time::Duration;
 

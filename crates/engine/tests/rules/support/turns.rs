@@ -1,4 +1,4 @@
-//! The end of a server's turn, with the calls that are due.
+//! Finishes an iteration of a server's event loop by running the state machine calls that are due.
 
 use std::cell::Cell;
 use std::time::Duration;

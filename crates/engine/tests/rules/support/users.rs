@@ -1,4 +1,4 @@
-//! What a test does with the clients of a world.
+//! Helpers for sending commands and queries through the clients of a `World`.
 
 use atomix_protocol::client::Consistency;
 use atomix_protocol::{Sequence, SessionId};

@@ -1,6 +1,7 @@
-//! A few servers and clients in one thread, on virtual time. Links are queues with a delay, and a write
-//! becomes durable a while after its request. A crash loses what was not durable. The same seed gives the
-//! same run.
+//! Simulates a few servers and clients on one thread, in virtual time.
+//!
+//! Connections are queues with a delay. A disk write becomes durable some time after it is requested, and a
+//! crash loses any write that isn't durable yet. The same seed always produces the same run.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;

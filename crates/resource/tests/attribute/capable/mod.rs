@@ -1,4 +1,5 @@
-//! A resource of `#[resource]` takes part in transactions, can be fenced, and can be a lock for others.
+//! Tests that a resource defined with `#[resource]` can take part in transactions, accept fenced writes, and
+//! act as the lock that fences another resource.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

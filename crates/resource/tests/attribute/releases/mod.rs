@@ -1,5 +1,5 @@
-//! Two releases side by side: revisions in each kind of call, new fields in snapshots, and the check that
-//! finds an unguarded change (M10).
+//! Tests two releases of a resource running side by side (M10): the code revision that each call sees, new
+//! fields in snapshots, and the check that detects changes not guarded by a revision.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

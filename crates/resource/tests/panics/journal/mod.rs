@@ -1,4 +1,5 @@
-//! A program's own resource is rarely cloned, and returns to an earlier state by a replay (M9).
+//! Tests that a custom resource is rarely cloned, and is rolled back by replaying commands on an older clone
+//! (M9).
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The programs: live holders, holders that die, and clients that wait for the locks of the dead.
+//! The simulated clients: lock holders that stay alive, lock holders that are killed, and clients that wait
+//! for the killed holders' locks.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;

@@ -1,11 +1,11 @@
-//! A model of the queues in `dials.rs`, `listener.rs` and `transport.rs` of `atomix-transport-tls`.
+//! Models the TLS handshake queues in `dials.rs`, `listener.rs` and `transport.rs` of `atomix-transport-tls`.
 //!
-//! A dial first connects to a second port of its server, and waits there for one frame that accepts or refuses
-//! it. The server's own process answers, so its queue freezes and dies with it. As in TLS, a handshake costs
-//! the server its time even if the dialer has given up.
+//! Before each connection, the dialer connects to a second port on the server and waits for a single frame
+//! that accepts or rejects it. The server's own process sends that frame, so the queue freezes or dies along
+//! with the server. As with real TLS, a handshake takes up the server's time even if the dialer has given up.
 //!
-//! The timers have their real values. The numbers of places are [scaled](Capacity). The model leaves out the
-//! dialer's processor time, the eviction of stalled handshakes, and the load of handshakes on the engine.
+//! The timers have their real values, but the queue sizes are [scaled down](Capacity). The model leaves out
+//! the dialer's CPU time, the eviction of stalled handshakes, and the load that handshakes put on the engine.
 
 use std::collections::BTreeMap;
 use std::future::ready;

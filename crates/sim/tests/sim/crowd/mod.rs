@@ -1,15 +1,19 @@
-//! Only an overloaded leader postpones expiries. In one test, a crowd of lock holders returns after a failover,
-//! through handshakes that together take up to three session timeouts. In the other, idle holders with very
-//! different timeouts return one by one.
+//! Tests that a leader postpones session expiry while it is overloaded, and only then.
 //!
-//! Clients, servers and their drivers are real, and so is the way of a busy report from the transport to the
-//! session. TLS is not: [`handshakes`] models its queues. The tests check that
+//! In one test, a large number of lock holders (a *crowd*) reconnect after a failover, and their handshakes
+//! take up to three session timeouts in total. In the other, idle holders with very different timeouts
+//! reconnect one at a time.
 //!
-//! - no session of a live client ends, although its guard may lapse while it waits;
-//! - the lock of a dead client is freed after its guard's validity, and by [`Scenario::expiry_deadline`];
-//! - the overload passes: the handshakes are bounded, and they stop.
+//! The clients, the servers and their drivers are real, as is the path by which a transport tells the session
+//! that a server is busy. TLS is replaced by the model in [`handshakes`]. The tests check that:
 //!
-//! The variable `CROWD_CLIENTS` sets the number of live holders. The replay of a seed needs the same value.
+//! - No live client loses its session, although its guard may lapse while it waits.
+//! - A dead client's lock is released after its guard's validity period, and no later than
+//!   [`Scenario::expiry_deadline`].
+//! - The overload is temporary: the number of handshakes is bounded, and they eventually stop.
+//!
+//! The `CROWD_CLIENTS` environment variable sets the number of live holders. To replay a seed, you must use
+//! the same value.
 
 mod clients;
 mod handshakes;

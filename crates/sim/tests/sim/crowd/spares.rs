@@ -1,6 +1,7 @@
-//! A crowd with spare connections returns without handshakes. If the spares are dead, frozen or incomplete, the
-//! crowd still keeps its sessions, and dead clients still lose their locks. The same holds if all connections break
-//! while the leader stays.
+//! Tests that clients with spare connections reach a new leader without new handshakes.
+//!
+//! If the spares are dead, frozen or incomplete, live clients must still keep their sessions, and dead
+//! clients must still lose their locks. The same applies if all connections break without a leader change.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! A rehearsal on clones of a running service's machines.
+//! Tests that starting clones of a running service's machines never affects the original service.
 //!
-//! One situation is never drawn, because no server can tell it from a move: a clone that no name sets apart starts
-//! while it can't reach its original.
+//! The test never starts a clone that has no distinguishing name while its original is unreachable, because
+//! no server could tell that situation apart from the original moving to a new address.
 
 use std::collections::BTreeSet;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! A running service whose seeds also name servers of a second cluster.
+//! Tests a running service whose seeds also include servers from a second cluster.
 
 mod clones;
 

@@ -1,5 +1,5 @@
-//! A service with lasting and ephemeral disks, in any mix. Lasting disks keep their majority, and the last voter finds
-//! its successors.
+//! Tests a service with any mix of persistent and ephemeral disks. Servers with persistent disks must keep
+//! their majority, and the last remaining voter must find its successors.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The DNS names of the services.
+//! Simulates the DNS records of the services.
 
 use std::collections::BTreeSet;
 use std::ops::Range;

@@ -1,4 +1,5 @@
-//! Two named services on an untidy platform. They never mix, lose no write, and need no operator.
+//! Tests services with different cluster names on an unreliable container platform. The clusters must never
+//! merge, lose a write or need an operator's help.
 
 mod disks;
 mod dns;

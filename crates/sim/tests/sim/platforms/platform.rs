@@ -1,4 +1,4 @@
-//! An orchestrator: it starts and ends pods, and checks the services while time passes.
+//! A simulated orchestrator that starts and stops pods, and checks the services as time passes.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The instances that run now. A machine stands for an address, at which one pod runs after another.
+//! Tracks the pods that are currently running. Each simulated machine represents one address, which
+//! successive pods reuse.
 
 use std::collections::BTreeMap;
 use std::future::pending;

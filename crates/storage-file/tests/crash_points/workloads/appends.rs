@@ -1,4 +1,4 @@
-//! Batches of all kinds, with restarts in between.
+//! Workloads that write every type of batch, with restarts in between.
 
 use atomix_protocol::EntryId;
 

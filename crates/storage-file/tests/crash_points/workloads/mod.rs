@@ -1,4 +1,4 @@
-//! The workloads.
+//! The workloads whose crash points are tested.
 
 pub(crate) mod appends;
 pub(crate) mod repairs;

@@ -1,4 +1,4 @@
-//! Corruption, and its repair by a leader.
+//! Workloads in which the log is corrupted and then repaired by a leader.
 
 use atomix_protocol::{Entry, EntryId};
 

@@ -1,4 +1,4 @@
-//! Disks that fill up and get room again.
+//! Workloads in which the disk fills up and space is later freed.
 
 use super::repairs::hole;
 use crate::crash_points::acts::{Act, Begin, Workload, after, both, workload};

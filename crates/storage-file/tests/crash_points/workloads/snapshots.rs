@@ -1,4 +1,4 @@
-//! Snapshots, compaction, and reused segments.
+//! Workloads with snapshots, compaction and recycled segments.
 
 use crate::crash_points::acts::{Act, Begin, Workload, after, steps, workload};
 use crate::support::workload::{Step, append, entries, id, identify, index, replace, term};

@@ -1,4 +1,5 @@
-//! Starts after a power cut or harmless corruption. Each disk operation of the recovery is a crash point too.
+//! Workloads that start after a power cut or harmless corruption. Each disk operation during recovery is also
+//! a crash point.
 
 use atomix_protocol::EntryId;
 
