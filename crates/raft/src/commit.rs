@@ -20,8 +20,8 @@ impl Server {
     }
 
     /// Outputs the entries committed since the last call.
-    pub(crate) fn hand_on(&mut self) {
-        self.hand_on_slice();
+    pub(crate) fn emit_committed(&mut self) {
+        self.emit_replay_slice();
         if self.handed < self.commit_index && self.is_replaying() {
             self.fetch_slice();
         } else if self.handed < self.commit_index {
@@ -91,7 +91,7 @@ impl Raft {
     ///
     /// The entries stay in the log. If a follower needs one later, the leader requests it with
     /// [`Output::Fetch`].
-    // Implements R5 of protocol.md.
+    // Implements R5 of protocol/consensus.md.
     pub fn release_replicated(&mut self, kept_bytes: u64) {
         let followers = self.as_leader().into_iter().flat_map(|leader| leader.progress.values());
         let through = followers.map(Progress::match_index).fold(self.applied_index(), Index::min);

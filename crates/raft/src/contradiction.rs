@@ -90,17 +90,19 @@ impl Server {
         if prev == self.log.last() {
             return None;
         }
-        if self.rules_out(prev) {
+        if self.contradicts_committed(prev) {
             return Some(prev.index.min(self.commit_index));
         }
         // Voters that were rolled back may use a term again, so equal ids do not prove equal entries.
         let differs = |entry: &Entry| self.log.get(entry.id.index).is_some_and(|own| own != entry);
         let mut overlap = entries.iter().take_while(|entry| entry.id.index <= self.commit_index);
-        overlap.find(|entry| self.rules_out(entry.id) || differs(entry)).map(|entry| entry.id.index)
+        overlap
+            .find(|entry| self.contradicts_committed(entry.id) || differs(entry))
+            .map(|entry| entry.id.index)
     }
 
     /// Whether no log can have both `id` and the committed entries. Terms never decrease along a log.
-    fn rules_out(&self, id: EntryId) -> bool {
+    fn contradicts_committed(&self, id: EntryId) -> bool {
         if id.index > self.commit_index {
             return Some(id.term) < self.log.term(self.commit_index);
         }

@@ -60,7 +60,7 @@ impl Server {
         if self.leader_view.election_delay.has_candidate_retried {
             // A candidate of an earlier version ignores late votes, and would campaign in vain for ever. So
             // this server campaigns before it. Any other candidate wins first, and its heartbeat ends that.
-            return self.timers.hasten_election(now, &self.config, &mut self.rng);
+            return self.timers.shorten_election_timeout(now, &self.config, &mut self.rng);
         }
         let longest = self.config.election_timeout.1;
         let wait = (took * VOTES).min(self.last_write * EARLIER_WRITES);

@@ -14,7 +14,7 @@ use crate::pipeline::Pipeline;
 /// has installed.
 ///
 /// Without this, fast writes could force the follower to install one snapshot after another forever.
-const SNAPSHOTS_OUTLASTED: u8 = 4;
+const CATCH_UP_SNAPSHOTS: u8 = 4;
 
 /// How entries are sent to a follower.
 #[derive(Debug, Default)]
@@ -260,7 +260,7 @@ impl Progress {
                 self.mode = Mode::Probe;
                 self.next_index = self.match_index.next();
             }
-            self.catching_up = SNAPSHOTS_OUTLASTED;
+            self.catching_up = CATCH_UP_SNAPSHOTS;
         }
     }
 

@@ -122,7 +122,7 @@ impl Raft {
             self.server.configure_reserves();
         }
         self.server.write(now);
-        self.server.hand_on();
+        self.server.emit_committed();
         for configuration in committed {
             self.server.outputs.push(Output::ConfigurationCommitted { configuration });
         }
@@ -173,7 +173,7 @@ impl Raft {
     }
 
     fn on_message(&mut self, now: LocalTime, from: ServerId, message: PeerMessage) {
-        let term = named_term(&message);
+        let term = sender_term(&message);
         let own = self.server.hard_state.term;
         // A huge term would use up the terms that later elections need.
         let believable = term.0 <= own.0.saturating_add(TERM_JUMP) && term.0 < u64::MAX;
@@ -265,7 +265,7 @@ impl Raft {
 }
 
 /// The term in which a message places its sender.
-fn named_term(message: &PeerMessage) -> Term {
+fn sender_term(message: &PeerMessage) -> Term {
     match message {
         PeerMessage::PreVote(message) => message.term,
         PeerMessage::PreVoteReply(reply) => reply.current,

@@ -26,14 +26,14 @@ impl Server {
     ///
     /// Messages to an earlier process ended with its links. So `last` covers everything that the leader had
     /// at the restart.
-    pub(crate) fn record_leaders_last(&mut self, last: Index) {
-        let known = &mut self.leader_view.leaders_last;
+    pub(crate) fn record_leader_last_index(&mut self, last: Index) {
+        let known = &mut self.leader_view.leader_last_index;
         *known = (*known).max(Some(last));
     }
 
     /// Whether the corrupt log is whole again (D4).
     pub(crate) fn is_repaired(&self) -> bool {
-        let (Some(until), Some(last)) = (self.repair_until, self.leader_view.leaders_last) else {
+        let (Some(until), Some(last)) = (self.repair_until, self.leader_view.leader_last_index) else {
             return false;
         };
         // Entries after one of the leader's own term belong to that term as well, so all of them agree with

@@ -30,7 +30,7 @@ impl Server {
     }
 
     /// Outputs the slice that was read, if there is one.
-    pub(crate) fn hand_on_slice(&mut self) {
+    pub(crate) fn emit_replay_slice(&mut self) {
         let Some(last) = self.replay.read.last() else { return };
         self.handed = last.id.index;
         let entries = core::mem::take(&mut self.replay.read);

@@ -107,7 +107,7 @@ pub(crate) struct LeaderView {
     /// Last index at which this log is known to agree with the leader's.
     pub(crate) matched: Index,
     /// Last index that the leader's log is known to reach.
-    pub(crate) leaders_last: Option<Index>,
+    pub(crate) leader_last_index: Option<Index>,
     /// Greatest round that the leader sent.
     pub(crate) round: Round,
     /// Greatest round whose promise this server has made.

@@ -95,7 +95,7 @@ impl Snapshots {
     /// Drops a snapshot that covers no more than `index`, through which the log agrees with the leader's.
     ///
     /// The leader may never send the rest of it, and while a snapshot is received nothing is committed.
-    pub(crate) fn outrun(&mut self, index: Index) {
+    pub(crate) fn drop_if_covered(&mut self, index: Index) {
         // A snapshot that replaces a wrong state is needed however far the log reaches.
         if self.waits {
             return;

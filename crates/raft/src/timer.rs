@@ -58,7 +58,12 @@ impl Timers {
     }
 
     /// Draws an election timeout of one or two heartbeats.
-    pub(crate) fn hasten_election(&mut self, now: LocalTime, config: &Config, rng: &mut Xoshiro256PlusPlus) {
+    pub(crate) fn shorten_election_timeout(
+        &mut self,
+        now: LocalTime,
+        config: &Config,
+        rng: &mut Xoshiro256PlusPlus,
+    ) {
         self.election = now + between((config.heartbeat, config.heartbeat * 2), rng);
     }
 

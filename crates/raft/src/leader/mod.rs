@@ -224,7 +224,7 @@ impl LeaderContext<'_> {
         self.yield_to_priority();
         self.server.stats.read_round_repeated += u64::from(self.leader.reads.are_pending());
         self.leader.begin_round(self.now);
-        self.pursue_transfer();
+        self.advance_transfer();
         false
     }
 

@@ -193,7 +193,7 @@ impl LeaderContext<'_> {
                     progress.time_ack(self.now);
                     self.advance_commit();
                     self.compact_log();
-                    self.pursue_transfer();
+                    self.advance_transfer();
                 }
             }
             AppendOutcome::Mismatch { prev, hint } => {

@@ -17,12 +17,12 @@ use crate::{Output, quorum};
 /// Minimum leadership before a hand-over to a higher priority, in multiples of the maximum election timeout.
 ///
 /// It keeps an unstable cluster from also moving leadership around.
-const SETTLED: u32 = 5;
+const MIN_TENURE_FACTOR: u32 = 5;
 /// Pause between two hand-overs for priority or for disk space, in multiples of the maximum election timeout.
 const PAUSE: u32 = 20;
 /// A disk is better than the leader's if it is this many times as fast. On equal disks, one write may take
 /// several times as long as another: it may begin a segment, or wait for a snapshot and a compaction.
-const BETTER: u32 = 10;
+const FASTER_DISK_FACTOR: u32 = 10;
 /// Writes of a slow successor for which a transfer waits: the rest of the log, and then term and vote.
 const SUCCESSOR_WRITES: u32 = 5;
 
@@ -54,12 +54,12 @@ struct Successor {
 
 impl Successor {
     /// Order of preference if the leader can wait until the successor has the whole log.
-    fn for_long(&self) -> impl Ord + use<> {
+    fn planned_rank(&self) -> impl Ord + use<> {
         (self.room, !self.is_slower, self.priority, self.durable, Reverse(self.id))
     }
 
     /// Order of preference if this leader cannot continue.
-    fn at_once(&self) -> impl Ord + use<> {
+    fn urgent_rank(&self) -> impl Ord + use<> {
         (self.durable, self.room, !self.is_slower, self.priority, Reverse(self.id))
     }
 }
@@ -87,7 +87,7 @@ impl LeaderContext<'_> {
             return Err(TransferRefused::NotATarget(to));
         }
         let eligible = self.successors().filter(|other| to.is_none_or(|to| to == other.id));
-        let best = eligible.max_by_key(Successor::for_long).ok_or(TransferRefused::Nobody)?;
+        let best = eligible.max_by_key(Successor::planned_rank).ok_or(TransferRefused::Nobody)?;
         self.begin_transfer(best.id, ElectionCause::Planned, true);
         Ok(best.id)
     }
@@ -125,11 +125,11 @@ impl LeaderContext<'_> {
         self.server.resign(cause);
         self.leader.transfer = Some(Transfer { to, until, requested, sent: false });
         self.server.stats.hand_over_begun += 1;
-        self.pursue_transfer();
+        self.advance_transfer();
     }
 
     /// Sends the successor a TimeoutNow once it holds the whole log durably. Before that it could not win.
-    pub(super) fn pursue_transfer(&mut self) {
+    pub(super) fn advance_transfer(&mut self) {
         let Some(transfer) = &mut self.leader.transfer else { return };
         let to = transfer.to;
         let last = self.server.log.last().index;
@@ -164,7 +164,7 @@ impl LeaderContext<'_> {
     /// copies of others (§10.2.1).
     pub(super) fn check_health(&mut self) -> bool {
         let (best, cause) = if self.server.machine_hangs {
-            let best = self.successors().max_by_key(Successor::at_once);
+            let best = self.successors().max_by_key(Successor::urgent_rank);
             (best.map(|best| best.id), ElectionCause::HungResource)
         } else if let Some(best) = self.successor_with_better_disk() {
             (Some(best), ElectionCause::SlowDisk)
@@ -197,7 +197,9 @@ impl LeaderContext<'_> {
         }
         let waited = self.server.durability.outstanding_for(self.now)?;
         let own = self.server.durability.index();
-        let better = || self.successors().filter(|other| other.durable > own && other.lag * BETTER <= waited);
+        let better = || {
+            self.successors().filter(|other| other.durable > own && other.lag * FASTER_DISK_FACTOR <= waited)
+        };
         let hangs = waited >= self.server.config.election_timeout.1 * HUNG;
         let may_vote = |id| {
             // A voter that does not answer this leader may still reach the successor.
@@ -207,7 +209,7 @@ impl LeaderContext<'_> {
             let is_starved = progress.is_some_and(|other| other.needs_leaders_disk() && !other.repairing);
             (hangs && (is_silent || is_starved)) || better().any(|other| other.id == id)
         };
-        let best = better().max_by_key(Successor::at_once)?;
+        let best = better().max_by_key(Successor::urgent_rank)?;
         quorum::holds(self.server.log.configuration(), may_vote).then_some(best.id)
     }
 
@@ -224,7 +226,7 @@ impl LeaderContext<'_> {
         }
         let with_space =
             self.successors().filter(|other| other.room && other.durable >= self.server.commit_index);
-        let Some(best) = with_space.max_by_key(Successor::for_long) else { return };
+        let Some(best) = with_space.max_by_key(Successor::planned_rank) else { return };
         self.server.yield_full_at = self.now + self.server.config.election_timeout.1 * PAUSE;
         self.server.stats.full_hand_over += 1;
         self.begin_transfer(best.id, ElectionCause::FullDisk, false);
@@ -239,7 +241,7 @@ impl LeaderContext<'_> {
     /// in this term.
     pub(super) fn yield_to_priority(&mut self) {
         let longest = self.server.config.election_timeout.1;
-        let settled = self.now.since(self.leader.since) >= longest * SETTLED;
+        let settled = self.now.since(self.leader.since) >= longest * MIN_TENURE_FACTOR;
         if !settled || self.now < self.leader.yield_at || !self.may_yield() {
             return;
         }
@@ -250,7 +252,7 @@ impl LeaderContext<'_> {
             let is_predecessor = Some(other.id) == self.leader.predecessor;
             other.priority > own && is_ready && !is_predecessor
         });
-        let Some(best) = preferred.max_by_key(Successor::for_long) else { return };
+        let Some(best) = preferred.max_by_key(Successor::planned_rank) else { return };
         self.leader.yield_at = self.now + longest * PAUSE;
         self.server.stats.priority_hand_over += 1;
         self.begin_transfer(best.id, ElectionCause::Planned, false);
@@ -259,7 +261,7 @@ impl LeaderContext<'_> {
     /// Returns a last TimeoutNow for the most suitable voter, after the own disk has failed (D5).
     pub(crate) fn abdicate(&mut self) -> Option<(ServerId, PeerMessage)> {
         let caught_up = self.successors().filter(|other| other.durable >= self.server.commit_index);
-        let best = caught_up.max_by_key(Successor::at_once)?;
+        let best = caught_up.max_by_key(Successor::urgent_rank)?;
         if self.leader.has_sent_timeout_now() {
             // A second candidate would compete with the successor that campaigns already.
             return None;

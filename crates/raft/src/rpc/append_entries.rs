@@ -32,7 +32,7 @@ impl Server {
     /// Makes the log agree with the leader's, and replies.
     fn follow_log(&mut self, now: LocalTime, leader: ServerId, message: AppendEntries) {
         let end = message.prev.index.plus(message.entries.len() as u64);
-        self.record_leaders_last(message.last_index.max(end));
+        self.record_leader_last_index(message.last_index.max(end));
         self.leader_view.fresh = Some((now, message.leader_commit));
         self.make_promise(now, leader, message.round, message.promise_ms);
         // The leader waits for the answer to a heartbeat or to a new round, so that answer skips the disk.
@@ -46,7 +46,7 @@ impl Server {
         }
         let through = self.take_entries(prev, message.entries);
         self.leader_view.matched = self.leader_view.matched.max(through);
-        self.snapshots.outrun(through);
+        self.snapshots.drop_if_covered(through);
         self.follow_commit(message.leader_commit, through);
         self.acknowledge(prompt);
     }

@@ -41,7 +41,7 @@ impl Raft {
 impl Server {
     /// Declines a snapshot of entries that are committed here, and so are in this log already.
     fn decline_snapshot(&mut self, from: ServerId, term: Term, last: EntryId) {
-        self.snapshots.outrun(self.commit_index);
+        self.snapshots.drop_if_covered(self.commit_index);
         // Without a reply the leader sends the chunk again. By then these entries may be durable.
         if last.index <= self.durability.index() {
             self.leader_view.matched = self.leader_view.matched.max(last.index);
