@@ -182,7 +182,7 @@ impl Deliveries {
     /// All events up to and including `at_least` are returned, because a response that depends on them is
     /// about to be sent. Later events are subject to the limits on events and bytes in flight, and the next
     /// acknowledgment allows more of them to be sent.
-    // Implements E5 of protocol.md.
+    // Implements E5 of protocol/events.md.
     pub fn send(&mut self, table: &Table, session: SessionId, at_least: Index) -> Vec<EventFrame> {
         let Some(delivery) = self.sessions.get_mut(&session) else {
             return Vec::new();
@@ -219,7 +219,7 @@ impl Deliveries {
 
     /// Returns `true` if a session has too many unacknowledged events and hasn't been abandoned yet.
     #[must_use]
-    // Implements E3 of protocol.md.
+    // Implements E3 of protocol/events.md.
     pub fn overflowing(&self, table: &Table, session: SessionId) -> bool {
         let (backlog, max) = match self.sessions.get(&session) {
             Some(delivery) => (table.backlog(session, delivery.acknowledged), self.max),
@@ -255,9 +255,9 @@ impl Deliveries {
     pub fn fold(&mut self, table: &Table) -> Vec<Acknowledged> {
         let mut list = Vec::new();
         let mut done = Vec::new();
-        let in_turn =
+        let rotation_len =
             self.untrimmed.range(self.last_folded..).chain(self.untrimmed.range(..self.last_folded));
-        let rest = in_turn.filter(|session| !self.worth_logging.contains(session));
+        let rest = rotation_len.filter(|session| !self.worth_logging.contains(session));
         for session in self.worth_logging.iter().chain(rest) {
             if list.len() >= FOLDED {
                 break;
@@ -283,7 +283,7 @@ impl Deliveries {
     /// Returns `true` if the response to the command at `index` must wait because a client hasn't
     /// acknowledged that command's events yet.
     #[must_use]
-    // Implements E6 of protocol.md.
+    // Implements E6 of protocol/events.md.
     pub fn is_held(&self, table: &Table, index: Index) -> bool {
         self.holding(table, index).next().is_some()
     }

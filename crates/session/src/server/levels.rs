@@ -29,11 +29,11 @@ pub const TRANSACTIONS: &str = Feature::Transactions.name();
 /// A resource type's version, or *level*, is the highest operation number that may be applied. If the level
 /// is zero, resources of that type must not be created yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Levels(Arc<Vec<Level>>);
+pub struct Levels(Arc<Vec<LevelEntry>>);
 
 /// Invariant: the list is in the order of the names, and so in that of their prefixes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Level {
+struct LevelEntry {
     prefix: u64,
     kind: String,
     level: u16,
@@ -64,7 +64,7 @@ impl Levels {
             let levels = Arc::make_mut(&mut self.0);
             match levels.binary_search_by(|known| known.kind.cmp(&kind)) {
                 Ok(place) => levels[place].level = level,
-                Err(place) => levels.insert(place, Level { prefix: prefix(&kind), kind, level }),
+                Err(place) => levels.insert(place, LevelEntry { prefix: prefix(&kind), kind, level }),
             }
         }
     }

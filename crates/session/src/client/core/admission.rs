@@ -62,28 +62,28 @@ impl Core {
     }
 
     /// Returns whether one more command may go into flight.
-    pub(super) fn has_room_for_command(&self, is_reserved: bool) -> bool {
+    pub(super) fn has_capacity_for_command(&self, is_reserved: bool) -> bool {
         let reserve = if is_reserved { self.options.reserve } else { 0 };
         self.window.in_flight() < self.options.window.saturating_add(reserve)
-            && self.has_room_for_bytes(self.window.bytes_in_flight())
+            && self.has_capacity_for_bytes(self.window.bytes_in_flight())
     }
 
     /// Returns whether one more query needs none of the waiting bytes, because the window has room for it and
     /// all earlier ones.
     pub(super) fn is_query_within_window(&self) -> bool {
         self.queries.len() < self.options.window
-            && self.has_room_for_bytes(self.queries.bytes_in_flight() + self.queries.queued_bytes())
+            && self.has_capacity_for_bytes(self.queries.bytes_in_flight() + self.queries.queued_bytes())
     }
 
     /// Returns whether one more query may go into flight.
-    fn has_room_for_query(&self) -> bool {
+    fn has_capacity_for_query(&self) -> bool {
         self.queries.in_flight() < self.options.window
-            && self.has_room_for_bytes(self.queries.bytes_in_flight())
+            && self.has_capacity_for_bytes(self.queries.bytes_in_flight())
     }
 
     /// Keep-alives travel behind the requests, and a server closes a link with too many bytes. So the bytes
     /// in flight are bounded.
-    fn has_room_for_bytes(&self, in_flight: usize) -> bool {
+    fn has_capacity_for_bytes(&self, in_flight: usize) -> bool {
         self.waiting_bytes == 0 || in_flight < limits::REQUEST_BYTES_IN_FLIGHT
     }
 
@@ -99,7 +99,7 @@ impl Core {
     pub(super) fn admit_calls(&mut self, now: LocalTime) {
         let before = self.window.last_admitted();
         while let Some(is_reserved) = self.window.is_next_reserved()
-            && self.has_room_for_command(is_reserved)
+            && self.has_capacity_for_command(is_reserved)
         {
             self.window.admit_next();
         }
@@ -107,7 +107,7 @@ impl Core {
         if last > before {
             self.unsent.get_or_insert(before.next());
         }
-        while self.has_room_for_query() && self.queries.admit_next(now, last) {
+        while self.has_capacity_for_query() && self.queries.admit_next(now, last) {
             // The cluster makes progress, so a pending close waits longer.
             if let Some(closing) = &mut self.closing {
                 closing.give_up = now + self.timeout;

@@ -37,7 +37,7 @@ pub(super) struct Closings {
     /// Whether the server of the latest handshake replaces replies that fit no frame.
     pub(super) replaces_replies: bool,
     /// The commands through this one are sent one by one.
-    careful_through: Sequence,
+    one_by_one_through: Sequence,
 }
 
 impl Closings {
@@ -66,16 +66,16 @@ impl Core {
             closings.at_reply = closings.at_reply.saturating_add(1);
         }
         if closings.count >= ONE_BY_ONE {
-            closings.careful_through = self.window.last_admitted();
+            closings.one_by_one_through = self.window.last_admitted();
         }
     }
 
     /// Returns the only command that may be in flight, if commands are sent one by one.
     pub(super) fn sole_command(&self) -> Option<Sequence> {
-        if self.closings.careful_through < self.window.lowest_unanswered() {
+        if self.closings.one_by_one_through < self.window.lowest_unanswered() {
             return None;
         }
-        self.window.first_without_answer().filter(|first| *first <= self.closings.careful_through)
+        self.window.first_without_answer().filter(|first| *first <= self.closings.one_by_one_through)
     }
 
     /// Gives up a reply that ends each link. `applied` is the last command that the server of a new link has

@@ -99,7 +99,7 @@ impl Core {
         match self.role_of(link) {
             Some(LinkRole::Main) => {
                 if let Some(leader) = self.link.as_ref().filter(|link| link.leads_directly()) {
-                    self.router.lose_leader(&leader.to, self.crowd_timeout());
+                    self.router.lose_leader(&leader.to, self.failover_timeout());
                 }
                 let next = self.router.failed(now);
                 self.count_closing();

@@ -61,7 +61,7 @@ impl Core {
         }
     }
 
-    pub(super) fn go_on_closing(&mut self, now: LocalTime) {
+    pub(super) fn continue_closing(&mut self, now: LocalTime) {
         let Some(closing) = &mut self.closing else {
             return;
         };

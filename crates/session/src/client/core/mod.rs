@@ -46,7 +46,7 @@ use self::events::Sequencer;
 pub use self::interface::{Input, Options, Output};
 use self::keep_alive::Contacts;
 use self::link::Link;
-use self::queries::{Queries, Question};
+use self::queries::{Queries, QueryRequest};
 use self::relay::SideLinks;
 use self::router::Router;
 use self::sending::ReaderUse;
@@ -213,7 +213,7 @@ impl Core {
         command: Bytes,
         deadline: Option<LocalTime>,
     ) -> Result<Sequence, NotDone> {
-        let goes_into_flight = self.window.queued_bytes() == 0 && self.has_room_for_command(false);
+        let goes_into_flight = self.window.queued_bytes() == 0 && self.has_capacity_for_command(false);
         self.check_call(&command, goes_into_flight)?;
         let sequence = self.window.submit(command, deadline);
         self.admit_command(now);
@@ -287,8 +287,15 @@ impl Core {
             Consistency::Sequential | Consistency::Causal => !self.reader_use.is_only_linearizable,
         };
         let leader_only = is_behind_command || !suits_reader;
-        let question =
-            Question { body: query, instance, consistency, follows, after_sequence, deadline, leader_only };
+        let question = QueryRequest {
+            body: query,
+            instance,
+            consistency,
+            follows,
+            after_sequence,
+            deadline,
+            leader_only,
+        };
         let number = self.queries.submit(question);
         self.admit_calls(now);
         Ok(number)
@@ -466,14 +473,14 @@ impl Core {
         }
         self.give_up_links(now);
         self.dial_links(now);
-        self.pass_deadlines(now);
+        self.expire_calls(now);
         self.admit_calls(now);
         self.send_calls(now);
         let is_due = |at: Option<LocalTime>| at.is_some_and(|at| at <= now);
         if is_due(self.contacts.next_at()) || is_due(self.next_probe()) {
             self.keep_alive(now);
         }
-        self.go_on_closing(now);
+        self.continue_closing(now);
         self.report_state(now);
     }
 

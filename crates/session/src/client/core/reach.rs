@@ -98,7 +98,7 @@ impl Reach {
     }
 
     /// Returns the gateway, if the next attempt goes there.
-    pub(super) fn take_return(&mut self) -> Option<Address> {
+    pub(super) fn take_gateway_retry(&mut self) -> Option<Address> {
         if std::mem::take(&mut self.returns) { self.gateway.clone() } else { None }
     }
 

@@ -59,13 +59,13 @@ impl Core {
 
     /// The server at the main link does not lead. The client asks it for a relay, or dials another one.
     pub(super) fn on_not_leader(&mut self, now: LocalTime, leader: Option<Address>) {
-        let crowd_timeout = self.crowd_timeout();
+        let failover_timeout = self.failover_timeout();
         let Some(link) = &mut self.link else { return };
         if link.leads_directly() {
             self.router.leave_leader(&link.to);
         }
         self.last_redirect = Some((link.to.clone(), leader.clone()));
-        self.router.heard_of(leader.as_ref(), crowd_timeout);
+        self.router.heard_of(leader.as_ref(), failover_timeout);
         // If the leader's address has led to this server, it means something else in this client's network.
         let is_misled = link.relays == 0 && leader.as_ref() == Some(&link.to);
         let needs_relay = is_misled || self.router.needs_relay(leader.as_ref());
@@ -105,7 +105,7 @@ impl Core {
     }
 
     /// Notes the way of the main link, on which a leader has confirmed a keep-alive.
-    pub(super) fn note_way(&mut self) {
+    pub(super) fn record_route(&mut self) {
         let Some(link) = &self.link else { return };
         self.router.found_at(&link.to, link.relays > 0);
         if link.relays == 0 {

@@ -225,7 +225,7 @@ impl Core {
             self.unresponsive_links = 0;
             self.note_busy_leader(now);
             self.router.found();
-            self.note_way();
+            self.record_route();
             self.drop_uninvited_spares();
             if let Some(link) = &mut self.link {
                 link.confirmed = true;

@@ -66,7 +66,7 @@ impl Core {
     }
 
     /// Ends the calls whose deadline has passed. Calls with equal deadlines end in their order.
-    pub(super) fn pass_deadlines(&mut self, now: LocalTime) {
+    pub(super) fn expire_calls(&mut self, now: LocalTime) {
         loop {
             let command = self.window.first_deadline().filter(|(at, _)| *at <= now);
             if let Some((at, number)) = self.queries.first_deadline().filter(|(at, _)| *at <= now)

@@ -43,7 +43,7 @@ pub(super) struct Router {
     /// Index of the configuration with those addresses.
     configuration: Index,
     /// Position of the next server in turn.
-    turn: usize,
+    cursor: usize,
     hint: Option<Address>,
     /// Whether the client follows the next hint without a pause. Only one hint per search: two servers that
     /// name each other must not cause a busy loop.
@@ -65,7 +65,7 @@ pub(super) struct Router {
     cluster: Option<ClusterId>,
     pub(super) reach: Reach,
     /// Position of the next reported server for a side link.
-    side_link_turn: usize,
+    side_link_cursor: usize,
     random: Xoshiro256PlusPlus,
 }
 
@@ -73,13 +73,13 @@ impl Router {
     pub(super) fn new(servers: Vec<Address>, seed: u64) -> Self {
         let mut random = Xoshiro256PlusPlus::seed_from_u64(seed);
         // Clients begin at different servers.
-        let turn = usize::try_from(random.next_u64() % servers.len().max(1) as u64).unwrap_or(0);
+        let cursor = usize::try_from(random.next_u64() % servers.len().max(1) as u64).unwrap_or(0);
         Router {
             named: servers.clone(),
             servers,
             reported: 0,
             configuration: Index::ZERO,
-            turn,
+            cursor,
             hint: None,
             free_hint: true,
             avoided: None,
@@ -90,7 +90,7 @@ impl Router {
             foreign: BTreeSet::new(),
             cluster: None,
             reach: Reach::default(),
-            side_link_turn: turn,
+            side_link_cursor: cursor,
             random,
         }
     }
@@ -118,7 +118,7 @@ impl Router {
     }
 
     /// Returns how many servers take turns now.
-    fn in_turn(&self) -> usize {
+    fn rotation_len(&self) -> usize {
         // The reported servers get two rounds of their own.
         let failures = usize::try_from(self.failures).unwrap_or(usize::MAX);
         if failures < 2 * self.reported { self.reported } else { self.servers.len() }
@@ -133,7 +133,7 @@ impl Router {
             self.avoided = Some((server.clone(), picks - 1));
         }
         let is_avoided = |server: &Address| avoided.as_ref().is_some_and(|(avoided, _)| avoided == server);
-        let gateway = self.reach.take_return();
+        let gateway = self.reach.take_gateway_retry();
         if let Some(first) = self.hint.take().into_iter().chain(gateway).find(|server| !is_avoided(server)) {
             return Some(first);
         }
@@ -142,23 +142,23 @@ impl Router {
         {
             return if is_avoided(&next) { self.next_entry_point() } else { Some(next) };
         }
-        let next = self.next_in_turn()?;
-        if is_avoided(&next) { self.next_in_turn() } else { Some(next) }
+        let next = self.next_in_rotation()?;
+        if is_avoided(&next) { self.next_in_rotation() } else { Some(next) }
     }
 
-    fn next_in_turn(&mut self) -> Option<Address> {
-        let count = self.in_turn().max(1);
-        let server = self.servers.get(self.turn % count)?.clone();
-        self.turn = (self.turn + 1) % count;
+    fn next_in_rotation(&mut self) -> Option<Address> {
+        let count = self.rotation_len().max(1);
+        let server = self.servers.get(self.cursor % count)?.clone();
+        self.cursor = (self.cursor + 1) % count;
         Some(server)
     }
 
     /// Returns the next address in turn of those that may answer a client that is outside.
     fn next_entry_point(&mut self) -> Option<Address> {
         let count = self.servers.len();
-        let mut places = (0..count).map(|step| (self.turn + step) % count);
+        let mut places = (0..count).map(|step| (self.cursor + step) % count);
         let place = places.find(|place| self.reach.is_entry_point(&self.servers[*place], self.reported()))?;
-        self.turn = place + 1;
+        self.cursor = place + 1;
         Some(self.servers[place].clone())
     }
 
@@ -166,10 +166,10 @@ impl Router {
     /// Unless the side link looks for the leader, it passes over those that have answered.
     pub(super) fn pick_for_side_link(&mut self, looks_for_leader: bool) -> Option<Address> {
         let count = self.reported;
-        let places = (0..count).map(|step| (self.side_link_turn + step) % count);
+        let places = (0..count).map(|step| (self.side_link_cursor + step) % count);
         let open = places.filter(|place| looks_for_leader || !self.reach.has_answered(&self.servers[*place]));
         let place = open.min_by_key(|place| self.reach.was_tried(&self.servers[*place]))?;
-        self.side_link_turn = place + 1;
+        self.side_link_cursor = place + 1;
         Some(self.servers[place].clone())
     }
 
@@ -211,18 +211,18 @@ impl Router {
 
     /// Passes over `server` until the others have been tried, because it did not respond.
     pub(super) fn avoid(&mut self, server: Address) {
-        self.avoided = Some((server, self.in_turn()));
+        self.avoided = Some((server, self.rotation_len()));
     }
 
     /// Notes that the link to the leader has closed. That server has most likely ended, and the first other
-    /// voter then campaigns first. So the search begins there, with `crowd_timeout` for each step.
-    pub(super) fn lose_leader(&mut self, leader: &Address, crowd_timeout: Duration) {
+    /// voter then campaigns first. So the search begins there, with `failover_timeout` for each step.
+    pub(super) fn lose_leader(&mut self, leader: &Address, failover_timeout: Duration) {
         if self.reported().contains(leader)
             && let Some(successor) = self.reported().iter().position(|server| server != leader)
         {
-            self.turn = successor;
+            self.cursor = successor;
             self.lost_leader = Some(leader.clone());
-            self.waited(crowd_timeout / TIMEOUT_FACTOR);
+            self.waited(failover_timeout / TIMEOUT_FACTOR);
         }
     }
 
@@ -233,8 +233,8 @@ impl Router {
     }
 
     /// Notes the leader that a server has named. All clients hurry to a new leader, so it gets an attempt with
-    /// `crowd_timeout`, even if a shorter one has failed. A relay would only add to its load.
-    pub(super) fn heard_of(&mut self, leader: Option<&Address>, crowd_timeout: Duration) {
+    /// `failover_timeout`, even if a shorter one has failed. A relay would only add to its load.
+    pub(super) fn heard_of(&mut self, leader: Option<&Address>, failover_timeout: Duration) {
         self.reach.heard_of(leader);
         if let Some(leader) = leader
             && let Some(left) = self.left_leader.take_if(|left| left != leader)
@@ -243,13 +243,13 @@ impl Router {
             self.lost_leader = Some(left);
             self.avoided.take_if(|(avoided, _)| avoided == leader);
             self.reach.retry_leader();
-            self.waited(crowd_timeout / TIMEOUT_FACTOR);
+            self.waited(failover_timeout / TIMEOUT_FACTOR);
         }
     }
 
     /// Notes that a leader has announced itself on a spare, which ends the search.
-    pub(super) fn announced(&mut self, leader: &Address, crowd_timeout: Duration) {
-        self.heard_of(Some(leader), crowd_timeout);
+    pub(super) fn announced(&mut self, leader: &Address, failover_timeout: Duration) {
+        self.heard_of(Some(leader), failover_timeout);
         self.hint = None;
     }
 
@@ -341,7 +341,7 @@ impl Router {
 
     /// Returns a time that grows each time all servers have been tried.
     fn least_timeout(&self) -> Duration {
-        let rounds = self.failures / u32::try_from(self.in_turn().max(1)).unwrap_or(u32::MAX);
+        let rounds = self.failures / u32::try_from(self.rotation_len().max(1)).unwrap_or(u32::MAX);
         ATTEMPT_TIMEOUT.saturating_mul(1 << rounds.min(6))
     }
 

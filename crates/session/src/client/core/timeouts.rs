@@ -49,7 +49,7 @@ impl Core {
     }
 
     /// Returns the time that a new leader gets for each step, because all clients connect to it at once.
-    pub(super) fn crowd_timeout(&self) -> Duration {
+    pub(super) fn failover_timeout(&self) -> Duration {
         self.timeout / 4
     }
 

@@ -42,13 +42,13 @@ pub(super) struct Calls {
 struct CallTable {
     /// The last number of a call.
     last: u64,
-    calls: BTreeMap<u64, Arc<Call>>,
+    calls: BTreeMap<u64, Arc<PendingCall>>,
     /// Whether the client is opening its resources in a new session. New calls then wait behind the earlier
     /// ones.
     is_reopening: bool,
 }
 
-struct Call {
+struct PendingCall {
     number: u64,
     kind: CallKind,
     /// Whether it is a command of a client that held a guard. The guard may have protected it, so it ends
@@ -105,7 +105,8 @@ impl Calls {
         let mut table = locked(&self.table);
         table.last += 1;
         let state = Mutex::new(CallState { stage: CallStage::Taken, waker: None, wait: None });
-        let call = Arc::new(Call { number: table.last, kind, is_guarded, bytes, deadline, submit, state });
+        let call =
+            Arc::new(PendingCall { number: table.last, kind, is_guarded, bytes, deadline, submit, state });
         table.calls.insert(call.number, call.clone());
         let mut state = locked(&call.state);
         if table.is_reopening && !is_guarded {
@@ -139,7 +140,7 @@ impl Calls {
         locked(&self.table).decide(client, |_| not_done(NotDone::SessionEnded));
     }
 
-    fn remove(&self, call: &Call) {
+    fn remove(&self, call: &PendingCall) {
         let removed = locked(&self.table).calls.remove(&call.number);
         drop(removed);
     }
@@ -147,7 +148,7 @@ impl Calls {
 
 impl CallTable {
     /// Gives each waiting call its next stage.
-    fn decide(&self, client: &Arc<RecoveringSession>, next: impl Fn(&Call) -> CallStage) {
+    fn decide(&self, client: &Arc<RecoveringSession>, next: impl Fn(&PendingCall) -> CallStage) {
         for call in self.calls.values() {
             let mut state = locked(&call.state);
             call.settle(&mut state, client);
@@ -161,7 +162,7 @@ impl CallTable {
     }
 }
 
-impl Call {
+impl PendingCall {
     /// Takes the result of the session, if it is there.
     fn settle(self: &Arc<Self>, state: &mut CallState, client: &Arc<RecoveringSession>) {
         if let CallStage::Submitted(completion) = &mut state.stage
@@ -244,7 +245,7 @@ impl Call {
 
 /// The caller's end of a call.
 pub(crate) struct RecoverableCall {
-    call: Arc<Call>,
+    call: Arc<PendingCall>,
     client: Arc<RecoveringSession>,
     /// False if a background task stands in for a caller that has dropped its future.
     has_caller: bool,

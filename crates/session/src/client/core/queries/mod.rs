@@ -44,7 +44,7 @@ pub(super) struct Queries {
 
 /// What a caller has asked.
 #[derive(Debug)]
-pub(super) struct Question {
+pub(super) struct QueryRequest {
     pub(super) body: Bytes,
     /// The instance that the query is for. A query without one is reported as soon as it is answered.
     pub(super) instance: Option<InstanceId>,
@@ -61,7 +61,7 @@ pub(super) struct Question {
 /// One query.
 #[derive(Debug)]
 struct Query {
-    question: Question,
+    question: QueryRequest,
     /// Number of failed attempts.
     tries: u32,
     /// Number of links that a server has closed while the query was in flight.
@@ -70,7 +70,7 @@ struct Query {
 }
 
 #[derive(Debug)]
-// Implements Q1 of protocol.md.
+// Implements Q1 of protocol/reads.md.
 enum QueryStage {
     /// Waiting for its turn. The query is in `queued`.
     Queued,
@@ -96,7 +96,7 @@ impl Query {
 
 impl Queries {
     /// Adds a query that waits for its turn, and returns its number.
-    pub(super) fn submit(&mut self, question: Question) -> u64 {
+    pub(super) fn submit(&mut self, question: QueryRequest) -> u64 {
         let number = self.next();
         if let Some(deadline) = question.deadline {
             self.deadlines.insert((deadline, number), ());
@@ -110,7 +110,7 @@ impl Queries {
         number
     }
 
-    pub(super) fn question(&self, number: u64) -> Option<&Question> {
+    pub(super) fn question(&self, number: u64) -> Option<&QueryRequest> {
         self.waiting.get(number).map(|query| &query.question)
     }
 

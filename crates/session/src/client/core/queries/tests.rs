@@ -15,7 +15,7 @@ fn send(queries: &mut Queries, now: LocalTime, link: LinkId) -> Vec<u64> {
 }
 
 fn submit(queries: &mut Queries, deadline: Option<LocalTime>) -> u64 {
-    let number = queries.submit(Question {
+    let number = queries.submit(QueryRequest {
         body: Bytes::new(),
         instance: Some(InstanceId(5)),
         consistency: Consistency::Sequential,

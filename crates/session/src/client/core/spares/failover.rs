@@ -41,14 +41,14 @@ impl Voter {
 
 impl Core {
     /// Returns the time in which the whole crowd should have moved to a new leader.
-    fn time_for_crowd(&self) -> Duration {
+    fn expected_failover_time(&self) -> Duration {
         TIME_PER_SESSION * self.spares.sessions
     }
 
     /// Returns how long a busy leader may take to answer. If only this client is cut off from it, the rest of the
     /// session timeout must suffice to find a relay.
-    fn time_for_rush(&self) -> Duration {
-        self.time_for_crowd().min(self.timeout * 2 / 5)
+    fn busy_leader_timeout(&self) -> Duration {
+        self.expected_failover_time().min(self.timeout * 2 / 5)
     }
 
     /// Returns whether the client has a spare to each voter that could succeed this leader.
@@ -61,11 +61,11 @@ impl Core {
     /// instead, its successor ends the wait.
     pub(in crate::client::core) fn patience_with_leader(&self) -> Duration {
         let is_covered = self.link.as_ref().is_some_and(|link| self.has_all_spares(link.server));
-        if is_covered { self.time_for_rush() } else { Duration::ZERO }
+        if is_covered { self.busy_leader_timeout() } else { Duration::ZERO }
     }
 
     fn end_of_wait(&self, now: LocalTime) -> LocalTime {
-        now + self.time_for_crowd().max(MIN_WAIT).min(self.crowd_timeout())
+        now + self.expected_failover_time().max(MIN_WAIT).min(self.failover_timeout())
     }
 
     /// Begins to wait for an announcement, if the main link that has ended had reached a leader.
@@ -131,7 +131,7 @@ impl Core {
             return;
         };
         self.take_spare(now, position);
-        self.router.announced(&leader, self.crowd_timeout());
+        self.router.announced(&leader, self.failover_timeout());
         self.attach_over_spare(now);
     }
 
@@ -161,7 +161,7 @@ impl Core {
         // The guards of a crowd depend on this confirmation, so it must not wait for a second round trip.
         self.send_keep_alive(now, id);
         self.contacts.pause();
-        let end_of_rush = now + self.time_for_rush();
+        let end_of_rush = now + self.busy_leader_timeout();
         if let Some(link) = &mut self.link {
             link.give_up = link.give_up.max(end_of_rush);
         }
