@@ -73,12 +73,12 @@ pub fn from_bytes<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
 /// # Errors
 /// If `bytes` does not begin with such a value.
 pub fn take_from_bytes<T: DeserializeOwned>(bytes: &Bytes) -> Result<(T, Bytes), DecodeError> {
-    take_behind(0, bytes)
+    take_after_prefix(0, bytes)
 }
 
 /// As [`take_from_bytes`], but skips the first bytes.
 #[inline]
-pub(crate) fn take_behind<T: DeserializeOwned>(
+pub(crate) fn take_after_prefix<T: DeserializeOwned>(
     skipped: usize,
     bytes: &Bytes,
 ) -> Result<(T, Bytes), DecodeError> {

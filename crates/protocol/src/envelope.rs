@@ -154,7 +154,7 @@ impl Envelope {
         match *tag {
             OPEN => codec::from_bytes(rest).map(Envelope::Open),
             OPERATION => {
-                let (operation, body) = codec::take_behind(1, bytes)?;
+                let (operation, body) = codec::take_after_prefix(1, bytes)?;
                 Ok(Envelope::Operation(operation, body))
             }
             DELETE => codec::from_bytes(rest).map(Envelope::Delete),

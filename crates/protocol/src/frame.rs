@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use crate::access::AccessToken;
 use crate::bootstrap::BootstrapMessage;
 use crate::client::{ClientRequest, ClientResponse};
-use crate::codec::{DecodeError, FrameBuffer, from_bytes, take_behind};
+use crate::codec::{DecodeError, FrameBuffer, from_bytes, take_after_prefix};
 use crate::digest::DigestReport;
 use crate::entry::{Entry, EntryId, EntryKind};
 use crate::handshake::{Hello, Refusal};
@@ -203,7 +203,7 @@ pub(crate) fn later_frame<T: DeserializeOwned>(kind: u8, frame: &Bytes) -> Optio
     if frame.first() != Some(&kind) || frame.len() < FIXED {
         return None;
     }
-    take_behind(FIXED, frame).ok()
+    take_after_prefix(FIXED, frame).ok()
 }
 
 pub(crate) fn frame<T: Serialize + ?Sized>(kind: u8, group: GroupId, header: &T, tail: &[&[u8]]) -> Bytes {

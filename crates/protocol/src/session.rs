@@ -161,7 +161,7 @@ impl SessionEntry {
         match *tag {
             OPEN => codec::from_bytes(rest).map(SessionEntry::Open),
             COMMAND => {
-                let (header, body) = codec::take_behind(1, bytes)?;
+                let (header, body) = codec::take_after_prefix(1, bytes)?;
                 Ok(SessionEntry::Command(header, body))
             }
             SKIP => codec::from_bytes(rest).map(SessionEntry::Skip),

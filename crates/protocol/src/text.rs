@@ -24,11 +24,16 @@ pub fn brief(text: impl Display) -> String {
 
 /// As [`brief`], with these numbers of characters from the beginning and the end.
 pub fn shortened(text: impl Display, head: usize, tail: usize) -> String {
-    let mut ends =
-        Ends { head: String::new(), head_left: head, tail: VecDeque::new(), max_tail: tail, left_out: 0 };
-    // `Ends` never fails. If `Display` does, the text so far is the best there is.
+    let mut ends = HeadAndTail {
+        head: String::new(),
+        head_left: head,
+        tail: VecDeque::new(),
+        max_tail: tail,
+        left_out: 0,
+    };
+    // `HeadAndTail` never fails. If `Display` does, the text so far is the best there is.
     let _ = write!(ends, "{text}");
-    let Ends { mut head, tail, left_out, .. } = ends;
+    let HeadAndTail { mut head, tail, left_out, .. } = ends;
     if left_out > 0 {
         let _ = write!(head, "[... {left_out} characters ...]");
     }
@@ -71,7 +76,7 @@ pub fn shell_word(text: &str) -> String {
 }
 
 /// Keeps the beginning and the end of what is written.
-struct Ends {
+struct HeadAndTail {
     head: String,
     head_left: usize,
     tail: VecDeque<char>,
@@ -79,7 +84,7 @@ struct Ends {
     left_out: usize,
 }
 
-impl Write for Ends {
+impl Write for HeadAndTail {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         let mut characters = text.chars();
         for character in characters.by_ref().take(self.head_left) {
