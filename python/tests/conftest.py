@@ -1,3 +1,5 @@
+"""Shared fixtures, and the hooks that run each test in `faces` against both APIs."""
+
 import asyncio
 import inspect
 import sys

@@ -1,4 +1,4 @@
-"""The end of a block releases that block's grant, and never that of a block that still runs."""
+"""Leaving a `with` block releases its own grant, and never the grant of a block that is still running."""
 
 import asyncio
 import random

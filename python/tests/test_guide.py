@@ -1,4 +1,4 @@
-"""Installs the package as a user does, and runs the programs of the guide and the README as they stand."""
+"""Installs the package as a user would, and runs the examples in the guide and the READMEs unmodified."""
 
 import os
 import re

@@ -1,4 +1,4 @@
-"""A worker ends if all its handlers hang, and only then."""
+"""A worker stops if all of its handlers hang, but not if they are only slow or only some of them hang."""
 
 import threading
 from concurrent.futures import ThreadPoolExecutor

@@ -1,4 +1,4 @@
-"""The client recognizes these responses by their text. Only released servers write them."""
+"""The client recognizes certain errors by their text. Only older servers send them, so we simulate those."""
 
 import json
 from contextlib import ExitStack

@@ -1,4 +1,4 @@
-"""The fixtures, in a user's project."""
+"""Tests the pytest fixtures by running them in a separate project, as a user would."""
 
 import socket
 import subprocess

@@ -1,4 +1,4 @@
-"""Forks, signals and the GIL, in programs of their own."""
+"""Tests forks, signals and GIL contention, each in a separate Python process."""
 
 import os
 import signal

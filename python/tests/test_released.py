@@ -1,4 +1,4 @@
-"""Runs the Python programs of all releases, unchanged, against the present server."""
+"""Runs the Python programs of every release, unmodified, against the current server."""
 
 import os
 import shutil

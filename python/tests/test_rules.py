@@ -1,4 +1,4 @@
-"""Tables of the rules that need no server."""
+"""Unit tests for the logic that doesn't need a server."""
 
 import enum
 import json

@@ -1,4 +1,4 @@
-"""A handle with a type either refuses a value, or each reader gets that value."""
+"""A typed handle either rejects a value, or stores it so that every reader gets the same value back."""
 
 import enum
 import json

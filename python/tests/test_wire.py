@@ -1,4 +1,4 @@
-"""HTTP as proxies speak it, from a scripted server."""
+"""Tests the HTTP layer against a scripted server that responds as various proxies do."""
 
 import socket
 import threading

@@ -1,6 +1,7 @@
-"""Measures the client's processor time for a read, a write and a lock, beside kazoo and the last release.
+"""Compares the client's CPU time for a read, a write and a lock with kazoo and with an earlier release.
 
-Each client is a process with one caller and one server on loopback. The clients take turns in each round.
+Each client runs in its own process, with one caller and one server on the loopback interface. The clients
+take turns in each round.
 """
 
 import argparse

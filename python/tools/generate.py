@@ -1,4 +1,4 @@
-"""Writes the synchronous face, `_sync`, from `aio`. With `--check`, fails if it is stale instead."""
+"""Generates the synchronous API in `_sync` from `aio`. With `--check`, only verifies that it is current."""
 
 import argparse
 import re

@@ -1,4 +1,4 @@
-"""Converts keys and values to and from JSON, in the forms that serde gives them."""
+"""Converts keys and values to and from JSON, using the same representations as Rust's serde."""
 
 import dataclasses
 import json
@@ -95,7 +95,8 @@ def codec_of(kind: ValueType[V], *, is_exact: bool = True) -> Codec[V]:
 
     def encode(value: V) -> Any:
         data = _plain(value)
-        # A value of another type would otherwise fail in each reader, far from its cause.
+        # Decode the value now. Otherwise, a value of the wrong type would fail in every reader, far from the
+        # code that wrote it.
         try:
             copy = _typed(kind, data)
         except _MISFITS as error:
@@ -108,7 +109,7 @@ def codec_of(kind: ValueType[V], *, is_exact: bool = True) -> Codec[V]:
 
 
 def _has_choice(kind: Any, seen: list[Any]) -> bool:
-    """Returns whether a type contains a union, other than with `None`."""
+    """Returns whether a type contains a union with more than one alternative besides `None`."""
     if kind in seen:
         return False
     seen.append(kind)
@@ -125,7 +126,10 @@ def _has_choice(kind: Any, seen: list[Any]) -> bool:
 
 
 def _plain_parts(sent: Any, got: Any) -> list[tuple[Any, Any]] | None:
-    """Accepts the JSON form in place of the declared type, such as a text for a UUID, if nothing is lost."""
+    """Lets a caller pass the JSON form of the declared type, such as a string for a UUID.
+
+    Returns the pairs that remain to be compared, or `None` if `sent` isn't a lossless JSON form of `got`.
+    """
     if type(got) in (*SCALARS, dict, list):
         return None
     if type(sent) in SCALARS:
@@ -139,7 +143,7 @@ def _plain_parts(sent: Any, got: Any) -> list[tuple[Any, Any]] | None:
 
 
 def _describe(sent: Any, got: Any) -> str:
-    """Names only the types, because values may be secret."""
+    """Explains a failed round trip. The message contains only type names, because values may be secret."""
     name = type(sent).__name__
     if type(sent) is type(got):
         return (
@@ -159,7 +163,7 @@ def dumps(data: Any) -> str:
 
 
 def _plain(value: Any) -> Any:
-    """Returns exactly what a reader gets from `json.loads`."""
+    """Converts a value to JSON data, exactly as a reader would get it from `json.loads`."""
     if type(value) in SCALARS:
         return value
     if isinstance(value, Enum):
@@ -214,7 +218,7 @@ _hints = cache(get_type_hints)
 
 
 def _bound(kind: Any, generic: Any, arguments: tuple[Any, ...]) -> Any:
-    """Replaces the type variables of a generic class or alias in one of its types."""
+    """Substitutes `arguments` for the type variables of the class or alias `generic` in `kind`."""
     if not arguments:
         return kind
     given = dict(zip(generic.__parameters__, arguments, strict=False))
@@ -225,7 +229,7 @@ def _bound(kind: Any, generic: Any, arguments: tuple[Any, ...]) -> Any:
 
 
 def _meaning(kind: Any) -> Any:
-    """Looks through aliases and annotations."""
+    """Returns the underlying type of a type alias or an `Annotated` type."""
     origin = get_origin(kind) or kind
     if origin is Annotated:
         return _meaning(get_args(kind)[0])
@@ -246,13 +250,14 @@ def _expect(kind: type, data: Any) -> Any:
 
 
 def _typed(kind: Any, data: Any) -> Any:
+    """Converts JSON data to the type `kind`, or raises an exception if the data doesn't fit."""
     if kind is type(data) and kind in SCALARS:
         return data
     kind = _meaning(kind)
     origin = get_origin(kind) or kind
     arguments = get_args(kind)
     if kind in (Any, object) or isinstance(kind, TypeVar):
-        # The copy keeps a caller from changing the entries of a view.
+        # Return a copy, so that a caller can't modify the entries of a view.
         return _plain(data)
     if kind is float and type(data) is int:
         return float(data)
@@ -285,7 +290,10 @@ def _typed(kind: Any, data: Any) -> Any:
 
 def _alternative(kinds: Iterator[Any], data: Any) -> Any:
     def misfit(kind: Any) -> int:
-        """Counts the fields that a dataclass would drop. A scalar prefers its own type."""
+        """Ranks a union's alternatives, best first.
+
+        A dataclass ranks by the number of fields that it would drop, and the data's exact type ranks first.
+        """
         if dataclasses.is_dataclass(kind) and isinstance(data, dict):
             return len(data.keys() - {field.name for field in dataclasses.fields(kind)})
         return -1 if kind is type(data) else 0
@@ -301,7 +309,8 @@ def _alternative(kinds: Iterator[Any], data: Any) -> Any:
 
 def _field(kind: Any, owner: Any, arguments: tuple[Any, ...], data: Any) -> Any:
     if arguments and (bound := _bound(kind, owner, arguments)) is not kind:
-        # Releases up to 0.1.4 have stored any value for a type variable.
+        # Versions up to 0.1.4 accepted any value for a type variable. To keep such data readable, fall back
+        # to the unbound type if the value doesn't fit.
         with suppress(*_MISFITS):
             return _typed(bound, data)
     return _typed(kind, data)
@@ -309,7 +318,7 @@ def _field(kind: Any, owner: Any, arguments: tuple[Any, ...], data: Any) -> Any:
 
 def _container(origin: Any, arguments: tuple[Any, ...], data: Any) -> Any:
     if hasattr(origin, "__dataclass_fields__") or is_typeddict(origin):
-        # Unknown fields are ignored, so that a newer program can add one.
+        # Ignore unknown fields, so that a newer version of the application can add some.
         fields = _expect(dict, data)
         if missing := set(getattr(origin, "__required_keys__", ())) - fields.keys():
             raise TypeError(f"{origin.__name__} is missing the required fields {sorted(missing)}")

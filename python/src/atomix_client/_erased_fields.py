@@ -11,7 +11,7 @@ _MAX_NAMES = 20
 
 
 class ErasedFields:
-    """Warns once for a handle and its fenced copies."""
+    """Logs the warning at most once for a handle and its fenced copies."""
 
     def __init__(self) -> None:
         self._has_warned = False

@@ -1,4 +1,4 @@
-"""The errors of both faces. *Not done* and *unknown* never mix."""
+"""The exceptions that the synchronous and asyncio APIs share. No error is both `NotDone` and `Unknown`."""
 
 from typing import Any
 
@@ -88,7 +88,7 @@ class Unknown(AtomixError):
     _request: Any = None
 
     def __reduce__(self) -> tuple[Any, ...]:
-        # The request has credentials, which must not travel with a pickled error.
+        # Leave out the request, because it contains credentials that must not be pickled.
         return type(self), (str(self), self.code)
 
 

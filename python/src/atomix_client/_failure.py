@@ -1,4 +1,4 @@
-"""Describes a handler's exception for the record of its task."""
+"""Formats a handler's exception as the error text that is stored with its task."""
 
 from pathlib import PurePath
 from traceback import walk_tb
@@ -7,7 +7,7 @@ from ._records import Dead, Retry
 
 _MESSAGE_CHARACTERS = 4096
 _TRACE_BYTES = 500
-"""The queue shortens a long error to about this many bytes from each end, so the trace always survives."""
+"""The size limit for the trace. The queue keeps about this much of each end of a long error, so it fits."""
 _LINE_BYTES = 160
 _MAX_CALLS = 50
 _CAUSE_DEPTH = 20
@@ -22,7 +22,8 @@ def describe(error: Exception | str) -> str:
     ending = []
     if (cause := _root_cause(error)) is not error and (origin := _calls(cause)):
         ending = [_line(f"caused by {type(cause).__name__} {origin[0].strip()}")]
-    # The innermost call raised the exception and the outermost is the handler, so the middle matters least.
+    # Shorten the trace from the middle. The innermost call raised the exception and the outermost is the
+    # handler, so those matter most.
     while len("\n".join(calls + ending).encode()) >= _TRACE_BYTES:
         calls[max(1, len(calls) - 3) : -1] = ["  ..."]
     message = f"{type(error).__name__}: {error}"[:_MESSAGE_CHARACTERS]

@@ -1,4 +1,4 @@
-"""The plain results and options of both faces."""
+"""The result and option types that the synchronous and asyncio APIs share."""
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass

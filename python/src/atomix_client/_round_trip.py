@@ -1,6 +1,7 @@
-"""Compares a value with what a reader would get for it.
+"""Checks whether a value is unchanged after being encoded and decoded again.
 
-`==` does not do: it tells a tuple from a list, takes `True` for 1, and many classes lack it or narrow it.
+`==` isn't suitable for this. It distinguishes a tuple from a list, and treats `True` as equal to 1. Many
+classes also don't define it, or compare only some of their fields.
 """
 
 import dataclasses
@@ -19,12 +20,13 @@ _Parts = Iterable[tuple[Any, Any]]
 def first_change(
     value: Any, copy: Any, plain_parts: Callable[[Any, Any], _Parts | None] | None = None
 ) -> tuple[Any, Any] | None:
-    """Returns a part of the value that differs in the copy, with its counterpart.
+    """Returns a part of `value` and its counterpart in `copy` that differ, or `None` if there is none.
 
-    `plain_parts` gets each pair that differs, and may return other pairs to compare in its place.
+    `plain_parts` is called for each pair that differs, and may return other pairs to compare instead.
     """
     pending = [(value, copy)]
-    # A field that the constructor sets may lead back to its owner. The pairs keep their ids from reuse.
+    # A field that a constructor sets can refer back to its owner, so track the visited pairs. Storing each
+    # pair keeps its objects alive, so that their IDs can't be reused.
     seen = {}
     while pending:
         sent, got = pair = pending.pop()
@@ -41,7 +43,7 @@ def first_change(
 
 
 def _parts(sent: Any, got: Any) -> _Parts | None:
-    """Returns the pairs that are left to compare, or `None` if the two differ already."""
+    """Returns the nested pairs that remain to be compared, or `None` if the two values already differ."""
     if type(got) in SCALARS or isinstance(sent, str | bytes | bytearray | Enum):
         return () if _is_equal(sent, got) else None
     if dataclasses.is_dataclass(sent):
@@ -73,7 +75,8 @@ def _model_parts(sent: Any, got: Any) -> _Parts | None:
     parts = [(sent.model_extra, got.model_extra)]
     for name, field in type(sent).model_fields.items():
         own, other = vars(sent).get(name), vars(got).get(name)
-        # pydantic does not convert a default, such as a text for a URL, until it reads that again.
+        # pydantic doesn't convert a default, such as a string in a URL field, until the value is read back.
+        # That conversion doesn't count as a change.
         is_default = own is field.default and name not in sent.model_fields_set
         is_converted = is_default and type(own) in SCALARS and type(other) not in SCALARS
         if not field.exclude and not is_converted:
@@ -104,13 +107,14 @@ def _is_equal(sent: Any, got: Any) -> bool:
     if isinstance(sent, time) and sent.tzinfo and sent.utcoffset() is None:
         return False
     if isinstance(sent, date | time) and isinstance(got, date | time):
-        # A time zone comes back as its offset. `==` denies that match in the hour that a clock repeats.
+        # A time zone is read back as a fixed offset. During the hour that repeats when the clocks go back,
+        # `==` reports such times as different, so also compare them as text.
         return sent.isoformat() == got.isoformat() or sent == got
     if type(sent) is not type(got):
         return (sent == got) is True
     if isinstance(sent, float | Decimal) and str(sent) == str(got):
-        # NaN does not equal itself.
+        # Compare as text, because NaN doesn't equal itself.
         return True
     equality: object = type(sent).__eq__
-    # An array answers with another array.
+    # Only an explicit `False` counts as a difference, because `==` on arrays returns another array.
     return equality is object.__eq__ or (sent == got) is not False

@@ -1,4 +1,4 @@
-"""Shares SIGTERM between the workers of a process."""
+"""Lets all workers in a process share one SIGTERM handler."""
 
 import os
 import signal
@@ -16,7 +16,8 @@ class _Handler:
 
     def __call__(self, number: int, frame: FrameType | None) -> None:
         if self.pid != os.getpid():
-            # A forked child has no worker, and must still end at `terminate()`.
+            # A forked child has no workers, and `terminate()` must still stop it. Restore the previous
+            # handler and raise the signal again.
             signal.signal(number, self.previous)
             signal.raise_signal(number)
             return
@@ -28,7 +29,7 @@ class _Handler:
 
 @contextmanager
 def at_sigterm(stop: Callable[[], None]) -> Iterator[None]:
-    """Calls `stop` at SIGTERM, and then a handler that the program has set before."""
+    """Calls `stop` on SIGTERM during the block, followed by any handler that the application installed."""
     if threading.current_thread() is not threading.main_thread():
         raise RuntimeError(
             "only the main thread can handle SIGTERM: in other threads, create a worker with "

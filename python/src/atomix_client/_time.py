@@ -1,4 +1,4 @@
-"""The clock of validities, and durations as callers give them."""
+"""The clock that measures validities and timeouts, and conversions for durations."""
 
 import math
 import sys
@@ -11,7 +11,7 @@ Duration: TypeAlias = float | timedelta
 
 
 def now() -> float:
-    """Reads a monotonic clock that goes on while the machine sleeps."""
+    """Returns the time in seconds on a monotonic clock that keeps running while the machine sleeps."""
     if sys.platform == "linux":
         return time.clock_gettime(time.CLOCK_BOOTTIME)
     elif sys.platform == "win32":
@@ -21,7 +21,7 @@ def now() -> float:
 
 
 def seconds(duration: Duration | None) -> float:
-    """Checks a duration. `None` is infinite."""
+    """Validates a duration and converts it to seconds. `None` means infinity."""
     if duration is None:
         return math.inf
     number = duration.total_seconds() if isinstance(duration, timedelta) else duration
@@ -33,7 +33,7 @@ def seconds(duration: Duration | None) -> float:
 
 
 def milliseconds(duration: Duration | None) -> int | None:
-    """Rounds up, so that a short duration does not become zero."""
+    """Converts a duration to milliseconds, rounding up so that a short duration doesn't become zero."""
     if duration is None:
         return None
     return math.ceil(min(round(seconds(duration) * 1000, 6), 2**53 - 1))

@@ -43,7 +43,7 @@ def pytest_runtest_protocol(item: pytest.Item) -> Iterator[None]:
         yield
     finally:
         _shell_guard.disarm()
-        # A thread can trip the guard after the last report, which must not fail the next test.
+        # Discard any violation that a thread caused after the last report, so it can't fail the next test.
         _shell_guard.take_violation()
 
 
@@ -97,7 +97,7 @@ def atomix_url(_atomix_server: Server, monkeypatch: pytest.MonkeyPatch) -> str:
     """
     from atomix_client._core.link import isolation
 
-    # The hook can't know about a test that gets this fixture from `request.getfixturevalue`.
+    # Arm the guard here too, because the hook misses tests that use `request.getfixturevalue`.
     _shell_guard.arm()
     _atomix_server.reset()
     monkeypatch.setattr(isolation, "is_url_replaced", True)
@@ -128,6 +128,6 @@ def async_atomix(atomix: Client, atomix_url: str) -> AsyncClient:
     from atomix_client import AsyncClient
 
     client = AsyncClient(atomix_url)
-    # The client then closes with `atomix`, which needs no event loop.
+    # Share the link, so that the `atomix` fixture closes this client without needing an event loop.
     client._link = atomix._link
     return client

@@ -1,4 +1,4 @@
-"""`atomix dev` for the tests of one process."""
+"""Runs the `atomix dev` server that the tests in one pytest process share."""
 
 import os
 import re
@@ -13,7 +13,8 @@ import pytest
 
 _START_TIME = 60
 
-# The end of pytest closes this program's input, also after a crash or SIGKILL.
+# A script that runs the server, and kills it on any input or at the end of input. The input pipe closes when
+# pytest exits, even after a crash or SIGKILL, so the server doesn't outlive the tests.
 _SUPERVISOR = """
 import os, subprocess, sys
 server = subprocess.Popen(sys.argv[1:], stdin=subprocess.DEVNULL)
@@ -26,7 +27,7 @@ server.wait()
 
 def _find_binary() -> str:
     name = os.getenv("ATOMIX") or "atomix"
-    # The scripts of an environment are on the PATH only if the user has activated it.
+    # Look in the virtual environment first, because its scripts are only on the PATH if it is activated.
     found = shutil.which(name, path=sysconfig.get_path("scripts")) or shutil.which(name)
     if not found:
         pytest.fail(
@@ -40,14 +41,14 @@ def _find_binary() -> str:
 class Server:
     def __init__(self) -> None:
         self._binary = _find_binary()
-        # The developer's own cluster and credentials stay out of the tests.
+        # Drop the ATOMIX_ variables, so that the developer's own cluster and credentials aren't used.
         self._variables = {name: it for name, it in os.environ.items() if not name.startswith("ATOMIX_")}
         self.url = "http://127.0.0.1:0"
         self.address = ""
         self._start()
 
     def reset(self) -> None:
-        """Deletes all resources. The URL stays, so a program may keep its client from test to test."""
+        """Deletes all resources. The URL doesn't change, so an application can reuse its client."""
         try:
             if self._supervisor.poll() is None:
                 listed = self._run("list").split("\n")[:-1]
@@ -55,13 +56,14 @@ class Server:
                     self._run("delete", "--recursive", f"/{name}")
                 return
         except subprocess.CalledProcessError:
-            # A test has left a grant behind, or has set permissions. A revocation would wait for the holder.
+            # A test left a grant behind or configured permissions. Restart the server, because revoking the
+            # grant would have to wait for its holder.
             self.close()
         self._start()
 
     def close(self) -> None:
         if self._supervisor.returncode is None:
-            # A forked child may keep the pipe open, so closing it is not enough.
+            # Write to the pipe instead of only closing it, because a forked child may be keeping it open.
             self._supervisor.communicate(b"\n")
 
     def _run(self, *words: str) -> str:
@@ -77,7 +79,7 @@ class Server:
                 stdout=subprocess.PIPE,
                 stderr=log,
                 env=self._variables,
-                # After Ctrl-C, the clients still need the server to close.
+                # Shield the server from Ctrl-C, because the clients still need it while they close.
                 start_new_session=True,
             )
             assert self._supervisor.stdout

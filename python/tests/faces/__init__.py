@@ -1,1 +1,5 @@
-"""Each test here runs twice: as it is, and converted to the synchronous face by `conftest.py`."""
+"""Tests that run against both *faces* of the package: the asyncio API and the synchronous API.
+
+Each test is written for asyncio. `conftest.py` runs it once as written, and once converted to synchronous
+code.
+"""

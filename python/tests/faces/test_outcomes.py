@@ -1,4 +1,4 @@
-"""A waiting submitter learns the true outcome, and never hears *not done* of a task that was added."""
+"""A producer that waits for a task gets its real outcome, and never `NotDone` for a task that was added."""
 
 from contextlib import ExitStack, closing
 

@@ -1,4 +1,4 @@
-"""A `stay_joined` member comes back after an expired session, and after nothing else."""
+"""A `stay_joined` member rejoins after its session expires, but not if it was removed or replaced."""
 
 import pytest
 

@@ -1,7 +1,7 @@
-"""Runs both faces behind round-robin nginx, while servers and Python processes are killed and frozen.
+"""Runs both Python APIs behind round-robin nginx, while killing and freezing servers and Python processes.
 
-It checks that no two holders overlap within their validity, that each task's transaction is applied exactly
-once, and that each view equals its map.
+The test checks that no two clients ever have a valid hold on the lock at the same time, that each task's
+transaction is applied exactly once, and that each view matches its map.
 """
 
 import argparse

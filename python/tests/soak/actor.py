@@ -1,4 +1,7 @@
-"""A process that locks, works and keeps a view. It prints what it relies on, as lines of JSON."""
+"""A soak test process that acquires a lock, runs tasks and follows a view.
+
+The process prints what it observes as JSON lines, which the soak test then checks.
+"""
 
 import hashlib
 import json

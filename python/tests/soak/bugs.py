@@ -1,4 +1,4 @@
-"""Bugs that the checkers must catch. They are planted in a copy of the package."""
+"""Deliberate bugs that the soak test must catch. Each one is planted in a copy of the package."""
 
 import shutil
 from pathlib import Path

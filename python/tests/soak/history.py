@@ -1,4 +1,4 @@
-"""What the actors have printed, and the checker of their locks."""
+"""Parses the actors' output, and checks that their holds on the lock never overlap."""
 
 import json
 import math

@@ -1,4 +1,4 @@
-"""The package in the servers and tools in which Python programs live."""
+"""Tests the package with gunicorn, uWSGI, gevent, FastAPI and freezegun."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""Converts a test of the asyncio face to one of the synchronous face. Its lines keep their numbers."""
+"""Converts an asyncio test to a synchronous one, preserving its line numbers."""
 
 from tools.generate import synchronous
 

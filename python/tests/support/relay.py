@@ -1,4 +1,4 @@
-"""A way to a server that a test can break."""
+"""A TCP proxy in front of a server, which tests use to inject network faults."""
 
 import socket
 import threading

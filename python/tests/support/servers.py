@@ -1,4 +1,4 @@
-"""Real servers and other processes, on loopback."""
+"""Starts real servers and other processes for tests, on the loopback interface."""
 
 import os
 import socket

@@ -1,4 +1,4 @@
-"""Concurrency for the tests of the asyncio face. `threads.py` is its twin."""
+"""Concurrency helpers for the asyncio tests. `threads.py` has the synchronous versions."""
 
 import asyncio
 import time

@@ -1,4 +1,4 @@
-"""Concurrency for the tests of the synchronous face."""
+"""Concurrency helpers for the synchronous tests. `tasks.py` has the asyncio versions."""
 
 import time
 from collections.abc import Callable

@@ -1,5 +1,9 @@
-"""The protocol: retries, sessions and streams.
+"""The protocol logic for retries, sessions and event streams.
 
-All of it runs on one private event loop, in a thread of its own, and calls no code of the user. So neither a
-`KeyboardInterrupt` nor a blocked loop of the user can interrupt it. What other threads may call says so.
+This package runs on a private event loop in a background thread, called the *I/O thread*, and never calls the
+application's functions. A `KeyboardInterrupt` or a blocked event loop in the application therefore can't
+interrupt the protocol. Anything that other threads may call says so in its docstring.
+
+A *grant* is something that a session holds: a lock, permits, a leadership, a group membership or a task. A
+grant's *validity* is the time for which the cluster promises not to give it to anyone else.
 """

@@ -1,4 +1,4 @@
-"""One URL of the cluster: its parts, the addresses of its host name, and the order in which to try them."""
+"""Resolves one of the cluster's URLs to IP addresses, and chooses which address to connect to."""
 
 import asyncio
 import ipaddress
@@ -27,7 +27,7 @@ class Address(NamedTuple):
 
 
 class Endpoint:
-    """Connects to the address that failed least recently, so that retries visit all servers behind a name."""
+    """One URL. New connections prefer the address that failed least recently, so retries reach them all."""
 
     def __init__(self, url: str) -> None:
         parts = urlsplit(url)
@@ -54,7 +54,7 @@ class Endpoint:
         self._failed_at[address] = now()
 
     def has_tried_all(self, tried: Container[Address | None], since: float) -> bool:
-        """Returns whether every address is in `tried`, or has been found unreachable after `since`."""
+        """Returns whether every address is either in `tried` or was found unreachable after `since`."""
         return all(it in tried or self._unreachable_at.get(it, -math.inf) >= since for it in self.addresses)
 
     def prefetch(self) -> None:
@@ -118,7 +118,7 @@ class Endpoint:
             self.addresses = _alternate_families([Address(it[0], it[4]) for it in found])
         except OSError as error:
             self._lookup_error = str(error)
-            # Keep the addresses while the name servers are down, but not once the name has been removed.
+            # Keep the old addresses during a temporary DNS failure, but not if the name no longer exists.
             if error.errno != socket.EAI_AGAIN:
                 self.addresses = []
         finally:
@@ -139,7 +139,7 @@ def _alternate_families(addresses: list[Address]) -> list[Address]:
 
 
 async def _open_socket(address: Address) -> socket.socket:
-    # asyncio only sets TCP_NODELAY if the socket names its protocol.
+    # asyncio only sets TCP_NODELAY on a socket that was created with an explicit IPPROTO_TCP.
     end = socket.socket(address.family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
     try:
         end.setblocking(False)

@@ -1,4 +1,4 @@
-"""A stream of server-sent events that outlasts its connections."""
+"""Follows a stream of server-sent events, and reconnects whenever the connection breaks."""
 
 import asyncio
 import json
@@ -18,17 +18,23 @@ from .transport import ATTEMPT_TIME, Transport, backoff
 from .wire import Wire
 
 SILENCE = 20.0
-"""Seconds without a byte after which a connection counts as broken. A server sends one every 15 s."""
+"""Seconds without data after which a connection is considered dead. Servers send a heartbeat every 15 s."""
 SUSPENSION = 3.0
-"""Seconds for which a stream stays at a server without a leader. Moving costs a gap."""
+"""Seconds to stay with a server that has lost the leader. Switching to another server causes a gap."""
 BACKLOG = 1024
-"""Unread items from which the feed stops reading. The server then keeps events, or reports a gap."""
+"""The number of unread items at which the feed stops reading from its connection.
+
+The server then buffers the events, and reports a gap if it has to drop some.
+"""
 
 GAP: Any = object()
 
 
 class Feed:
-    """Delivers messages, and `GAP` where some may be missing. The consumer's thread pops `items`."""
+    """Queues a stream's messages in `items`, with a `GAP` marker wherever some may be missing.
+
+    The I/O thread appends to `items`, and the consumer pops from it in its own thread.
+    """
 
     def __init__(self, transport: Transport, route: str, query: Mapping[str, object] | None = None) -> None:
         self.items: deque[Any] = deque()
@@ -51,7 +57,7 @@ class Feed:
         return not self.is_connected or self._pid != os.getpid() or self._is_silent()
 
     def check(self) -> None:
-        """Raises the error that has ended the feed. Any thread may call it."""
+        """Raises an error if the feed failed, was closed or predates a fork. Safe to call from any thread."""
         if self._pid != os.getpid():
             raise Closed(f"{self._route} was opened before a fork: open it again in this process", "forked")
         if self._error:
@@ -67,7 +73,10 @@ class Feed:
         self.check()
 
     async def wait(self, timeout: float) -> bool:
-        """Waits for an item or the end. It takes nothing, so a cancellation loses nothing."""
+        """Waits until an item is available or the feed ends, and returns `False` on timeout.
+
+        This method doesn't remove the item, so canceling it can't lose one.
+        """
         if self.items or self._error:
             return True
         self._filled.clear()
@@ -75,7 +84,7 @@ class Feed:
         return await happens(self._filled, timeout)
 
     def close(self) -> None:
-        """Ends the feed from any thread."""
+        """Closes the feed and discards its unread items. Safe to call from any thread."""
         if self._pid == os.getpid():
             self._error = Closed(f"{self._route} is closed")
             self.items.clear()
@@ -93,7 +102,7 @@ class Feed:
         self._filled.set()
 
     async def _begin(self, is_first: bool) -> None:
-        """Reacts to a position in the stream before which events are unknown."""
+        """Called when the stream first starts and after each gap, where earlier events are unknown."""
         if not is_first:
             self._push(GAP)
 
@@ -122,7 +131,8 @@ class Feed:
                 if self._error:
                     self._end()
                     return
-            # Only the same server can resume without a gap, so it gets one more chance.
+            # Only the same server can resume the stream without a gap. If the stream was working until the
+            # connection broke, try that server once more before moving on.
             if not self.is_connected or self._is_silent():
                 url = self._transport.avoid(url, request.address)
             if self.is_connected:
@@ -179,7 +189,7 @@ class Feed:
     async def _parse(self, request: Request, wire: Wire) -> None:
         rest = b""
         while chunk := await wire.read_chunk():
-            # Time that this side takes is no silence of the server.
+            # Pause the idle timeout, so that our own processing time doesn't count against the server.
             self._silent_at = None
             *events, rest = (rest + chunk).split(b"\n\n")
             for event in events:
@@ -208,7 +218,10 @@ class Feed:
 
 
 class StateFeed(Feed):
-    """Delivers whole states. After a gap the server repeats the state, which counts only if it differs."""
+    """A feed whose events each contain the resource's whole state.
+
+    After a gap, the server sends the current state again. The feed delivers that state only if it changed.
+    """
 
     _state: Any = GAP
     _is_repeat = False

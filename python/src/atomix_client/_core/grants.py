@@ -1,7 +1,9 @@
-"""Waits for grants, and spreads them over sessions.
+"""Acquires and releases grants, and assigns each one to a session.
 
-The cluster takes two requests of one session for one lock as the same request. So a second thread asks in a
-second session, and the cluster excludes threads exactly as it excludes processes. Further waiters queue here.
+The cluster treats two requests for the same lock from one session as a single request. When a second thread
+wants the lock, the client therefore uses a second session, and the cluster provides mutual exclusion between
+threads just as it does between processes. Only one caller at a time waits in the cluster for each lock. The
+others queue locally behind it.
 """
 
 import asyncio
@@ -24,11 +26,11 @@ from .time_limit import TimeLimits
 from .transport import Transport
 
 POLL_TIME = 10.0
-"""Maximum seconds for which one request waits for a grant."""
+"""Maximum seconds that a single long-poll request waits for a grant."""
 SESSION_GRANTS = 512
-"""Grants of one session, from which the client opens another. A server allows twice as many."""
+"""The most grants that the client puts in one session. By default, a server allows twice as many."""
 WITHDRAWAL_TIME = 1.0
-"""Maximum seconds for which a caller without a grant waits until its request has left the queue."""
+"""Maximum seconds that a caller who didn't get a grant waits for the cluster to withdraw its request."""
 
 
 class Grants:
@@ -42,7 +44,10 @@ class Grants:
         self._is_closed = False
 
     def acquire(self, holding: Holding, timeout: float) -> Job[bool]:
-        """Returns whether the holding has got its grant in time. After an exception, call `abandon`."""
+        """Returns a job that waits for the grant, and reports whether it was acquired within `timeout`.
+
+        If the job raises an exception, the caller must call `abandon`.
+        """
         until = now() + timeout
         deadline = until + self._transport.overtime(timeout)
         work = self._acquire(holding, until if timeout else 0, deadline)
@@ -67,7 +72,7 @@ class Grants:
 
     async def _queue(self, holding: Holding, until: float, deadline: float) -> bool:
         assert holding.asking
-        # A caller that only tries must not queue behind one that waits.
+        # Callers with a zero timeout use a separate gate, so they never queue behind a waiter.
         gate = self._gates.setdefault((holding.slot, until == 0), asyncio.Lock())
         timer = None
         if 0 < until < math.inf and gate.locked():
@@ -102,7 +107,8 @@ class Grants:
             if reply.status == 200:
                 promised = reply.sent + reply.data["valid_for_ms"] / 1000
                 kept = max(promised, session.valid_until if holding.slot.take else 0)
-                # A delayed answer might not last until the next renewal. A repetition gets a new validity.
+                # If the response was delayed, the grant might expire before the next renewal. In that case,
+                # repeat the request, which returns the same grant with a fresh validity.
                 if kept - now() > session.validity / 2 and not session.is_ended:
                     holding.confirm(reply.data, reply.sent, session.valid_until)
                     holding.watch_clock(session.validity)
@@ -110,7 +116,7 @@ class Grants:
                         self._time_limits.watch(holding)
                     return True
             elif reply.code == "refused" and "other parameters" in reply.detail:
-                # A delayed request of an earlier caller has the slot.
+                # A delayed request from an earlier caller occupies the slot. Release it and try again.
                 await session.release(holding)
             elif reply.code == "refused" and "Idempotency-Key" not in reply.detail:
                 raise request.refusal(reply)
@@ -122,7 +128,7 @@ class Grants:
                     return False
 
     def _waits_for_rotation(self, holding: Holding) -> bool:
-        """Returns whether a wait continues after the servers rejected the client's certificate."""
+        """Returns whether to keep waiting after the servers rejected the client's certificate."""
         # Workers and candidates run unattended, so they also wait if they start before their certificate
         # is valid. For other callers, a client that has never worked is probably misconfigured.
         return self._transport.has_reached_cluster or holding.slot.kind in ("task", "leadership")
@@ -134,6 +140,7 @@ class Grants:
         )
 
     async def _place(self, holding: Holding, deadline: float) -> Session:
+        """Reserves the holding's slot in a session that has it free, opening a new session if necessary."""
         while True:
             self._sessions = [session for session in self._sessions if not session.is_ended]
             for session in self._sessions:
@@ -158,7 +165,7 @@ class Grants:
         self._sessions.append(Session(self._transport, reply))
 
     def abandon(self, holding: Holding) -> None:
-        """Ends a wait or a grant from any thread, without waiting."""
+        """Cancels the wait for a grant, or releases the grant. Doesn't block, and is safe in any thread."""
 
         def give_up() -> None:
             if holding.asking:
@@ -174,7 +181,7 @@ class Grants:
             post(give_up)
 
     def returned(self, holding: Holding) -> Job[None]:
-        """Waits briefly until the cluster has an abandoned grant back."""
+        """Returns a job that waits up to `CLOSING_TIME` for the cluster to confirm an `abandon`."""
         return Job(self._returned(holding), CLOSING_TIME, lambda: None)
 
     async def _returned(self, holding: Holding) -> None:
@@ -182,7 +189,7 @@ class Grants:
             await asyncio.wait([holding.returning], timeout=CLOSING_TIME)
 
     def completed(self, holding: Holding) -> None:
-        """Notes from any thread that a transaction has ended a task."""
+        """Forgets a task that a transaction completed. Safe to call from any thread."""
 
         def forget() -> None:
             if session := self._session_of(holding):
@@ -192,7 +199,7 @@ class Grants:
         post(forget)
 
     def report(self, holding: Holding, result: str, body: Any = NO_BODY) -> Job[None]:
-        """Ends a task. The cluster decides whether the result still counts."""
+        """Returns a job that reports a task's result. The cluster decides whether the result is too late."""
         return self._write(self._report(holding, result, body))
 
     def _write(self, work: Coroutine[Any, Any, None]) -> Job[None]:
@@ -215,7 +222,7 @@ class Grants:
     def amend(
         self, holding: Holding, method: str, route: str, query: Mapping[str, object], body: Any = NO_BODY
     ) -> Job[None]:
-        """Sends a request that changes a grant, and promises it again."""
+        """Returns a job that modifies a grant, and updates the grant's validity from the response."""
         return self._write(self._amend(holding, method, route, query, body))
 
     async def _amend(
@@ -252,7 +259,8 @@ class Grants:
                 if holding.is_spent:
                     holding.lose("its client was closed")
                     session.give_back(holding)
-        # A result that is on its way would not count after the end of its session.
+        # Wait for task results that are still in flight, because the cluster won't accept them once their
+        # session is closed.
         reports = [it.returning for session in sessions for it in session.holdings.values() if it.slot.take]
         if pending := [task for task in (self._opening, *reports) if task]:
             await asyncio.wait(pending, timeout=CLOSING_TIME)

@@ -1,4 +1,4 @@
-"""Tells a worker whose handlers all hang from one whose handlers are slow."""
+"""Detects when all of a worker's handlers are hung, as opposed to merely slow."""
 
 from .._errors import AtomixError
 from .._time import now
@@ -10,9 +10,11 @@ from .transport import ATTEMPT_TIME, Transport
 
 
 class HangDetector:
-    """Only the queue's `time_limit` or `patience` says how long a handler may take.
+    """Decides whether a worker should stop because its handlers are hung.
 
-    Handlers hang if they outlast the validity of their tasks by that time again, and by a session timeout.
+    Only the queue's `time_limit` or `patience` says how long a handler may take, so a queue with neither
+    setting never has hung handlers. The handlers count as hung once all of their tasks have been expired for
+    the length of that limit or for one session timeout, whichever is longer.
     """
 
     def __init__(self) -> None:
@@ -21,7 +23,10 @@ class HangDetector:
         self._asked = 0.0
 
     def observe(self, transport: Transport, tasks: set[Holding]) -> Job[str | None] | None:
-        """Takes the tasks of all handlers. When a check is due, returns it: its result is a reason to end."""
+        """Records the tasks that the handlers are running, and returns a job if a check is due.
+
+        The job's result is the reason why the worker should stop, or `None` if it should continue.
+        """
         are_late = all(task.grant and not task.is_ended and not task.valid_for() for task in tasks)
         if not are_late or tasks != self._late:
             self._late = tasks if are_late else set()
@@ -47,7 +52,8 @@ class HangDetector:
         limit = found.get("time_limit_ms") or found.get("patience_ms")
         if not limit or now() < self._since + limit / 1000 or any(task.is_ended for task in self._late):
             return None
-        # After the patience, a result still counts until another worker gets the task.
+        # After the visibility timeout, the queue still accepts a result until another worker takes the task.
+        # Keep waiting as long as none of the tasks is lost.
         if not any(task.loss() for task in self._late):
             return None
         return (

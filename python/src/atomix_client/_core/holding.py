@@ -1,4 +1,4 @@
-"""One request for a grant, and then the grant with its validity."""
+"""Tracks a grant on the client, from the first request until the grant is released or lost."""
 
 import asyncio
 import math
@@ -24,7 +24,10 @@ ROUTES = {
 
 
 class Slot(NamedTuple):
-    """The name of a grant. A session has at most one grant with each name."""
+    """Identifies a grant within a session. A session has at most one grant in each slot.
+
+    For a task, `take` is the idempotency key of the request that takes it. For other grants, it is `None`.
+    """
 
     kind: str
     path: str
@@ -32,7 +35,10 @@ class Slot(NamedTuple):
 
 
 class Holding:
-    """Any thread may read its validity, lose it or end it."""
+    """A request for a grant, which then tracks the grant and its validity once it is acquired.
+
+    Any thread may read the validity, or call `lose` or `end`.
+    """
 
     def __init__(
         self, kind: str, path: str, query: Mapping[str, object] | None = None, body: Any = NO_BODY
@@ -43,18 +49,22 @@ class Holding:
         self.grant: dict[str, Any] = {}
         self.valid_until = 0.0
         self.kept_until = 0.0
-        """The moment of its loss. Only a task outlasts its validity, because a late result may count."""
+        """When the grant counts as lost, unless it is renewed first.
+
+        This is normally `valid_until`. A task is kept for as long as its session is valid, because the queue
+        may still accept a late result.
+        """
         self.can_lapse = True
         """Whether the grant is lost when `kept_until` passes. Otherwise, only the cluster can end it."""
         self.verdict: str | None = None
-        """The cluster's word for the loss, such as `withdrawn`, if it reported one in an open session."""
+        """The cause of the loss, such as `withdrawn`, if the cluster reported it in a still-open session."""
         self.is_ended = False
         self.is_completing = False
         """Whether a transaction may have completed the task."""
         self.is_spent = False
-        """Whether the only attempt of a task has begun. Giving it back then fails it."""
+        """Whether the task's only allowed attempt started. If so, abandoning the task fails the attempt."""
         self.return_delay = 0.0
-        """Seconds for which the session keeps an abandoned task from its next run."""
+        """Seconds to wait before releasing an abandoned task, which delays the task's next run."""
         self.obstacle: str | None = None
         """The cause of the last failed renewal."""
         self.on_loss: Callable[[], object] = lambda: None
@@ -67,7 +77,7 @@ class Holding:
         self._validity = 0.0
         self._next_tick = math.inf
         self._delay = 0.0
-        """Seconds for which the I/O thread could not run, while a renewal was due."""
+        """Seconds for which the I/O thread was unable to run while a renewal was due."""
 
     def __str__(self) -> str:
         return f"the {self.slot.kind} at {self.slot.path}"
@@ -77,7 +87,10 @@ class Holding:
         return self._pid != os.getpid()
 
     def loss(self) -> str | None:
-        """Returns why the grant is lost. It reads the clock, so it does not depend on another thread."""
+        """Returns why the grant was lost, or `None` if it wasn't.
+
+        This method checks the clock itself, so it detects an expiry even if the I/O thread is stalled.
+        """
         if self.is_inherited:
             return "it belongs to the parent process, and can't be used after a fork"
         with self._lock:
@@ -92,7 +105,7 @@ class Holding:
         return 0.0 if self.loss() or self.is_ended else max(0.0, self.valid_until - now())
 
     def confirm(self, grant: dict[str, Any], sent: float, session_until: float) -> None:
-        """Takes a promise of the cluster. A lost grant stays lost."""
+        """Extends the validity from a response to a request sent at `sent`. A lost grant remains lost."""
         with self._lock:
             if self.loss() is None:
                 self.valid_until = max(self.valid_until, sent + grant["valid_for_ms"] / 1000)
@@ -110,26 +123,29 @@ class Holding:
                 post(self._announce)
 
     def end(self) -> None:
-        """Notes that the user relies on the grant no more."""
+        """Records that the application no longer relies on the grant."""
         with self._lock:
             self.loss()
             self.is_ended = True
         post(self.over.set)
 
     def watch_clock(self, validity: float) -> None:
-        """Notices the loss in time, and measures how late the I/O thread runs."""
+        """Runs periodically to detect an expired grant promptly, and to measure the I/O thread's delay."""
         if not self.is_ended and self.loss() is None:
             self._validity = validity
             self._delay = self._present_delay()
-            # The loop's wait stands still while the machine sleeps.
+            # Tick at least once a second, because the loop's wait doesn't advance during system sleep.
             self._next_tick = min(now() + min(1, validity / 10), self.kept_until)
             asyncio.get_running_loop().call_at(self._next_tick, self.watch_clock, validity)
 
     def yield_to_renewal(self) -> None:
-        """Pauses the user's thread for a renewal, at most for as long as the process has delayed it.
+        """Pauses the calling thread so that a delayed renewal can finish.
 
-        A renewal needs the GIL after each system call. Between calls into C that keep the GIL, it would
-        advance by one system call each. An outage delays no tick of the I/O thread, and so causes no pause.
+        The I/O thread has to reacquire the GIL after each system call. If the application makes a series of C
+        calls that hold the GIL, a renewal advances by only one system call per C call.
+
+        The pause lasts no longer than the I/O thread was delayed. A cluster outage doesn't delay that
+        thread's ticks, so it causes no pause.
         """
         step = sys.getswitchinterval()
         if (delay := self._present_delay()) > 2 * step:
@@ -138,7 +154,8 @@ class Holding:
             while now() < end and self._is_renewal_due() and not (self.is_ended or self.loss()):
                 native.sleep(step)
             self._delay = 0
-            # A thread that has not even used this pause is not waiting for the GIL.
+            # If the I/O thread didn't tick even during this pause, it is blocked on something other than the
+            # GIL, and pausing again wouldn't help.
             if self._next_tick < began:
                 self._next_tick = math.inf
 

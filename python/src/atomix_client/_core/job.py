@@ -1,4 +1,4 @@
-"""Work that a caller gives to the I/O thread."""
+"""Passes work from an application thread to the I/O thread."""
 
 import asyncio
 from collections.abc import Callable, Coroutine, Generator
@@ -10,7 +10,7 @@ from .loop import post, spawn
 T = TypeVar("T")
 
 LEEWAY = 0.5
-"""Seconds that a caller waits once it has seen the deadline pass. The whole process may have been paused."""
+"""Extra seconds that a caller waits after a job's deadline, in case the whole process was paused."""
 STALLED = (
     "the client's background I/O thread didn't respond in time: it is overloaded, or blocked by a log "
     "handler or by reading a token or certificate file"
@@ -18,9 +18,10 @@ STALLED = (
 
 
 class Job(Generic[T]):
-    """Work that ends by itself within `timeout`. The caller keeps that time too, in case the thread stalls.
+    """A coroutine that runs on the I/O thread, and is expected to finish within `timeout`.
 
-    `fallback` then returns the result, or the error to raise.
+    The caller also enforces the timeout, in case the I/O thread stalls. If the work hasn't finished by then,
+    `fallback` provides the result, or returns the exception to raise.
     """
 
     def __init__(
@@ -32,7 +33,7 @@ class Job(Generic[T]):
         self._task: asyncio.Task[T] | None = None
 
     def __await__(self) -> Generator[Any, None, T]:
-        """Does the work in place, for a caller in the I/O thread."""
+        """Runs the work directly, for a caller that is already on the I/O thread."""
         return self._work.__await__()
 
     @property
@@ -40,7 +41,7 @@ class Job(Generic[T]):
         return self._task is not None and self._task.done()
 
     def start(self, wake: Callable[[], object]) -> None:
-        """Starts the work from any thread. The I/O thread calls `wake` at its end."""
+        """Starts the work from any thread. The I/O thread calls `wake` when the work finishes."""
 
         def begin() -> None:
             self._task = spawn(self._work, wake)

@@ -1,4 +1,4 @@
-"""What a client has in each process. A forked child begins with nothing, and leaves the parent's alone."""
+"""A client's per-process state. A forked child starts afresh, and never touches its parent's state."""
 
 import asyncio
 import atexit
@@ -20,6 +20,8 @@ from .transport import Transport
 
 
 class Connection:
+    """The HTTP connections, sessions and event streams that one client has in one process."""
+
     def __init__(self, settings: Settings) -> None:
         self.pid = os.getpid()
         self.transport = Transport(settings)
@@ -65,7 +67,7 @@ isolation = Isolation()
 
 
 class Link:
-    """Shared by a client and its handles, in any thread."""
+    """Finds the current process's `Connection`. A client and its handles share one link across threads."""
 
     def __init__(self, settings: Settings, *, is_url_implicit: bool) -> None:
         self.settings = settings
@@ -88,7 +90,10 @@ class Link:
 
 
 def _hang_up(by_process: dict[int, Connection]) -> None:
-    """Keeps a program that makes a client for each call from running out of sockets. Grants stay."""
+    """Closes the idle connections of a garbage-collected client, without releasing its grants.
+
+    Otherwise, an application that creates a client for each call could run out of sockets.
+    """
     if connection := by_process.get(os.getpid()):
         post(connection.transport.discard_idle)
 
@@ -98,7 +103,7 @@ _connections: WeakSet[Connection] = WeakSet()
 
 @atexit.register
 def _close_all() -> None:
-    """Spares the next holder the wait for the session's timeout."""
+    """Closes all clients at exit, so that waiters don't have to wait for the sessions to expire."""
     own = [it for it in _connections if it.pid == os.getpid() and not it.transport.is_closed]
     closings = [(connection.close(), native.Lock()) for connection in own]
     for job, finished in closings:

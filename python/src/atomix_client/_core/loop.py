@@ -1,4 +1,4 @@
-"""The thread that does all I/O of a process."""
+"""The I/O thread and its event loop, which all clients in a process share."""
 
 import asyncio
 import contextvars
@@ -21,13 +21,13 @@ T = TypeVar("T")
 log = logging.getLogger("atomix_client")
 
 FORK_WAIT = 5.0
-"""Maximum seconds for which a fork waits until the thread is idle."""
+"""Maximum seconds that a fork waits for the I/O thread to become idle."""
 POLL_PAUSE = 0.001
-"""Seconds for which a loop that has work does not look for more. Each look gives the GIL away."""
+"""Minimum seconds between polls for I/O while the loop has other work, because each poll releases the GIL."""
 
 _getaddrinfo = native.original("socket", "getaddrinfo")
 
-# An epoll or a kqueue would be shared with a forked child, whose clean-up could change it.
+# Avoid epoll and kqueue. A forked child would share their kernel state, and its cleanup could modify it.
 if sys.platform == "win32":
     _Stateless = selectors.SelectSelector
 else:
@@ -37,7 +37,7 @@ else:
 
 
 class _Selector(_Stateless):
-    """Holds `busy` except while the thread waits for events."""
+    """A selector that holds the `busy` lock except while waiting for events, so a fork can wait for it."""
 
     def __init__(self) -> None:
         super().__init__()
@@ -61,7 +61,7 @@ class _Loop(asyncio.SelectorEventLoop):
         super().__init__(self.selector)
 
     def time(self) -> float:
-        # freezegun stops the clock that asyncio would use.
+        # Use our own clock, because freezegun freezes the one that asyncio normally uses.
         return now()
 
     def serve(self) -> None:
@@ -82,7 +82,8 @@ class _Loop(asyncio.SelectorEventLoop):
                     native.sleep(0.1)
 
     async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
-        # The default executor refuses work once the main thread has ended, although other threads go on.
+        # Use a dedicated thread. The default executor rejects new work once the main thread has exited, even
+        # if other threads are still running.
         found = self.create_future()
 
         def resolve() -> None:
@@ -100,28 +101,32 @@ class _Loop(asyncio.SelectorEventLoop):
 
 
 _loops: dict[int, _Loop] = {}
-"""The loop of each process id, because uWSGI forks without Python's hooks."""
+"""The event loops, keyed by process ID because uWSGI forks without running Python's fork hooks."""
 _inherited: list[_Loop] = []
-"""The loops of parent processes. Their finalisers must not touch the parent's connections."""
+"""Parent processes' loops, kept alive so that their finalizers can't touch a parent's connections."""
 _tasks: set[asyncio.Task[Any]] = set()
 
 
 def _running() -> _Loop:
     if loop := _loops.get(os.getpid()):
         return loop
-    # No lock suits threads, greenlets, signals and forks. So callers may race, and a spare loop ends itself.
+    # No kind of lock is safe across threads, greenlets, signal handlers and forks, so callers may race to
+    # create the loop. The losing loops close themselves in `serve`.
     loop = _Loop()
     native.start_thread(loop.serve, ())
     return _loops.setdefault(os.getpid(), loop)
 
 
 def post(callback: Callable[[], object]) -> None:
-    """Schedules a call from any thread, or from a signal handler, without the caller's context variables."""
+    """Schedules `callback` on the I/O thread. Safe to call from any thread or from a signal handler.
+
+    The callback doesn't inherit the caller's context variables.
+    """
     _running().call_soon_threadsafe(callback, context=contextvars.Context())
 
 
 def spawn(work: Coroutine[Any, Any, T], wake: Callable[[], object] | None = None) -> asyncio.Task[T]:
-    """Starts a task that goes on if its caller stops waiting. It calls `wake` at its end."""
+    """Starts a task that keeps running even if its caller stops waiting, and calls `wake` when it ends."""
 
     def forget(task: asyncio.Task[T]) -> None:
         _tasks.discard(task)
@@ -138,7 +143,7 @@ def spawn(work: Coroutine[Any, Any, T], wake: Callable[[], object] | None = None
 
 
 async def within(timeout: float, work: Coroutine[Any, Any, T]) -> T:
-    """Raises `TimeoutError` in time, also if the work is slow to react to its cancellation."""
+    """Runs `work` with a timeout. Raises `TimeoutError` on time, even if `work` is slow to cancel."""
     task = spawn(work)
     try:
         await asyncio.wait([task], timeout=None if timeout == math.inf else timeout)
@@ -150,7 +155,7 @@ async def within(timeout: float, work: Coroutine[Any, Any, T]) -> T:
 
 
 async def happens(event: asyncio.Event, timeout: float) -> bool:
-    """Returns whether the event is set within the timeout."""
+    """Waits for `event`, and returns whether it was set within `timeout`."""
     try:
         return event.is_set() or await within(timeout, event.wait())
     except TimeoutError:
@@ -158,7 +163,8 @@ async def happens(event: asyncio.Event, timeout: float) -> bool:
 
 
 def _before_fork() -> None:
-    # A busy thread may hold a lock of the import system or of OpenSSL, which the child could never take.
+    # Wait until the I/O thread is idle. While busy, it may hold a lock in the import system or in OpenSSL,
+    # which would stay locked forever in the child.
     if loop := _loops.get(os.getpid()):
         loop.selector.busy.acquire(timeout=FORK_WAIT)
 
@@ -172,7 +178,7 @@ def _in_parent() -> None:
 
 
 def _in_child() -> None:
-    # A later child may get the id of a parent that has ended.
+    # Forget the parent's loop, because a later descendant could reuse the parent's process ID.
     _inherited.extend(_loops.values())
     _loops.clear()
 

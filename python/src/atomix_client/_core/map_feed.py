@@ -1,4 +1,7 @@
-"""A copy of a map's entries. After a gap it reads them again, and delivers the differences as changes."""
+"""Keeps a local copy of a map's entries for a watch or a view.
+
+After a gap in the event stream, the feed reads the entries again and reports the differences as changes.
+"""
 
 import json
 from collections import deque
@@ -18,14 +21,15 @@ class Entry(NamedTuple):
     value: Any
     version: int
     is_listed: bool
-    """Whether it comes from a read, which may be ahead of the stream."""
+    """Whether the entry came from a read rather than an event. A read may be ahead of the event stream."""
 
     def includes(self, version: int) -> bool:
+        """Returns whether the read that produced this entry already reflects the event with `version`."""
         return self.is_listed and version <= self.version
 
 
 class MapFeed(Feed):
-    """Its items are pairs of the old and the new entry. For a view, it keeps only the last pair."""
+    """A feed of `(old, new)` entry pairs. For a view, only the most recent pair is kept."""
 
     def __init__(
         self,

@@ -1,4 +1,4 @@
-"""Real threads, also where gevent has replaced them, before or after the import of this package."""
+"""Native threads and locks, even if gevent patches the standard library before or after our import."""
 
 import _thread
 import importlib
@@ -8,7 +8,7 @@ from typing import Any
 
 
 def original(module: str, name: str) -> Any:
-    """Returns an item of the standard library as it was before gevent's patches."""
+    """Returns the original version of a standard library object that gevent may have patched."""
     if monkey := sys.modules.get("gevent.monkey"):
         return monkey.get_original(module, name)
     return getattr(importlib.import_module(module), name)
@@ -21,12 +21,16 @@ sleep: Callable[[float], None] = original("time", "sleep")
 
 
 def latch() -> tuple[Callable[[float], bool], Callable[[], object]]:
-    """Returns a wait with a timeout for the present thread or greenlet, and its one wake-up by any thread."""
+    """Returns a one-shot `(wait, wake)` pair.
+
+    `wait` blocks the current thread or greenlet up to a timeout. Any thread may call `wake`, but only once.
+    """
     monkey = sys.modules.get("gevent.monkey")
     if monkey and monkey.is_anything_patched():
         gevent = sys.modules["gevent"]
         hub = gevent.get_hub()
-        # A signal handler may run in the hub, which has no greenlet to switch to.
+        # A signal handler may run in gevent's hub, which can't yield to another greenlet. Use a native lock
+        # in that case.
         if gevent.getcurrent() is not hub:
             event = importlib.import_module("gevent.event").Event()
             return event.wait, lambda: hub.loop.run_callback_threadsafe(event.set)

@@ -1,9 +1,9 @@
-"""One warning when no address serves a client, and one line when that ends."""
+"""Logs one warning when all of a client's requests keep failing, and one message when they recover."""
 
 from .loop import log
 
 PATIENCE = 5.0
-"""Seconds for which all attempts must fail before the warning."""
+"""Seconds for which every attempt must fail before the warning is logged."""
 
 
 class Outage:
@@ -15,7 +15,7 @@ class Outage:
     def failed(self, sent: float, at: float, cause: str) -> None:
         if self._is_reported:
             return
-        # A client that has made no attempt for a while knows nothing about that time.
+        # Restart the clock if the client was idle, because the cluster may have been fine in the meantime.
         if self._since is None or sent - self._last_failure > PATIENCE:
             self._since = at
         self._last_failure = at

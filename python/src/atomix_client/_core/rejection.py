@@ -1,4 +1,4 @@
-"""Attempts that TLS or a proxy turns away before they reach the cluster.
+"""Handles attempts that a TLS handshake or a proxy rejects before they reach the cluster.
 
 The cause may be a mistake in the client's settings, which a call should report quickly. It may also be a
 deployment or a certificate rotation in progress, which a running application should survive.
@@ -73,7 +73,10 @@ class Rejections:
         self._rejecting: dict[str, set[Address | None]] = {url: set() for url in endpoints}
 
     def add(self, url: str, address: Address | None, error: Exception | None) -> Rejected | None:
-        """Records a failed attempt. Returns its error if all servers reject the call beyond the grace."""
+        """Records a failed attempt.
+
+        Returns the attempt's error if every server is rejecting the call and the grace period has elapsed.
+        """
         if not isinstance(error, Rejected):
             self._rejecting[url].discard(address)
             return None

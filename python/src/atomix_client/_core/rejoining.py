@@ -1,4 +1,4 @@
-"""Keeps a client in a group by joining again after each expired session."""
+"""Keeps a client in a group by rejoining whenever its session expires."""
 
 import asyncio
 import math
@@ -17,11 +17,11 @@ from .transport import Transport
 PAUSE = 1.0
 """Seconds between attempts to rejoin."""
 FAILOVER_GRACE = 5.0
-"""Maximum seconds that leader changes add to the life of a session."""
+"""Maximum seconds by which leader changes can postpone a session's expiry."""
 
 
 class Rejoining:
-    """One member, across all of its sessions. Only the I/O thread changes its state."""
+    """One group member across all of its sessions. Only the I/O thread modifies this object."""
 
     def __init__(self, transport: Transport, grants: Grants, path: str, body: dict[str, Any]) -> None:
         self._transport = transport
@@ -38,12 +38,13 @@ class Rejoining:
 
     def _new_holding(self) -> Holding:
         holding = Holding("membership", self._path, body=self._body)
-        # Waiting for the cluster's verdict is what tells an expired session from a removal.
+        # Don't expire the membership locally. Only the cluster can tell us whether the session expired or the
+        # member was removed.
         holding.can_lapse = False
         return holding
 
     def start(self) -> None:
-        """Takes over from any thread, once `holding` has been acquired."""
+        """Starts maintaining the membership. Call this from any thread, once `holding` is acquired."""
 
         def begin() -> None:
             self._keeper = spawn(self._keep(), self.over.set)
@@ -51,18 +52,19 @@ class Rejoining:
         post(begin)
 
     def stop(self) -> None:
-        """Leaves the group from any thread, without waiting."""
+        """Leaves the group. Doesn't block, and is safe to call from any thread."""
         post(lambda: self._keeper and self._keeper.cancel())
-        # A task that is canceled before it starts runs none of its cleanup.
+        # Release the membership here too, because a task that is canceled before it starts never runs its
+        # `finally` block.
         self._grants.abandon(self.holding)
 
     def stopped(self) -> Job[None]:
-        """Waits briefly until the cluster has removed a member that was stopped."""
+        """Returns a job that waits briefly for the cluster to remove the member after `stop`."""
         return Job(self._stopped(), CLOSING_TIME, lambda: None)
 
     async def _stopped(self) -> None:
         await self.over.wait()
-        # `abandon` starts the release in a callback.
+        # Yield once, because `abandon` starts the release in a callback.
         await asyncio.sleep(0)
         await self._grants.returned(self.holding)
 
@@ -86,7 +88,8 @@ class Rejoining:
             self._grants.abandon(self.holding)
 
     async def _rejoin(self) -> None:
-        # Returning a membership to a session that is still open deletes the member's entry.
+        # A verdict means that the session was still open. In that case our own release deleted the member's
+        # entry, so a missing entry doesn't prove that someone else removed it.
         may_have_left = self.holding.verdict is not None
         while True:
             try:
@@ -113,7 +116,8 @@ class Rejoining:
                 raise Lost("it was removed while its session was interrupted")
             if own is None or not own["is_alive"]:
                 return
-            # The live member may be our own: a session that an operator ended keeps it for one more timeout.
+            # The live member may be our own, because a session that an operator closed keeps its member for
+            # one more session timeout. Wait before concluding that another client took the ID.
             until = min(until, now() + 2 * settings.session_timeout + FAILOVER_GRACE)
             if now() >= until:
                 raise Lost("another client joined with its ID")
@@ -122,7 +126,7 @@ class Rejoining:
     async def _join(self) -> bool:
         holding = self._new_holding()
         try:
-            # The wait is limited so that a long outage leads to another look at the ID.
+            # Limit the wait, so that after a long outage we check again whether the ID is still free.
             if await self._grants.acquire(holding, self._transport.settings.session_timeout):
                 self.holding = holding
         finally:
@@ -139,11 +143,13 @@ class Rejoining:
             failure: type[AtomixError] = Unavailable
             while await self._is_joined_by(deadline):
                 holding, before = self.holding, self._body
-                # The cluster treats new data from a removed or replaced member as a request to join again.
+                # Check the membership first. If the member was removed or replaced, the cluster would treat
+                # the new data as a request to join again.
                 await self._grants.refresh(holding)
                 if holding.loss():
                     continue
-                # A write with an unknown outcome may have taken effect, so a rejoin must not undo it.
+                # Save the new data before sending it. A write with an unknown outcome may have taken effect,
+                # and a rejoin must not undo it.
                 self._body = {**before, "data": data}
                 try:
                     await self._grants.amend(holding, "PUT", "groups/members", {}, self._body)

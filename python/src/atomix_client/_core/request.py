@@ -1,4 +1,8 @@
-"""A call of the HTTP API with all its attempts, and the meaning of its answers."""
+"""Requests to the HTTP API, and how to interpret their responses.
+
+A request may be sent several times, and each time is an *attempt*. A write is *in doubt* if one of its
+attempts may have taken effect. A write that fails while in doubt raises `Unknown` rather than `NotDone`.
+"""
 
 import json
 import re
@@ -18,15 +22,20 @@ from .settings import Identity
 NO_BODY: Any = object()
 
 _VERDICTS = {"not-found", "condition-failed", "refused", "fenced", "wrong-kind", "lost"}
-"""Refusals that the cluster has decided for all attempts of a write."""
+"""Error codes that give the cluster's final decision on a write, which also covers all earlier attempts."""
 _TURNED_AWAY = {401, 403, 429, 501, 507}
-"""Statuses whose effect is `unknown` only because the server can't rule out an earlier attempt."""
+"""Statuses for which this attempt had no effect.
+
+A server reports their effect as `unknown` only because it can't rule out an earlier attempt.
+"""
 _ERRORS = {"unauthenticated": Denied, "forbidden": Denied, "fenced": Fenced, "lost": Lost}
 _FULL_QUEUE = re.compile(
     r"not done: the queue is full|then\[\d+] \(.*\): not done: the queue is full; nothing was changed"
 )
-"""The whole detail of a write or transaction that a full queue rejected. No error code identifies that case,
-and a partial match could be a key, path or stored value."""
+"""Matches the entire error detail of a write or transaction that a full queue rejected.
+
+No error code identifies this case, and a partial match could come from a key, a path or a stored value.
+"""
 
 
 @dataclass
@@ -35,7 +44,7 @@ class Reply:
     content: bytes
     etag: str = ""
     sent: float = 0
-    """A moment before this attempt was sent."""
+    """A time just before this attempt was sent. Validities are measured from here."""
 
     @cached_property
     def data(self) -> Any:
@@ -43,7 +52,7 @@ class Reply:
 
     @cached_property
     def problem(self) -> dict[str, Any]:
-        """The error of a server. It is empty for a success, and for the error of a proxy."""
+        """The error body from an Atomix server. Empty for a success, or for an error from a proxy."""
         try:
             return (
                 self.data
@@ -55,7 +64,7 @@ class Reply:
 
     @property
     def version(self) -> int:
-        # A proxy that compresses may add a prefix or a suffix.
+        # A proxy that compresses the response may add a prefix or a suffix to the ETag.
         return int(self.etag.removeprefix("W/").strip('"').partition("-")[0])
 
     @property
@@ -72,6 +81,7 @@ class Reply:
 
     @property
     def leaves_doubt(self) -> bool:
+        """Whether the attempt may have taken effect despite this error response."""
         if not self.problem:
             return self.status >= 500
         return self.problem["effect"] != "not-done" and self.status not in _TURNED_AWAY
@@ -83,7 +93,11 @@ class Reply:
 
 
 class Request:
-    """`accept` has the codes of errors that are results. `wait` is how long a server may hold it."""
+    """One API call, including the state that its attempts share.
+
+    `accept` lists the error codes to return as ordinary replies instead of raising an exception. `wait` is
+    the number of seconds for which a server may hold the request before it responds.
+    """
 
     def __init__(
         self,
@@ -118,16 +132,16 @@ class Request:
         self.parse: Callable[[Reply], Any] = lambda _: None
 
     def prepare(self) -> None:
-        """Runs before each attempt."""
+        """A hook that runs before each attempt."""
 
     def keyed(self) -> "Request":
-        """Makes this a write that takes effect at most once."""
+        """Marks this request as a write, and adds an idempotency key so that it applies at most once."""
         self.is_write = True
         self.headers["Idempotency-Key"] = uuid.uuid4().hex
         return self
 
     def failure(self, kind: type[AtomixError], detail: str, code: str | None = None) -> AtomixError:
-        """Returns an error of this kind, unless an attempt may have taken effect."""
+        """Returns an error of class `kind`, or `Unknown` if this is a write that may have taken effect."""
         if self.is_write and self.is_in_doubt:
             error = Unknown(f"{self.method} {self.route} may have taken effect: {detail}", code)
             error._request = self
@@ -148,10 +162,11 @@ class Request:
 
 
 class Poll(Request):
-    """One request of a wait that lasts `until` a moment. A server holds it for at most `wait`.
+    """One long-poll request in a wait that ends at `until`. A server holds it for at most `wait` seconds.
 
-    A frozen server looks like one that holds the request. So an attempt takes only a third of the time that
-    is left, which lets the client get past two such servers. The last second is not divided.
+    A frozen server looks just like one that is holding the request. Each attempt therefore waits for only a
+    third of the remaining time, which leaves time to get past two frozen servers. This rule never shortens an
+    attempt to less than a second.
     """
 
     def __init__(self, *arguments: Any, until: float, **options: Any) -> None:

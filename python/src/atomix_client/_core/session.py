@@ -1,4 +1,4 @@
-"""One session: its renewals, and the requests that get and return its grants."""
+"""Keeps a session alive, and builds the requests that acquire and release its grants."""
 
 import asyncio
 from collections.abc import Mapping
@@ -13,7 +13,7 @@ from .request import NO_BODY, Poll, Reply, Request
 from .transport import ATTEMPT_TIME, Transport
 
 CLOSING_TIME = 3.0
-"""Maximum seconds for which a caller waits for a release, or for the end of a session."""
+"""Maximum seconds that a caller waits for a grant to be released, or for a session to close."""
 
 
 class Session:
@@ -24,7 +24,11 @@ class Session:
         self.valid_until = opened.sent + self.validity
         self.is_ended = False
         self.holdings: dict[Slot, Holding] = {}
-        """A holding keeps its slot until the cluster has taken it back, so the next one gets a new token."""
+        """The holding in each slot.
+
+        A holding keeps its slot until the cluster confirms the release. Otherwise, the next caller could
+        receive the old grant and its fencing token.
+        """
         self._last_use = now()
         spawn(self._keep_alive())
 
@@ -47,7 +51,7 @@ class Session:
             raise
 
     def asking(self, holding: Holding, wait: float = 0, until: float = 0) -> Request:
-        """Returns the request for a grant. A repetition gets the same grant."""
+        """Builds the request that acquires a grant. Repeating the request returns the same grant."""
         kind, path, take = holding.slot
         if kind == "membership":
             wait = 0
@@ -71,7 +75,10 @@ class Session:
         self._last_use = now()
 
     def give_back(self, holding: Holding, report: Request | None = None) -> asyncio.Task[None]:
-        """Ends a wait or a grant in the background, however long the cluster is away."""
+        """Withdraws a request or releases a grant in the background, retrying throughout any outage.
+
+        If `report` is given, that request is sent instead of a release.
+        """
         if holding.returning is None:
             holding.returning = spawn(self._give_back(holding, report))
         return holding.returning
@@ -94,7 +101,8 @@ class Session:
             return
         if take:
             if number is None:
-                # The repetition ends the take, or reveals the task that it has got.
+                # The cluster may have assigned a task whose response we never received. Repeating the request
+                # without a wait either ends the take or returns that task.
                 reply = await self._insist(self.asking(holding))
                 if reply.status != 200:
                     return
@@ -105,12 +113,14 @@ class Session:
             request = self.request(
                 "DELETE", ROUTES[kind] + path, {"grant": number}, accept=("refused", "held")
             )
-            # A delayed request may have got the grant, or given it a new number.
+            # A delayed request may have acquired the grant or changed its number. The error then contains the
+            # current number, so try again with that.
             number = (await self._insist(request)).problem.get("grant")
             if number is None:
                 return
 
     async def _insist(self, request: Request) -> Reply:
+        """Sends `request`, and retries until it succeeds, fails permanently or the session ends."""
         while True:
             try:
                 return await self.send(request, now() + self.validity)
@@ -138,7 +148,8 @@ class Session:
                     await asyncio.sleep(0.2)
 
     async def renew(self) -> None:
-        # The answer says nothing about a grant that arrives while the renewal is on its way.
+        # Record the current grants first, because the response may not include a grant that is acquired while
+        # the renewal is in flight.
         held = [holding for holding in self.holdings.values() if holding.grant]
         known = set(self.holdings)
         reply = await self.send(self.request("PUT", "sessions/current"), now() + self.validity / 2)
@@ -158,11 +169,12 @@ class Session:
             elif cause or not holding.is_completing:
                 verdict = cause or "withdrawn"
                 holding.lose(f"the cluster reports it as {verdict}", verdict)
-            # Until its validity has passed, a step of the user may still rely on a lost grant.
+            # Don't release a lost grant until its validity ends, because the application may be in the middle
+            # of a step that relies on it.
             if holding.loss() and now() > holding.valid_until and not holding.slot.take:
                 self.give_back(holding)
         for slot in grants.keys() - known - self.holdings.keys():
-            # A delayed request has got this grant after its caller had left.
+            # A delayed request acquired this grant after its caller gave up, so release it.
             stray = self.holdings[slot] = Holding(slot.kind, slot.path)
             stray.slot = slot
             stray.end()
@@ -176,7 +188,7 @@ class Session:
                 holding.lose(cause)
 
     async def close(self) -> None:
-        """Gives everything back. Without an answer, the session expires by itself."""
+        """Closes the session, which releases its grants. If the request fails, the session will expire."""
         self._end("its client was closed")
         with suppress(AtomixError):
             await self._transport.send(self.request("DELETE", "sessions/current"), now() + CLOSING_TIME, 1)

@@ -1,4 +1,4 @@
-"""Addresses, paths and credentials, checked where the caller gives them."""
+"""Validates URLs, paths and credentials as soon as the application passes them in."""
 
 import os
 import ssl
@@ -50,20 +50,20 @@ def parse_urls(given: str | Iterable[str], has_tls: bool) -> list[str]:
         raise ValueError(
             "no address to connect to: pass the URLs of the servers' --http addresses, or set ATOMIX_URL"
         )
-    # Failover would never get past an address that is given twice in a row.
+    # Remove duplicates, because failover would never get past a URL that is listed twice in a row.
     return list(dict.fromkeys(urls))
 
 
 @dataclass(frozen=True)
 class Identity:
-    """The credentials of one moment."""
+    """The access token and TLS context that were loaded at one point in time."""
 
     token: str | None = field(repr=False)
     tls: ssl.SSLContext | None
 
 
 class Credentials:
-    """Follows the files of a token and of certificates, so that a rotation needs no restart."""
+    """Reloads the token and certificate files when they change, so that rotating them needs no restart."""
 
     def __init__(
         self, token: str | None, token_file: File | None, tls: tuple[File | None, ...] | None

@@ -20,9 +20,9 @@ LOOKUP_DELAY = 0.5
 HEAD_START = 0.1
 """Maximum seconds by which a handler is canceled early, so that it stops before the next task starts."""
 HEAD_START_SHARE = 0.02
-"""Maximum share of the limit that the head start takes, because the handler might still finish in time."""
+"""Caps the head start at this fraction of the limit, because the handler might still finish in time."""
 LATE_DELIVERY = 1.0
-"""Seconds by which the cluster's clock for a task may have started before the task arrived here."""
+"""Maximum seconds that we assume pass between the cluster starting a task's clock and the task arriving."""
 
 
 class _Limit(NamedTuple):
@@ -31,7 +31,8 @@ class _Limit(NamedTuple):
     reached_at: float
 
     def enforce(self) -> None:
-        # Releasing the task before the cluster sees the limit pass would not use up an attempt.
+        # Delay the release until the cluster has also seen the limit pass. An earlier release wouldn't use up
+        # an attempt.
         self.task.return_delay = max(0, self.reached_at - now()) + 1
         self.task.lose(f"it reached the queue's time limit of {self.seconds:g} s")
 
@@ -55,9 +56,11 @@ class TimeLimits:
     def watch(self, task: Holding) -> None:
         """Starts the clock for a task that just arrived."""
         received = now()
-        # After a slow delivery, the head start isn't enough, and the next task arrives first.
+        # If the previous task in this sequence was delivered slowly, our clock for it started late, and its
+        # successor can arrive before we cancel it. In that case, cancel it now.
         earlier = self._limits.get(_sequence(task))
-        # A transaction that completes a task also lets the next one start, possibly before its own response.
+        # Leave the previous task alone if a transaction is completing it. The commit also lets the next task
+        # start, and that task may arrive before the commit's response.
         if (
             earlier
             and not earlier.task.is_completing

@@ -1,4 +1,4 @@
-"""Connections, retries and failover."""
+"""Sends requests to the cluster, with connection pooling, retries and failover."""
 
 import asyncio
 import math
@@ -17,15 +17,15 @@ from .settings import Identity, Settings
 from .wire import Wire
 
 ATTEMPT_TIME = 2.0
-"""Seconds for the first attempt. Each timeout lengthens the next, so that a slow cluster still serves."""
+"""The timeout of the first attempt, in seconds. It grows after each timeout, to allow for a slow cluster."""
 KEY_TIME = 540.0
-"""Seconds for which a write is retried. The cluster keeps its receipt a minute longer."""
+"""Maximum seconds for which a write is retried. The cluster keeps its idempotency record a minute longer."""
 CALLS = 32
-"""Maximum number of reads and writes in flight. Further ones wait, so that renewals get their turn."""
+"""The most reads and writes in flight at once. Additional calls wait, so that they can't starve renewals."""
 IDLE_TIME = 30.0
 """Seconds after which an unused connection is closed."""
 TARGET_BYTES = 64 * 1024
-"""Maximum size of a request's path and query. A server takes no more."""
+"""The maximum size of a request's path and query. By default, a server rejects anything longer."""
 WARNING_INTERVAL = 20.0
 """Minimum seconds between two warnings about rejected attempts."""
 
@@ -91,11 +91,15 @@ class Transport:
             log.warning("the client keeps retrying a rejected request: %s", error)
 
     def overtime(self, wait: float) -> float:
-        """Returns the time for answers after a wait: a whole attempt, and a short one at the next server."""
+        """Returns how long to allow for a response after a wait of `wait` seconds has elapsed.
+
+        This is enough for one full attempt and a short one on the next server. A call that doesn't wait gets
+        the client's whole timeout instead.
+        """
         return ATTEMPT_TIME * 1.5 if wait else self.settings.timeout
 
     def call(self, request: Request) -> Job[Reply]:
-        """Sends a read or a write of the user, within the client's timeout and the request's wait."""
+        """Returns a job that sends an application's request, within the client's timeout plus its `wait`."""
         deadline = min(now() + self.settings.timeout + request.wait, request.created + KEY_TIME)
         work = self.send(request, deadline) if request.wait else self._send_in_turn(request, deadline)
         return Job(work, deadline - now(), lambda: request.failure(Unavailable, STALLED))
@@ -105,7 +109,7 @@ class Transport:
             return await self.send(request, deadline)
 
     async def send(self, request: Request, deadline: float, attempt_time: float = ATTEMPT_TIME) -> Reply:
-        """Tries the addresses in turn, one attempt at a time, until an answer is final."""
+        """Tries the servers one at a time, until one gives a final response or the deadline passes."""
         url = self.url
         pauses = backoff()
         causes: dict[str, str] = {}
@@ -121,7 +125,7 @@ class Transport:
                 reply = await self._attempt(url, request, min(deadline, sent + request.wait + attempt_time))
             except OSError as error:
                 failure = error
-                # An attempt that the deadline cut short says less than the one before it.
+                # If the deadline cut this attempt short, keep the previous error, which is more informative.
                 if url not in causes or now() < deadline:
                     causes[url] = str(error) or type(error).__name__
                 self._outage.failed(sent, now(), f"{url}: {causes[url]}")
@@ -174,7 +178,8 @@ class Transport:
             content = await wire.read_body()
         finally:
             timer.cancel()
-            # A balancer of connections would lead the retry to the same server.
+            # Don't reuse a connection after a status of 429 or higher. A load balancer that balances
+            # connections would send the retry to the same server.
             if wire.status < 429 and not self.is_closed and wire.recycle():
                 self._idle[wire] = (url, request.identity, loop.call_later(IDLE_TIME, self._discard, wire))
             else:
@@ -190,7 +195,7 @@ class Transport:
         return reply
 
     async def begin(self, url: str, request: Request, deadline: float) -> Wire:
-        """Sends one attempt, but never after the deadline. The caller owns the connection."""
+        """Sends one attempt, unless the deadline has passed. The caller owns the returned connection."""
         endpoint = self._endpoints[url]
         target = endpoint.prefix + request.target
         if len(target) > TARGET_BYTES:
@@ -214,7 +219,8 @@ class Transport:
                     if not endpoint.addresses:
                         raise TimeoutError(f"the DNS lookup of {endpoint.host} hasn't finished") from None
                     raise
-            # The doubt comes before the clock. A caller that finds none after the deadline says *not done*.
+            # Set the flag before checking the clock. A caller in another thread that finds the flag clear
+            # after the deadline reports the write as not done, so we must never send it after that.
             request.is_in_doubt = True
             if now() >= deadline:
                 request.is_in_doubt = was_in_doubt
@@ -234,7 +240,7 @@ class Transport:
         await wire.connect(end, endpoint, identity.tls)
 
     def _identity(self, request: Request) -> Identity:
-        # The idempotency key of a write belongs to the credentials, so all attempts need the same ones.
+        # Idempotency keys are scoped to the credentials, so every attempt of a write must use the same ones.
         if request.identity and request.is_write and "Idempotency-Key" in request.headers:
             return request.identity
         return self.settings.credentials.current()

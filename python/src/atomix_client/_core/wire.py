@@ -1,4 +1,4 @@
-"""One HTTP/1.1 connection: h11 on a transport of asyncio."""
+"""A single HTTP/1.1 connection, implemented with h11 on an asyncio transport."""
 
 import asyncio
 import os
@@ -13,15 +13,15 @@ from .endpoint import Address, Endpoint
 from .rejection import classify_handshake_error
 
 HEAD_BYTES = 100 * 1024
-"""Maximum size of an answer's status line and headers."""
+"""The maximum size of a response's status line and headers."""
 
 _END = h11.EndOfMessage()
 _BUFFER = memoryview(bytearray(256 * 1024))
-"""Serves all connections, because one thread reads them, and h11 copies the bytes at once."""
+"""All connections can share one read buffer, because a single thread reads and h11 copies immediately."""
 
 
 class Wire(asyncio.BufferedProtocol):
-    """Carries one exchange at a time. Each of its failures is an `OSError`."""
+    """A connection that carries one request and response at a time. All failures raise an `OSError`."""
 
     def __init__(self) -> None:
         self.address: Address | None = None
@@ -70,7 +70,7 @@ class Wire(asyncio.BufferedProtocol):
         self.headers = {name.lower(): value for name, value in event.headers.raw_items()}
 
     async def read_chunk(self) -> bytes:
-        """Returns the next part of the body, and nothing at its end."""
+        """Returns the next chunk of the response body, or empty bytes at the end of the body."""
         event = await self._next()
         return bytes(event.data) if type(event) is h11.Data else b""
 
@@ -81,7 +81,11 @@ class Wire(asyncio.BufferedProtocol):
         return b"".join(chunks)
 
     def recycle(self) -> bool:
-        """Prepares the next exchange. Only a whole answer allows that, so answers never mix."""
+        """Prepares the connection for another request, and returns whether it can be reused.
+
+        Reuse requires that exactly one complete response was read, so a request never gets another's
+        response.
+        """
         is_complete = self._http.our_state is self._http.their_state is h11.DONE
         if not (is_complete and self.is_open) or self._http.trailing_data[0]:
             return False
@@ -93,13 +97,13 @@ class Wire(asyncio.BufferedProtocol):
         self._fail(TimeoutError("no response in time"))
 
     def close(self) -> None:
-        # A forked child comes here when it finalises the coroutines of its parent.
+        # A forked child gets here when it finalizes its parent's coroutines. The socket isn't ours to close.
         if self._pid != os.getpid():
             return
         self._fail(ConnectionError("the connection is closed"))
         if transport := self._transport:
             self._transport = None
-            # The server must see the end even if a forked child has a copy of the socket.
+            # Shut the socket down, so that the server sees it close even if a forked child still has a copy.
             if end := transport.get_extra_info("socket"):
                 with suppress(OSError):
                     end.shutdown(socket.SHUT_RDWR)
@@ -153,7 +157,7 @@ class Wire(asyncio.BufferedProtocol):
         if self._arrival:
             self._wake()
         elif not self._is_paused:
-            # Backpressure: the reader of this stream is behind.
+            # Nobody is waiting for more data, so apply backpressure until the reader catches up.
             self._is_paused = True
             self._transport.pause_reading()
 

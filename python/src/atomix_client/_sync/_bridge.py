@@ -1,4 +1,4 @@
-"""What threads do differently. The other files of this folder are generated from `aio`."""
+"""The parts of the synchronous API that differ from asyncio. The rest of this package is generated."""
 
 import inspect
 import threading
@@ -18,12 +18,13 @@ _NEEDS_ASYNCIO = "the synchronous client can't run an `async` function: use Asyn
 
 
 def run(job: Job[T]) -> T:
-    """Waits for work of the I/O thread. An exception of a signal handler cancels it."""
+    """Runs a job on the I/O thread and waits for it. An exception from a signal handler cancels the job."""
     wait, wake = latch()
     try:
         job.start(wake)
         while (left := job.deadline - now()) > 0:
-            # Python handles a signal that has reached another thread only when this one wakes.
+            # Wake up regularly. If the OS delivers a signal to another thread, Python doesn't run the
+            # signal's handler until the main thread wakes up.
             if wait(min(left, 0.5)):
                 return job.result()
         wait(LEEWAY)
@@ -33,7 +34,7 @@ def run(job: Job[T]) -> T:
 
 
 def sleep(seconds: float) -> None:
-    # gevent may replace the function after the import.
+    # Look up `time.sleep` on each call, because gevent may patch it after this module is imported.
     time.sleep(seconds)
 
 
@@ -45,7 +46,7 @@ def check_function(function: object) -> None:
 
 
 def result_of(result: T) -> T:
-    """Finishes a call of the user's function. A coroutine has not run, so it must not count as a success."""
+    """Returns the result of an application's function. Rejects a coroutine, whose code hasn't run."""
     if inspect.iscoroutine(result):
         result.close()
         raise TypeError(_NEEDS_ASYNCIO)
@@ -53,7 +54,10 @@ def result_of(result: T) -> T:
 
 
 class Interruption:
-    """A thread can't be interrupted. It learns of a loss from `check`, and at the end of its block."""
+    """Does nothing, because a thread can't be interrupted.
+
+    Synchronous code learns that a grant was lost by calling `check`, or when it leaves the block.
+    """
 
     def __init__(self, holding: Holding) -> None:
         pass
@@ -63,7 +67,7 @@ class Interruption:
 
 
 class Lanes:
-    """Runs a function several times at once, in threads that don't keep the process alive."""
+    """Runs `count` copies of a function concurrently, in daemon threads."""
 
     def __init__(self, count: int, function: Callable[[], None]) -> None:
         self._threads = [
@@ -80,4 +84,7 @@ class Lanes:
         return not any(thread.is_alive() for thread in self._threads)
 
     def unwind(self) -> None:
-        """Leaves running handlers behind. Each task returns when its handler ends, or the client closes."""
+        """Does nothing, because a thread can't be canceled.
+
+        A running handler's task returns to the queue when the handler finishes or the client closes.
+        """

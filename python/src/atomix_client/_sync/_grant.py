@@ -1,5 +1,5 @@
 # Generated from aio/_grant.py by tools/generate.py. Don't edit.
-"""Grants, and the blocks that hold them."""
+"""Grants, and the context managers that acquire and release them."""
 
 import copy
 import sys
@@ -148,7 +148,7 @@ class Grant:
         try:
             return _bridge.run(self._grants.acquire(self._holding, seconds(timeout)))
         except BaseException:
-            # The grant may have come in the same moment as the interruption.
+            # The grant may have arrived at the same moment as the exception, so release it.
             self._grants.abandon(self._holding)
             raise
 

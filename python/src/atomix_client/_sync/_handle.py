@@ -1,5 +1,5 @@
 # Generated from aio/_handle.py by tools/generate.py. Don't edit.
-"""What all handles share."""
+"""The base class and request helpers that all handles share."""
 
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -17,7 +17,7 @@ def read(link: Link, request: Request) -> Reply:
 
 
 def write(link: Link, request: Request, parse: Callable[[Reply], T]) -> T:
-    """Sends a write under one idempotency key. The request keeps `parse` for `Client.retry`."""
+    """Sends a write with an idempotency key. `parse` is saved on the request for `Client.retry` to use."""
     request.parse = parse
     return parse(read(link, request.keyed()))
 

@@ -90,7 +90,7 @@ class TaskQueue(Handle, Generic[V]):
         try:
             return write(self._link, request, lambda reply: Submitted(reply.data["id"], reply.data["is_new"]))
         except NotDone as error:
-            # Released servers write this text, so never reword it.
+            # This must match the text that older servers send, so never reword it.
             if error.code == "malformed" and "unknown field `keep_outcome`" in str(error):
                 advice = (
                     "the task wasn't submitted, because waiting for its outcome requires servers that run "

@@ -1,5 +1,5 @@
 # Generated from aio/_variables.py by tools/generate.py. Don't edit.
-"""Values and numbers."""
+"""Single values and counters."""
 
 from collections.abc import Callable
 from typing import Generic, overload

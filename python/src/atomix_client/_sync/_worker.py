@@ -19,7 +19,7 @@ from ._attempt import Attempt
 
 _GENERATOR = "the handler is a generator function, so calling it wouldn't run its code: remove its `yield`"
 _PASSING = ("full", "unreadable")
-"""Refusals of a take after which a later one may succeed."""
+"""Error codes for which taking a task may succeed later, so the worker retries instead of stopping."""
 
 
 class Worker(Generic[V]):
@@ -98,7 +98,7 @@ class Worker(Generic[V]):
             raise self._error or RuntimeError(verdict)
 
     def _end_waits(self) -> None:
-        # This runs in the I/O thread, so no task can arrive between the check and the withdrawal.
+        # This runs on the I/O thread, so a task can't arrive between checking for one and canceling the wait.
         for attempt in self._attempts.copy():
             attempt.is_stopping = True
             if not attempt._holding.grant:
@@ -115,10 +115,11 @@ class Worker(Generic[V]):
                 if attempt._holding.is_inherited:
                     return
         except BaseException as error:
-            # A child that a handler has forked must end, and has no worker to stop.
+            # If a handler forked and this is the child, just exit. The worker belongs to the parent.
             if not attempt._holding.is_inherited:
                 if not self._is_stopping:
-                    # A program that runs the worker in the background may never look at its result.
+                    # Log the error, because an application that runs the worker in the background may never
+                    # check its result.
                     log.error("the worker for %s is stopping because of an error: %r", attempt.path, error)
                 self._error = self._error or error
                 self.stop()
@@ -139,7 +140,8 @@ class Worker(Generic[V]):
             return
         try:
             with attempt:
-                # A task that does not decode fails before the handler has any effect.
+                # Decode the payload first, so that an undecodable task fails before the handler has any side
+                # effects.
                 _ = attempt.data
                 self._call(attempt)
         except Exception as error:
@@ -164,12 +166,14 @@ class Worker(Generic[V]):
         except (SystemExit, CancelledError) as error:
             if attempt._holding.loss():
                 raise
-            # A loop that shuts down cancels `run` too, which then stops the worker.
+            # When an event loop shuts down, it also cancels `run`. Yield so that `run` can stop the worker
+            # before we check for that.
             _bridge.sleep(0)
             if self._is_stopping:
                 raise
             if isinstance(error, SystemExit):
                 self._error = error
                 self.stop()
-            # Unless this counts as a failure, the task goes on to end one worker after another.
+            # Count this as a failed attempt. Otherwise, the task would be retried indefinitely, and could
+            # stop one worker after another.
             raise RuntimeError(f"the handler raised {error!r}") from error

@@ -1,4 +1,4 @@
-"""A task in the hands of a worker."""
+"""A single run of a task, and the ways to report its result."""
 
 from collections.abc import Mapping
 from functools import cached_property
@@ -20,7 +20,7 @@ _POSTPONEMENT = 5.0
 
 
 def _is_shortage(error: BaseException) -> bool:
-    """Returns whether a quota, a disk or a queue of the cluster is full."""
+    """Returns whether the error was caused by a full quota, disk or queue in the cluster."""
     if isinstance(error, Retry | Dead):
         return False
     return any(isinstance(it, NotDone) and it._is_shortage for it in (error, error.__cause__))
@@ -121,7 +121,7 @@ class Attempt(Guard, Generic[V]):
                 sending the result in the background.
         """
         if self._holding.is_completing:
-            # A release has no effect after a commit, and otherwise prevents one.
+            # If the transaction committed, the release has no effect. Otherwise, it prevents a late commit.
             await super().release()
         else:
             await _bridge.run(self._grants.report(self._holding, "done"))
@@ -171,7 +171,8 @@ class Attempt(Guard, Generic[V]):
             await super().release()
         elif self._is_spared(error):
             self._is_postponed_for_space = self._has_begun
-            # The HTTP API can't postpone a task, and a released one is due at once.
+            # The HTTP API can't postpone a task, and a released task is due immediately, so hold on to the
+            # task for a while before releasing it.
             self._holding.return_delay = min(_POSTPONEMENT, self.valid_for / 2)
             await super().release()
         else:
@@ -181,12 +182,12 @@ class Attempt(Guard, Generic[V]):
                 log.warning("couldn't record the failure of task %d at %s: %s", self.id, self.path, obstacle)
 
     def _begin(self) -> None:
-        """Notes that the user's code gets the task."""
+        """Records that the task is being handed to the application's code."""
         self._has_begun = True
         self._holding.is_spent = self.is_last and self.number == 1
 
     def _is_spared(self, error: BaseException) -> bool:
-        """Returns whether the task would die of a failure that is not its own."""
+        """Returns whether to release the task so that a failure that isn't its fault doesn't make it dead."""
         return self.is_last and not self._holding.is_spent and (not self._has_begun or _is_shortage(error))
 
 

@@ -1,4 +1,7 @@
-"""What asyncio does differently. Its twin in `_sync` is the only file there that is not generated."""
+"""The parts of the asyncio API that can't be converted automatically to synchronous code.
+
+`_sync/_bridge.py` is the handwritten counterpart. Every other file in `_sync` is generated.
+"""
 
 import asyncio
 import inspect
@@ -16,12 +19,12 @@ T = TypeVar("T")
 
 
 async def run(job: Job[T]) -> T:
-    """Waits for work of the I/O thread. A cancellation reaches it."""
+    """Runs a job on the I/O thread and waits for it. Canceling the caller also cancels the job."""
     loop = asyncio.get_running_loop()
     alarm = asyncio.Event()
 
     def wake() -> None:
-        # The user's loop may be closed.
+        # The application's event loop may already be closed.
         with suppress(RuntimeError):
             loop.call_soon_threadsafe(alarm.set)
 
@@ -37,7 +40,7 @@ async def run(job: Job[T]) -> T:
     try:
         job.start(wake)
         while (left := job.deadline - now()) > 0:
-            # Not every event loop takes an infinite delay.
+            # Limit each wait, because some event loops don't accept an infinite delay.
             if await wait(min(left, 3600)):
                 return job.result()
         await wait(LEEWAY)
@@ -47,7 +50,7 @@ async def run(job: Job[T]) -> T:
 
 
 async def sleep(seconds: float) -> None:
-    """Uses a timer of the I/O thread, because freezegun stops those of the user's loop."""
+    """Sleeps using a timer on the I/O thread, because freezegun freezes the application loop's timers."""
     pause = asyncio.sleep(seconds)
     await (run(Job(pause, seconds, lambda: None)) if seconds else pause)
 
@@ -58,12 +61,12 @@ def check_function(function: object) -> None:
 
 
 async def result_of(result: Awaitable[T] | T) -> T:
-    """Finishes a call of the user's function."""
+    """Returns the result of an application's function, awaiting it if necessary."""
     return await result if inspect.isawaitable(result) else result
 
 
 class Interruption:
-    """Cancels the present task when a grant is lost."""
+    """Cancels the current asyncio task when a grant is lost."""
 
     def __init__(self, holding: Holding) -> None:
         self._task = asyncio.current_task()
@@ -74,7 +77,7 @@ class Interruption:
         holding.on_loss = self._notify
 
     def _notify(self) -> None:
-        # The user's loop may be closed.
+        # The application's event loop may already be closed.
         with suppress(RuntimeError):
             self._loop.call_soon_threadsafe(self._cancel)
 
@@ -83,7 +86,7 @@ class Interruption:
             self._has_cancelled = self._task.cancel()
 
     def end(self, error: BaseException | None) -> bool:
-        """Returns whether only the loss has caused this error."""
+        """Stops watching the grant. Returns whether `error` is a cancellation caused only by its loss."""
         task = self._task
         self._task = None
         if not (task and self._has_cancelled):
@@ -94,7 +97,7 @@ class Interruption:
 
 
 class Lanes:
-    """Runs a function several times at once, as tasks."""
+    """Runs `count` copies of a function concurrently, as asyncio tasks."""
 
     def __init__(self, count: int, function: Callable[[], Coroutine[Any, Any, None]]) -> None:
         self._tasks = [asyncio.create_task(function(), name="atomix-worker") for _ in range(count)]
@@ -104,5 +107,5 @@ class Lanes:
         return not pending
 
     async def unwind(self) -> None:
-        """Gives interrupted handlers the time to clean up."""
+        """Gives canceled handlers time to clean up."""
         await self.join(CLOSING_TIME)

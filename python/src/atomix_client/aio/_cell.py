@@ -1,4 +1,4 @@
-"""One versioned value: an entry of a map, or a variable. Their routes have the same rules."""
+"""Operations on a single versioned value. Map entries and `Value` share them, as their routes work alike."""
 
 from collections.abc import Callable
 from dataclasses import dataclass

@@ -1,4 +1,4 @@
-"""The client, which makes all handles."""
+"""The client, which creates all handles."""
 
 import os
 from collections.abc import Awaitable, Callable, Iterable
@@ -109,7 +109,7 @@ class Client:
             key: The type of the map's keys. Defaults to `str`.
         """
         keys: Any = key or str
-        # A UUID or a date names the entry of its text.
+        # Skip the round-trip check for string keys, so that a UUID or a date can stand for its string form.
         return Map(self._link, path, codec_of(keys, is_exact=keys is not str), codec_of(type))
 
     def value(self, path: str, type: ValueType[V] = None) -> Value[V]:

@@ -33,7 +33,7 @@ class _Contended(Handle):
     async def _contenders(self, role: str) -> list[Contender]:
         found = await self._find(ROUTES[self._kind])
         if found is None:
-            # The cluster removes a semaphore that no client uses.
+            # The cluster deletes a semaphore when no client is using it.
             return []
         return [Contender(it["session"], it.get("token"), it["is_revoked"]) for it in found[role]]
 
@@ -143,7 +143,7 @@ class Election(_WithData[V]):
                 yield term
                 await term.release()
             finally:
-                # The garbage collector may run this in any thread, so it must not wait.
+                # The garbage collector may run this block in any thread, so release without waiting.
                 term._grants.abandon(term._holding)
 
     async def leader(self) -> Leader[V] | None:

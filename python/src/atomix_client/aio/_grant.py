@@ -1,4 +1,4 @@
-"""Grants, and the blocks that hold them."""
+"""Grants, and the context managers that acquire and release them."""
 
 import copy
 import sys
@@ -147,7 +147,7 @@ class Grant:
         try:
             return await _bridge.run(self._grants.acquire(self._holding, seconds(timeout)))
         except BaseException:
-            # The grant may have come in the same moment as the interruption.
+            # The grant may have arrived at the same moment as the exception, so release it.
             self._grants.abandon(self._holding)
             raise
 

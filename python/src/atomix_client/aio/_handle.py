@@ -1,4 +1,4 @@
-"""What all handles share."""
+"""The base class and request helpers that all handles share."""
 
 from collections.abc import Callable
 from typing import Any, TypeVar
@@ -16,7 +16,7 @@ async def read(link: Link, request: Request) -> Reply:
 
 
 async def write(link: Link, request: Request, parse: Callable[[Reply], T]) -> T:
-    """Sends a write under one idempotency key. The request keeps `parse` for `Client.retry`."""
+    """Sends a write with an idempotency key. `parse` is saved on the request for `Client.retry` to use."""
     request.parse = parse
     return parse(await read(link, request.keyed()))
 

@@ -1,4 +1,8 @@
-"""Transactions. Each read becomes a condition of later reads and of the commit."""
+"""Optimistic transactions.
+
+Each read adds a condition that the data it returned is unchanged. Later reads and the commit check those
+conditions.
+"""
 
 import re
 from collections.abc import Callable
@@ -95,7 +99,7 @@ class Transaction:
         except (NotDone, Lost) as error:
             for holding in fresh:
                 holding.is_completing = False
-            # Released servers write this text, so never reword it.
+            # This must match the text that older servers send, so never reword it.
             if error.code == "malformed" and 'no operation "tasks done"' in str(error):
                 raise NotDone(
                     "completing a task in a transaction requires servers that run Atomix 0.1.4 or "
@@ -152,7 +156,7 @@ class Transaction:
         return Deferred(self._results, len(self._effects) - 1, parse)
 
     async def _read(self, kind: str, place: Part) -> Any:
-        """Returns the row with the value at a place, after the transaction's own effects."""
+        """Returns the row at `place` with this transaction's writes applied, or `None` if it is absent."""
         self._check_open()
         name = dumps([kind, place])
         if name not in self._rows:

@@ -1,4 +1,4 @@
-"""Values and numbers."""
+"""Single values and counters."""
 
 from collections.abc import Callable
 from typing import Generic, overload
