@@ -1,9 +1,12 @@
-// Describes elements, and changes the page until it fits the description. Elements that stay are kept, so
-// focus, selection and scroll positions survive an update. A string always becomes a text node.
+// A minimal virtual DOM. Views describe elements, and `render` updates the page to match the description.
+//
+// Existing elements are reused, so focus, selection and scroll positions survive an update. Strings always
+// become text nodes, and are never parsed as HTML.
 
 /**
- * A name that begins with `on` is a listener, and one that begins with `--` is a variable of CSS. `key`
- * identifies an element among its siblings, and `drawn` gets the element after each update.
+ * An element's attributes. A name that starts with `on` sets an event listener, and a name that starts with
+ * `--` sets a CSS variable. `key` identifies the element among its siblings. `drawn` is a callback that
+ * receives the element after each update.
  * @typedef {Record<string, string | number | boolean | null | undefined | ((argument: any) => void)>} Props
  */
 /** @typedef {{ tag: string, props: Props, children: View[] }} Description */
@@ -16,7 +19,7 @@ const SVG_TAGS = new Set(["svg", "path", "line"]);
 const described = new WeakMap();
 
 /**
- * Describes an element. `name` is a tag with its classes, such as `p.muted`.
+ * Describes an element. `name` is a tag name followed by any classes, such as `p.muted`.
  * @param {string} name
  * @param {Props} props
  * @param {Views} children
@@ -29,7 +32,7 @@ export function h(name, props = {}, ...children) {
 }
 
 /**
- * Makes `view` the content of `root`. If the element with the focus goes, the page's content gets it.
+ * Updates the content of `root` to match `view`. If the focused element is removed, focus moves to `main`.
  * @param {Element} root
  * @param {View} view
  */
@@ -45,7 +48,8 @@ export function render(root, view) {
 }
 
 /**
- * Returns the children with their keys. An absent child keeps its place, so that its siblings keep theirs.
+ * Flattens nested views into a map from key to child. A child without an explicit key is keyed by its
+ * position. Empty children still take up a position, so that their siblings' keys don't change.
  * @param {View} view
  * @param {string} place
  * @param {Map<string, Description | string>} found

@@ -1,4 +1,4 @@
-// Numbers, sizes and times in words.
+// Formats numbers, sizes and times for display.
 
 const whole = new Intl.NumberFormat("en", { maximumFractionDigits: 0 });
 const short = new Intl.NumberFormat("en", { maximumSignificantDigits: 3 });
@@ -9,7 +9,8 @@ export function count(value) {
 }
 
 /**
- * Returns a measured value with about two digits, and all before the point.
+ * Formats a measurement with about two significant digits, but never rounds off digits before the decimal
+ * point.
  * @param {number} value
  */
 export function measure(value) {
@@ -65,7 +66,7 @@ export function dateAndTime(time) {
 }
 
 /**
- * Returns a text of the API as a sentence.
+ * Turns a message from the API into a sentence, with a capital letter and final punctuation.
  * @param {string} text
  */
 export function sentence(text) {

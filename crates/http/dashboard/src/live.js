@@ -1,4 +1,7 @@
-// Draws the page when something has changed. A source of data runs for as long as the page uses it.
+// Redraws the page when something changes, and manages the data sources that the page uses.
+//
+// A source, such as a poll or an event stream, starts the first time a view calls `use` with its key. It
+// stops after the first redraw that doesn't use it.
 
 /** @type {Map<string, { source: { stop(): void }, isUsed: boolean }>} */
 const sources = new Map();
@@ -11,12 +14,12 @@ let isDue = false;
  */
 export function start(drawPage) {
   draw = drawPage;
-  // Ages and warnings of stale data change without an answer.
+  // Redraw every second, because ages and stale-data warnings change even when no response arrives.
   setInterval(redraw, 1000);
   redraw();
 }
 
-/** Draws the page before the next frame. A hidden tab has no frames. */
+/** Schedules a redraw for the next animation frame. A hidden tab gets no frames, so it isn't redrawn. */
 export function redraw() {
   if (isDue) return;
   isDue = true;
@@ -46,7 +49,7 @@ export function use(key, create) {
 }
 
 /**
- * Returns a state of the page that lasts while the page uses it, such as the text of a filter.
+ * Returns a state object, such as a filter's text, that is kept for as long as each redraw uses it.
  * @template {object} T
  * @param {string} key
  * @param {T} initial
@@ -56,7 +59,7 @@ export function useState(key, initial) {
   return use(key, () => ({ ...initial, stop() {} }));
 }
 
-/** Returns all sources that run. */
+/** Returns all running sources. */
 export function running() {
   return Array.from(sources.values(), (entry) => entry.source);
 }

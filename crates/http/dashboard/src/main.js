@@ -1,4 +1,5 @@
-// Starts the dashboard. Each page is a function from the present data to a description of its elements.
+// Starts the dashboard. Each page is a function that turns the current data into a description of its
+// elements.
 
 import { access } from "./data/api.js";
 import { useClusterName } from "./data/cluster.js";

@@ -1,13 +1,13 @@
-// The place in the dashboard, which is in the fragment of its address: `#/resources?path=/jobs`.
+// Routing. The current page and its parameters are in the URL's fragment, as in `#/resources?path=/jobs`.
 
-/** Returns the present page and its parameters. */
+/** Returns the current page and its parameters. */
 export function route() {
   const [, page = "", query = ""] = /^#\/([^?]*)\??(.*)$/s.exec(location.hash) ?? [];
   return { page, params: new URLSearchParams(query) };
 }
 
 /**
- * Returns the address of a page.
+ * Returns the URL fragment that links to a page.
  * @param {string} page
  * @param {Record<string, string>} params
  */

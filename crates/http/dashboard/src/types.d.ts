@@ -1,11 +1,11 @@
-// The answers of the API, as far as the dashboard reads them. `/v1/openapi.json` describes them in full.
+// The parts of the API's responses that the dashboard reads. `/v1/openapi.json` describes them in full.
 
-/** A user's JSON, exactly as the API has written it. */
+/** A user's JSON as unparsed text, exactly as the API returned it. */
 type RawJson = string;
 
 interface ClusterStatus {
   cluster: string | null;
-  /** Absent if a proxy passed the request to a server before 0.1.6. */
+  /** Absent if a proxy forwarded the request to a server older than 0.1.6. */
   name?: string | null;
   leader: number | null;
   term: number;
@@ -72,7 +72,7 @@ interface Participant {
   role: string;
   detail: string;
   token: number | null;
-  /** Absent if a proxy has passed the request to a server before 0.1.4. */
+  /** Absent if a proxy forwarded the request to a server older than 0.1.4. */
   token_text?: string | null;
   revoked: boolean;
   duration_ms: number | null;

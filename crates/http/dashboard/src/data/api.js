@@ -1,21 +1,22 @@
-// Requests to the API, with the operator's token.
+// Sends requests to the HTTP API, using the operator's access token.
 
 import { redraw } from "../live.js";
 import { parse } from "./json.js";
 
-/** The address is relative to this file, because a program may serve the dashboard below a prefix. */
+/** The API's URL is relative to this file, because an application may serve the dashboard under a prefix. */
 const BASE = new URL("../../v1/", import.meta.url);
 const TOKEN_KEY = `atomix token ${BASE.pathname}`;
-/** Longer than the gateway's own wait for the cluster, so that its explanation arrives. */
+/** Longer than the gateway's own timeout, so that we receive its more specific error message. */
 const TIMEOUT_MS = 25_000;
 
 /** @typedef {Record<string, string | number | null | undefined>} Query */
 /**
- * `version` makes a write conditional on that version, or on there being no value if it is `null`.
+ * `version` makes a write conditional on the value having that version. If `version` is `null`, the write
+ * succeeds only if there is no value.
  * @typedef {{ method?: string, query?: Query, signal?: AbortSignal, raw?: string[], lastEventId?: string, body?: RawJson, version?: string | null }} Options
  */
 
-/** An error of the API. Status 0 means that no answer has arrived. */
+/** An error from the API. Status 0 means that no response arrived. */
 export class Problem extends Error {
   /** @param {{ status: number, detail: string, code?: string, effect?: string }} body */
   constructor({ status, detail, code = "", effect = "unknown" }) {
@@ -25,7 +26,7 @@ export class Problem extends Error {
     this.effect = effect;
   }
 
-  /** Whether the same request will fail again. */
+  /** Whether retrying the same request is pointless. */
   get isFinal() {
     return this.status >= 400 && this.status < 500 && this.status !== 429;
   }
@@ -37,7 +38,7 @@ export class Problem extends Error {
   }
 
   /**
-   * Returns a problem that the page itself found, and after which nothing has changed.
+   * Returns an error for a problem that the dashboard detected itself, before anything was changed.
    * @param {string} detail
    */
   static notDone(detail) {
@@ -47,14 +48,15 @@ export class Problem extends Error {
 
 export const access = {
   token: sessionStorage.getItem(TOKEN_KEY),
-  /** Whether the page asks for a token. */
+  /** Whether the sign-in form is showing. */
   isAsking: false,
-  /** The reason why the last token was refused. */
+  /** Why the last token was rejected. */
   refusal: "",
 };
 
 /**
- * Keeps a token for this tab, or forgets it. The page loads again, so no data of the earlier caller stays.
+ * Stores the access token for this tab, or removes it if `token` is `null`. Then reloads the page, so that
+ * none of the previous user's data remains.
  * @param {string | null} token
  */
 export function changeToken(token) {
@@ -64,7 +66,8 @@ export function changeToken(token) {
 }
 
 /**
- * Returns the route of a resource. The slashes are encoded, or the browser would resolve a name such as `..`.
+ * Returns the route for the resource at `path`. Slashes are encoded, because the browser would otherwise
+ * resolve path segments such as `..`.
  * @param {string} route
  * @param {string} path
  */
@@ -73,7 +76,8 @@ export function at(route, path) {
 }
 
 /**
- * Returns a successful response when its head has arrived.
+ * Sends a request, and returns the response as soon as its headers arrive. Throws a `Problem` for an error
+ * status.
  * @param {string} route
  * @param {Options} options
  */
@@ -82,8 +86,8 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
   for (const [name, value] of Object.entries(query)) {
     if (value !== null && value !== undefined) url.searchParams.set(name, String(value));
   }
-  // Over plain HTTP, a browser does not say from which page a GET comes. Only the gateway's own pages can add
-  // a header to it.
+  // Over plain HTTP, browsers don't identify the origin of a GET request. Only a same-origin page can add a
+  // custom header, so this one tells the gateway that the request isn't cross-site.
   const headers = new Headers({ "x-requested-with": "atomix-dashboard" });
   if (access.token) headers.set("authorization", `Bearer ${access.token}`);
   if (lastEventId) headers.set("last-event-id", lastEventId);
@@ -94,11 +98,11 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
     body,
     headers,
     signal,
-    // Without `no-store`, a browser lets equal requests wait for each other.
+    // Without `no-store`, the browser makes identical requests wait for each other.
     cache: "no-store",
-    // Under the page's policy `no-referrer`, some browsers send `Origin: null` with a write.
+    // Under the page's `no-referrer` policy, some browsers would send `Origin: null` with a write.
     referrerPolicy: "same-origin",
-    // The gateway compares a referrer with `Host`, which a proxy may have changed.
+    // Omit the referrer, because the gateway would compare it with `Host`, which a proxy may have rewritten.
     referrer: "",
   });
   if (response.ok) return response;
@@ -109,7 +113,7 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
       ? await response.json()
       : { status, detail: `a proxy in front of Atomix returned HTTP status ${status}` },
   );
-  // Each caller with any right may read the status.
+  // Any permission is enough to read the status, so a user who can't read it needs to sign in.
   if (status === 401 || (problem.code === "forbidden" && route === "cluster/status")) {
     access.isAsking = true;
     access.refusal = access.token ? problem.message : "";
@@ -119,7 +123,7 @@ export async function send(route, { method = "GET", query = {}, signal, lastEven
 }
 
 /**
- * Returns the JSON of an answer. The fields in `options.raw` stay unparsed.
+ * Sends a request and returns its parsed JSON response. The fields in `options.raw` are left as JSON strings.
  * @param {string} route
  * @param {Options} options
  * @returns {Promise<any>}

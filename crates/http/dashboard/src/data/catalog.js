@@ -1,13 +1,13 @@
-// All resources below a folder, as a tree with sums of their sizes.
+// The catalog: a tree of all resources under a folder, with the total count and size of each subtree.
 
 import { call } from "./api.js";
 import { usePoll } from "./poll.js";
 
-/** Resources of one request. The page stays fluent while it adds so many to the tree. */
+/** The number of resources per request, small enough that adding them to the tree doesn't freeze the page. */
 const PAGE = 5000;
 const FOLDER_KEY = "atomix folder";
 
-/** The folder that the pages show. A caller without the right `read` at `/` must name its own. */
+/** The folder that the pages show. A user without `read` permission at `/` must choose one they can read. */
 export const scope = { under: sessionStorage.getItem(FOLDER_KEY) ?? "/" };
 
 /** @param {string} folder */
@@ -16,15 +16,15 @@ export function setScope(folder) {
   sessionStorage.setItem(FOLDER_KEY, scope.under);
 }
 
-/** A path. It may have both a resource and children. */
+/** One path in the tree. A path can have both a resource and children. */
 export class TreeNode {
   /** @type {Resource | undefined} */
   resource;
   /** @type {TreeNode[]} */
   children = [];
-  /** Number of the resources here and below. */
+  /** The number of resources at and below this path. */
   count = 0;
-  /** Their bytes. */
+  /** The total size of the resources at and below this path. */
   bytes = 0;
 
   /**
@@ -36,7 +36,7 @@ export class TreeNode {
     this.parent = parent;
     /** @type {number} */
     this.depth = parent ? parent.depth + 1 : 0;
-    /** The path as a filter compares it. */
+    /** The path in lowercase, for case-insensitive filtering. */
     this.folded = path.toLowerCase();
   }
 
@@ -48,7 +48,7 @@ export class TreeNode {
 export class Catalog {
   root = new TreeNode("", undefined);
   nodes = new Map([["", this.root]]);
-  /** The nodes with a resource. @type {TreeNode[]} */
+  /** The nodes that have a resource. @type {TreeNode[]} */
   resources = [];
   /** @type {Resource[]} */
   queues = [];
@@ -80,7 +80,10 @@ export class Catalog {
   }
 }
 
-/** The first catalog appears while it grows. A later one replaces it when it is complete. */
+/**
+ * Polls the catalog. The first load is shown as it arrives. Later loads replace the catalog only once they
+ * are complete.
+ */
 export function useCatalog() {
   const { under } = scope;
   /** @type {(signal: AbortSignal, poll: import("./poll.js").Poll<Catalog>) => Promise<Catalog>} */

@@ -1,13 +1,13 @@
-// The cluster's status, the caller's rights, and what this tab has seen of both over time.
+// Polls the cluster's status and the user's permissions, and records the history for the overview page.
 
 import { call } from "./api.js";
 import { usePoll } from "./poll.js";
 
 /** @typedef {{ at: number, value: number | null }} Point */
 
-/** The time that the charts show. */
+/** The time span that the charts show. */
 export const WINDOW_MS = 120_000;
-/** Maximum time between two points that a line connects. */
+/** The longest interval between two points that a chart still connects with a line. */
 export const GAP_MS = 3500;
 const STATUS_PAUSE_MS = 200;
 const SAMPLE_MS = 1000;
@@ -35,7 +35,8 @@ export function useStatus() {
     sample(status);
     return status;
   };
-  // The gateway shares one round of questions between all requests, so a slow answer needs no longer pause.
+  // Don't back off after slow responses. The gateway shares its status queries among all requests, so
+  // frequent polling adds little load.
   return usePoll("status", STATUS_PAUSE_MS, load, 0);
 }
 
@@ -45,7 +46,9 @@ export function useClusterName() {
   return status?.name ?? (status?.cluster ? `cluster ${status.cluster.slice(0, 8)}` : undefined);
 }
 
-/** Returns whether the caller has the `manage` permission at `/`. That is unknown until a leader has answered. */
+/**
+ * Returns whether the user has the `manage` permission at `/`, or `undefined` until a leader has responded.
+ */
 export function useManages() {
   /** @type {(signal: AbortSignal) => Promise<Probe>} */
   const load = async (signal) => {
@@ -57,7 +60,7 @@ export function useManages() {
 }
 
 /**
- * Returns the leader's own status, if it answers.
+ * Returns the leader's own status, or `null` if there is no leader or it isn't responding.
  * @param {ClusterStatus} status
  */
 export function leaderOf(status) {
@@ -87,12 +90,12 @@ function sample(status) {
   const rate = ({ server, status: now }, counter) => {
     const then = before.status.members.find((member) => member.server === server)?.status;
     const ms = now && then ? at - now.age_ms - (before.at - then.age_ms) : 0;
-    // A restart sets the counters back.
+    // A restart resets the counters, so the difference can be negative.
     return now && then && ms > 0
       ? (Math.max(0, now.counters[counter] - then.counters[counter]) * 1000) / ms
       : 0;
   };
-  // A follower that catches up applies old commands, so only the leader counts.
+  // Count writes only on the leader, because a follower that is catching up also applies old commands.
   const leader = status.members.find((member) => member.server === status.leader);
   add(history.writes, leader ? rate(leader, "commands_applied") : 0);
   add(

@@ -14,16 +14,21 @@ const SETTLE_MS = 1500;
 
 /** @type {(signal: AbortSignal, poll: Poll<DoctorReport>) => Promise<DoctorReport>} */
 function load(signal, poll) {
-  // The doctor waits for unresponsive servers, which must not make its last findings look out of date.
+  // The doctor can take a while if servers are unresponsive. Report progress in the meantime, so that the
+  // previous findings aren't marked as stale.
   const waiting = setInterval(() => poll.noteProgress(), 1000);
   return call("cluster/doctor", { signal }).finally(() => clearInterval(waiting));
 }
 
-/** Returns `undefined` unless the user may run the doctor. `isRunning` means that new findings are due. */
+/**
+ * Returns the doctor's poll, or `undefined` unless the user may run the doctor. `isRunning` is true while a
+ * check is in progress or about to start.
+ */
 export function useDoctor() {
   const manages = useManages();
   const status = useStatus().data;
-  // Without a leader the permission can't be checked, but that is when the findings matter most.
+  // Without a leader, we can't check the user's permission. Try the doctor anyway, because that is when its
+  // findings matter most.
   if (manages === false || (manages === undefined && (!status || leaderOf(status)))) return undefined;
   const poll = usePoll("doctor", PAUSE_MS, load);
   const changed = history.changes[0]?.at ?? 0;

@@ -1,4 +1,4 @@
-// Reads users' JSON without `JSON.parse`, which would round large integers and reorder keys.
+// Handles users' JSON as text, because `JSON.parse` would round large integers and reorder keys.
 
 const TOKEN = /"[^"\\]*(?:\\.[^"\\]*)*"|[{}[\],:]|[^\s"{}[\],:]+/g;
 
@@ -37,7 +37,7 @@ export function parse(text, rawFields) {
 }
 
 /**
- * Returns JSON with one line for each field and element.
+ * Pretty-prints JSON, with each field and array element on its own line.
  * @param {RawJson} json
  */
 export function indented(json) {

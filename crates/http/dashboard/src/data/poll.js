@@ -1,15 +1,18 @@
-// Repeats a request while the page uses its answer and the tab is visible.
+// Repeats a request for as long as the page uses its result and the tab is visible.
 
 import { redraw, running, use } from "../live.js";
 import { call, Problem } from "./api.js";
 
-/** Time for which a request may be open before the data counts as stale. */
+/** How long a request can be in flight before the previous data counts as stale. */
 const OVERDUE_MS = 2500;
-/** Pause after a refusal. The servers log each denial. */
+/** The pause after a rejected request. It is long because the servers log every denial. */
 const AFTER_REFUSAL_MS = 60_000;
-/** Shortest pause between two requests. */
+/** The minimum pause between two requests. */
 const LEAST_PAUSE_MS = 150;
-/** A pause is this many times as long as its request, so that a large list costs the leader little. */
+/**
+ * The pause after a request is this many times the request's duration, so that polling a large list puts
+ * little load on the leader. The result is limited to between 1 and 20 times the poll's usual pause.
+ */
 const RESTRAINT = 8;
 
 /** @template T */
@@ -40,19 +43,19 @@ export class Poll {
     return this.#openSince !== undefined;
   }
 
-  /** Whether there is data that a later request has failed to confirm. */
+  /** Whether the data may be out of date, because the latest request failed or is overdue. */
   get isStale() {
     const isOverdue = performance.now() - (this.#openSince ?? Infinity) > OVERDUE_MS;
     return this.data !== undefined && (this.error !== undefined || isOverdue);
   }
 
-  /** Tells that a long request makes progress. */
+  /** Records that a long request is making progress, so that it doesn't count as overdue. */
   noteProgress() {
     this.#openSince = performance.now();
     redraw();
   }
 
-  /** Asks again soon, also if a request is open now. */
+  /** Schedules another request soon, even if one is already in flight. */
   refresh() {
     this.#isDue = true;
     this.#wake();
@@ -89,7 +92,7 @@ export class Poll {
         pause = this.error.isFinal ? AFTER_REFUSAL_MS : 1000;
       }
       this.#openSince = undefined;
-      // The events of a busy map ask for a refresh all the time.
+      // Always pause briefly, even if a refresh is due, because a busy map's events request one constantly.
       const least = Math.min(pause, Math.max(LEAST_PAUSE_MS, performance.now() - begun), 1000);
       redraw();
       await new Promise((resolve) => setTimeout(resolve, least));
@@ -131,7 +134,7 @@ export function useRoute(route, pauseMs, options = {}) {
   return usePoll(key, pauseMs, (signal) => call(route, { ...options, signal }));
 }
 
-/** Reads all that the page shows again. */
+/** Refreshes every poll that the page is using. */
 export function refreshAll() {
   for (const source of running()) {
     if (source instanceof Poll) source.refresh();

@@ -1,13 +1,16 @@
-// Follows server-sent events. `EventSource` can't send a token, so this reads them from `fetch`.
+// Follows a stream of server-sent events. We use `fetch`, because `EventSource` can't send an access token.
 
 import { redraw } from "../live.js";
 import { at, call, Problem, send } from "./api.js";
 
 const RETRY_MS = 1000;
-/** The gateway sends a comment each 15 s, so a longer silence means that the connection is dead. */
+/** The gateway sends a heartbeat every 15 s, so a connection that is idle for this long is dead. */
 const SILENCE_MS = 40_000;
 
-/** A stream is closed while the tab is hidden, because all tabs share six connections to a server. */
+/**
+ * An event stream that reconnects automatically. It disconnects while the tab is hidden, because browsers
+ * allow only six HTTP/1.1 connections to a server across all tabs.
+ */
 export class Stream {
   /** @type {"connecting" | "live" | "suspended" | "ended"} */
   state = "connecting";
@@ -22,7 +25,7 @@ export class Stream {
   /**
    * @param {string} noun such as `maps`
    * @param {string} path
-   * @param {(name: string, data: RawJson) => void} listener gets each event, also `ready` and `gap`
+   * @param {(name: string, data: RawJson) => void} listener receives every event, including `ready` and `gap`
    */
   constructor(noun, path, listener) {
     this.#listener = listener;
@@ -46,7 +49,7 @@ export class Stream {
       const { signal } = this.#attempt;
       try {
         if (!document.hidden) {
-          // A watch creates its resource, and looking at a deleted one must not bring it back.
+          // Check that the resource still exists, because watching a deleted resource would recreate it.
           const found = await call("cluster/resources", { query: { under: path, limit: 1 }, signal });
           if (found.resources[0]?.path !== path)
             throw new Problem({ status: 404, detail: "the resource no longer exists" });

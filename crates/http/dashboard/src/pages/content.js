@@ -1,4 +1,4 @@
-// One resource: its size, its live content, and its holders and waiters.
+// The details of one resource: its size, its live content, and its holders and waiters.
 
 import { at, call, Problem } from "../data/api.js";
 import { useRoute } from "../data/poll.js";
@@ -31,10 +31,13 @@ import { counterView, leaderView, valueView } from "./variables.js";
 /** @import { Poll } from "../data/poll.js" */
 
 const MAP_PAGE = 50;
-/** The gateway closes a map that nobody reads for 10 seconds, and both closing and opening write to the log. */
+/**
+ * The gateway closes a map after 10 seconds without a read. Poll more often than that, because closing and
+ * reopening the map both write to the log.
+ */
 const MAP_PAUSE_MS = 5000;
 const MAX_MESSAGES = 100;
-/** Number of elements in a full sample of a set or a multimap. */
+/** The maximum number of elements that the API returns in a sample of a set or a multimap. */
 const SAMPLE = 100;
 
 /** @type {Map<string, (path: string) => View>} */
@@ -106,7 +109,8 @@ function askToDelete({ path, kind, entries }) {
       "This permanently deletes the resource's data, and clients that have it open will get errors. Resources below this path are kept.",
     verb: "Delete",
     run: async () => {
-      // The list may be a minute old. A resource that is in use still changes a little meanwhile.
+      // The list may be up to a minute old, so check that this is still the resource that the user saw. Allow
+      // for some growth, because a resource that is in use keeps changing.
       const [now] = (await call("cluster/resources", { query: { under: path, limit: 1 } })).resources;
       if (now?.path === path && (now.kind !== kind || now.entries > 2 * entries)) {
         const content = `${now.kind} with ${counted(now.entries, "entry", "entries")}`;
@@ -122,7 +126,8 @@ function askToDelete({ path, kind, entries }) {
 }
 
 /**
- * Each event, also `ready` and `gap`, makes the page read its entries again. So it never differs for long.
+ * Shows a map's entries. Every event, including `ready` and `gap`, reloads them, so they are never stale for
+ * long.
  * @param {string} path
  */
 function mapView(path) {

@@ -18,7 +18,7 @@ import { changedMeanwhile, EDIT_ADVICE, timeToLive, writeIf } from "./writes.js"
 const keyOf = ({ key }) => ({ key, json_key: "true" });
 
 /**
- * Returns a button that reads an entry's TTL and then counts down. The page can't read TTLs by itself,
+ * Returns a button that reads an entry's TTL and then counts down. The page doesn't read TTLs automatically,
  * because each read writes to the log.
  * @param {string} path
  * @param {Entry} entry
@@ -37,7 +37,7 @@ export function ttlButton(path, entry) {
     }
   };
   const left = ttl.expires - performance.now();
-  // An entry that is still listed after its time was probably renewed.
+  // If the entry is still listed after it should have expired, its TTL was probably renewed.
   const label = !ttl.isKnown || left < 0 ? "Show" : left === Infinity ? "None" : duration(left);
   return button(label, read, { tone: "link", name: `${label} TTL of entry ${visible(entry.key, 80)}` });
 }

@@ -1,4 +1,4 @@
-// The members of a group, and those that own shards.
+// Shows the members of a group or of a shards resource.
 
 import { at } from "../data/api.js";
 import { useRoute } from "../data/poll.js";
@@ -8,7 +8,7 @@ import { jsonCell, text, visible } from "../parts/text.js";
 
 /** @import { Poll } from "../data/poll.js" */
 
-/** Shards without an owner that the page names. */
+/** The maximum number of unowned shards to list by name. */
 const NAMED = 10;
 
 /** @param {string} path */

@@ -1,4 +1,4 @@
-// The page of holders and waiters.
+// The Holders page, which lists the holders and waiters of all resources in the selected folder.
 
 import { scope } from "../data/catalog.js";
 import { useRoute } from "../data/poll.js";

@@ -1,4 +1,4 @@
-// The members on the overview, with the controls of `atomix dev`.
+// The server cards on the overview page, including the fault injection buttons of `atomix dev`.
 
 import { call, Problem } from "../data/api.js";
 import { useManages } from "../data/cluster.js";
@@ -41,7 +41,7 @@ function roleOf({ status, server, kind }, cluster) {
   if (status.role === "leader")
     return server === cluster.leader ? ["leader", "accent"] : ["former leader", "warn"];
   if (kind === "reserve") return [kind, "plain"];
-  // The two phases of an election mean the same to an operator.
+  // Operators don't need to distinguish the pre-vote phase from the election itself.
   if (status.role === "pre-candidate") return ["candidate", "warn"];
   return [
     status.role === "follower" && kind !== "voter" ? kind.replace("learner", "standby") : status.role,
@@ -123,7 +123,7 @@ function controls(server, condition, conditions) {
     const options = wanted === "running" ? { tone: "primary" } : { obstacle };
     return button(label, () => change(wanted), { ...options, key, name: `${label} server ${server}` });
   };
-  // The button that undoes a fault has the key of the one that has caused it, so it gets the focus.
+  // The undo button has the same key as the button that caused the fault, so it keeps the focus.
   const undo = control(
     condition === "killed" ? "Restart" : condition === "frozen" ? "Unfreeze" : "Reconnect",
     "running",

@@ -1,4 +1,4 @@
-// The overview: members, charts, findings, and the changes that this tab has seen.
+// The Overview page: the servers, charts, the doctor's findings, and the changes since this tab was opened.
 
 import { history, leaderOf, useManages, useStatus } from "../data/cluster.js";
 import { useDoctor } from "../data/doctor.js";
@@ -15,8 +15,8 @@ import { members } from "./members.js";
 /** @type {Record<string, string>} */
 const SEVERITIES = { critical: "bad", warning: "warn" };
 /**
- * The page for each subject of a finding, and where its text names a resource. Findings about servers have
- * no link, because the overview is their page.
+ * For each subject of a finding, the page to link to, and a pattern that extracts the resource's path from
+ * the finding's text. Findings about servers have no link, because the servers are already on this page.
  * @type {Record<string, { page: string, path?: RegExp }>}
  */
 const PAGES = {

@@ -1,4 +1,4 @@
-// What an operator does to a queue and its tasks. Each action asks first.
+// The actions that an operator can take on a queue and its tasks. Each one asks for confirmation first.
 
 import { at, call } from "../data/api.js";
 import { counted } from "../format.js";

@@ -14,7 +14,7 @@ import { href } from "../route.js";
 
 const PAUSE_MS = 3000;
 const MAX_PARTICIPANTS = 10_000;
-/** How many queues are asked one by one for a user who can't list the dead tasks of the whole cluster. */
+/** The most queues to poll individually, if the user can't list the dead tasks of the whole cluster. */
 const MAX_ASKED = 20;
 
 /**

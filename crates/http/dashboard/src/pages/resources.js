@@ -1,4 +1,4 @@
-// The page of resources: their tree, and the content of one.
+// The Resources page, which shows the resource tree and the content of the selected resource.
 
 import { useCatalog } from "../data/catalog.js";
 import { h } from "../dom.js";

@@ -1,4 +1,4 @@
-// The page of sessions, and that of one session.
+// The Sessions page, which shows either the list of sessions or the details of one session.
 
 import { call } from "../data/api.js";
 import { useManages } from "../data/cluster.js";

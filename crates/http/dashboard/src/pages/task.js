@@ -1,4 +1,4 @@
-// One task in a list: its options, its times, its data and its errors.
+// Shows one task in a list, with its options, timestamps, payload and errors.
 
 import { h } from "../dom.js";
 import { counted, dateAndTime, duration } from "../format.js";
@@ -10,11 +10,12 @@ import { askToCancel, askToDiscard, askToRevive } from "./queue_actions.js";
 
 /** @import { View } from "../dom.js" */
 
-/** The delay of a response varies, so a clock time only moves if it is off by more than this. */
+/** Response times vary, so a displayed time is only updated if a new estimate differs by more than this. */
 const JITTER_MS = 2500;
 
 /**
- * Shows a clock time along with its distance from now. The API only reports the distance.
+ * Shows an absolute time along with the time relative to now. The API only reports relative times, so the
+ * absolute time is an estimate.
  * @param {string} key
  * @param {number} estimate in Unix milliseconds
  * @returns {View}

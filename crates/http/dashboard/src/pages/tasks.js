@@ -1,4 +1,4 @@
-// The page of task queues, with the errors of their tasks.
+// The Tasks page, which lists the task queues and shows the tasks in the selected one.
 
 import { at } from "../data/api.js";
 import { useCatalog } from "../data/catalog.js";
@@ -37,7 +37,7 @@ const PAGE = 25;
 export function tasks(params) {
   const poll = useCatalog();
   const state = useState("queues", { filter: "", first: /** @type {string | undefined} */ (undefined) });
-  // The default stays, so that a new queue does not replace the one in sight.
+  // Remember the default selection, so that a newly created queue doesn't replace the one being viewed.
   state.first ??= poll.data?.queues[0]?.path;
   const selected = params.get("path") ?? state.first;
   /** @param {import("../data/catalog.js").Catalog} catalog */

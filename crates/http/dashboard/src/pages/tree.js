@@ -1,4 +1,4 @@
-// The tree of resources. Only the rows in sight are elements, so its size does not matter.
+// The resource tree. Only the visible rows are rendered, so the tree can be very large.
 
 import { h } from "../dom.js";
 import { bytes, count } from "../format.js";
@@ -10,28 +10,28 @@ import { href } from "../route.js";
 /** @import { Catalog, TreeNode } from "../data/catalog.js" */
 /** @typedef {{ filter: string, isBySize: boolean }} Order */
 
-/** Height of a row, as in the style sheet. */
+/** The height of a row in pixels. This must match the style sheet. */
 const ROW = 32;
-/** Rows beyond each edge, which appear while the next frame is drawn. */
+/** Extra rows to render above and below the viewport, which cover scrolling until the next redraw. */
 const SPARE = 10;
-/** Browsers limit the height of an element. A longer list moves faster than its scroll bar. */
+/** Browsers limit an element's height. In a taller list, the rows scroll faster than the scroll position. */
 const MAX_HEIGHT = 8_000_000;
-/** A tree with at most so many nodes begins open. */
+/** A tree with at most this many nodes starts out fully expanded. */
 const SMALL = 60;
 
 class Tree {
-  /** The folders whose state differs from the default. @type {Map<string, boolean>} */
+  /** Whether each folder is expanded, where that overrides the default. @type {Map<string, boolean>} */
   toggled = new Map();
   /** @type {boolean | undefined} */
   isOpenByDefault;
   /** @type {TreeNode[]} */
   rows = [];
   isFlat = false;
-  /** The row that the keys act on. */
+  /** The index of the row that keyboard commands act on. */
   cursor = 0;
   /** @type {HTMLElement | undefined} */
   element;
-  /** What the rows were made from. @type {unknown[]} */
+  /** The inputs that `rows` was computed from, used to skip recomputing it. @type {unknown[]} */
   inputs = [];
   /** @type {string | null} */
   revealed = null;
@@ -93,7 +93,7 @@ class Tree {
     return rows;
   }
 
-  /** Returns the measures of the scrolling. The rows move `ratio` times as far as the scroll position. */
+  /** Returns the scroll geometry. The rows move `ratio` times as far as the scroll position. */
   viewport() {
     const sight = this.element?.clientHeight ?? innerHeight;
     const full = this.rows.length * ROW;
@@ -119,7 +119,7 @@ class Tree {
     const node = this.rows[row];
     if (!node) return;
     this.cursor = row;
-    // A resource with children keeps them in sight while an operator looks at its content.
+    // Selecting an expanded resource shows its content without collapsing it. A second click collapses it.
     if (!node.resource || this.revealed === node.path || !this.isOpen(node))
       this.setOpen(node, !this.isOpen(node));
     this.revealed = node.path;

@@ -1,4 +1,4 @@
-// The live content of values, counters and elections.
+// Shows the live content of values, counters and elections.
 
 import { at, Problem, send } from "../data/api.js";
 import { parse } from "../data/json.js";
@@ -76,7 +76,8 @@ export function leaderView(path) {
 }
 
 /**
- * Events carry no version, so this reads the value again together with its version.
+ * Opens the edit dialog. Events don't include a version, so this first reads the value again with its
+ * version.
  * @param {string} path
  */
 async function askToEdit(path) {

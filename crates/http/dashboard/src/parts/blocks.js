@@ -1,4 +1,4 @@
-// The blocks of which the pages consist.
+// The components that the pages are built from.
 
 import { scope, setScope } from "../data/catalog.js";
 import { h } from "../dom.js";
@@ -8,7 +8,7 @@ import { message } from "./text.js";
 
 /** @import { View } from "../dom.js" */
 
-/** Rows that a list shows at first, and adds on demand. */
+/** The number of rows that a list shows initially, and that each "Show more" click adds. */
 const ROWS = 100;
 
 /** @type {(title: string, summary: View, ...tools: View[]) => View} */
@@ -64,7 +64,8 @@ export function facts(rows) {
 }
 
 /**
- * Returns a button. With an `obstacle` it does nothing, but keeps its focus and tells the reason.
+ * Returns a button. If `obstacle` is set, the button does nothing and shows that text as its tooltip. Unlike
+ * a disabled button, it can still have the focus.
  * @param {string} label
  * @param {() => void} action
  * @param {{ obstacle?: string | false, tone?: string, name?: string, key?: string, pressed?: boolean }} options
@@ -83,7 +84,7 @@ export function button(label, action, { obstacle, tone, name, key, pressed } = {
 }
 
 /**
- * Returns a field that writes each change into `state.filter`.
+ * Returns a search field that stores its text in `state.filter` as the user types.
  * @param {string} label
  * @param {{ filter: string }} state
  */
@@ -102,7 +103,7 @@ export function filterField(label, state) {
   });
 }
 
-/** Returns the field for the folder that the pages show. */
+/** Returns the field in which the user chooses the folder that the pages show. */
 export function scopeField() {
   /** @param {{ target: HTMLInputElement }} event */
   const onchange = ({ target }) => {
@@ -118,8 +119,8 @@ export function scopeField() {
 }
 
 /**
- * Returns a table. A head that begins with `#` has a column of numbers, and one with `!` a column of buttons.
- * @param {string} name its class, which sets the widths of its columns
+ * Returns a table. Prefix a heading with `#` for a column of numbers, or with `!` for a column of buttons.
+ * @param {string} name the table's CSS class, which sets the column widths
  * @param {string[]} heads
  * @param {{ key: string | number, cells: View[], class?: string | false }[]} rows
  */
@@ -144,7 +145,7 @@ export function table(name, heads, rows) {
 }
 
 /**
- * Shows the first rows of a list, and a button for more.
+ * Shows the first rows of a list, with a button to show more.
  * @template T
  * @param {string} key
  * @param {T[]} rows
@@ -164,7 +165,7 @@ export function firstRows(key, rows, view) {
 }
 
 /**
- * Returns the cursor of a list that the API gives in pages, and the buttons that move it.
+ * Returns the current page cursor for a paginated API list, and a function that renders the paging buttons.
  * @param {string} key
  */
 export function usePages(key) {
@@ -185,11 +186,11 @@ export function usePages(key) {
 }
 
 /**
- * Shows the data of a poll. It says so if the data is missing or stale.
+ * Shows a poll's data, or a message while the data is loading or unavailable. Adds a warning to stale data.
  * @template T
  * @param {import("../data/poll.js").Poll<T>} poll
  * @param {(data: T) => View} view
- * @param {View} ifForbidden advice for a caller that lacks the right
+ * @param {View} ifForbidden advice to show if the user doesn't have permission
  * @returns {View}
  */
 export function loaded(poll, view, ifForbidden = null) {

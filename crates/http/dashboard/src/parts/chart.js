@@ -1,4 +1,4 @@
-// A chart of the last two minutes.
+// A line chart of the last two minutes.
 
 import { GAP_MS, history, WINDOW_MS } from "../data/cluster.js";
 import { h } from "../dom.js";
@@ -11,7 +11,8 @@ const WIDTH = 600;
 const HEIGHT = 100;
 
 /**
- * An axis: its marks from the top down at equal distances, and the share of its height that a value has.
+ * Builds a y-axis for the given values. `marks` are its evenly spaced labels from top to bottom, and `share`
+ * converts a value to a fraction of the chart's height.
  * @typedef {(values: number[]) => { marks: number[], share: (value: number) => number }} Scale
  */
 
@@ -24,7 +25,7 @@ export const linear = (values) => {
 };
 
 /**
- * One slow read during an election would flatten all other times on a linear axis.
+ * A log scale for latencies. On a linear scale, one slow read during an election would flatten all the rest.
  * @type {Scale}
  */
 export const logarithmic = (values) => {
@@ -35,7 +36,7 @@ export const logarithmic = (values) => {
 };
 
 /**
- * Splits a series where it has no value, so that no line stands for a time without data.
+ * Splits a series wherever values are missing, so that no line is drawn across a period without data.
  * @param {Point[]} points
  * @param {number} since
  */

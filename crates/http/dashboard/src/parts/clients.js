@@ -1,4 +1,4 @@
-// Clients, holders and waiters, and the revocation of a grant.
+// Shows clients, holders and waiters, and lets an operator revoke what a client holds.
 
 import { at, call } from "../data/api.js";
 import { useManages } from "../data/cluster.js";
@@ -22,7 +22,7 @@ const REVOCABLE = new Map([
 const ROLES = { holder: ["holding", "accent"], waiter: ["waiting", "plain"], watcher: ["watching", "plain"] };
 
 /**
- * Returns what the cluster has verified of a client.
+ * Returns the client's name and address, which the cluster verified.
  * @param {Client} client
  */
 export function verified({ name, address }) {
@@ -30,7 +30,7 @@ export function verified({ name, address }) {
 }
 
 /**
- * Returns what a client reports of itself.
+ * Returns the details that a client reports about itself, which aren't verified.
  * @param {Client} client
  */
 export function reported({ reported }) {
@@ -59,7 +59,7 @@ export function clientFacts(client) {
 }
 
 /**
- * Returns whether a gateway has opened the session for an HTTP caller. Other clients report a version.
+ * Returns whether a gateway opened the session on behalf of an HTTP client. Native clients report a version.
  * @param {Client} client
  */
 export function isHttpCaller({ reported }) {
@@ -99,7 +99,8 @@ function askToRevoke({ path, kind, detail, token, session, client }, caveat) {
  * @param {{ hasPaths: boolean, hasClients: boolean }} columns
  */
 export function participantTable(participants, { hasPaths, hasClients }) {
-  // Only a manager of the whole cluster can read the rules, so the cluster decides about other callers.
+  // Only a user who manages the whole cluster can read the ACL. For anyone else, we can't tell whether a
+  // revocation is allowed, so we offer the button and let the cluster decide.
   const caveat = useManages() === false ? " You need the manage permission for this path." : "";
   /** @type {(participant: Participant, index: number, all: Participant[]) => Parameters<typeof table>[2][0]} */
   const row = (participant, index, all) => {

@@ -1,4 +1,4 @@
-// Asks for a confirmation before an action, and reports its result.
+// Asks the user to confirm an action, and then reports the result.
 
 import { Problem } from "../data/api.js";
 import { useClusterName } from "../data/cluster.js";
@@ -12,7 +12,8 @@ import { message, text } from "./text.js";
 /** @import { View } from "../dom.js" */
 
 /**
- * It holds the values that the operator has seen, so no later update can change what the action hits.
+ * A confirmation dialog. It captures the values that the operator saw, so that a later page update can't
+ * change what the action applies to.
  * @typedef {object} Question
  * @property {string} title
  * @property {[string, View][]} subject
@@ -21,7 +22,7 @@ import { message, text } from "./text.js";
  * @property {string} verb
  * @property {string} [dismissal] the label of the button that closes the dialog, if "Cancel" would be ambiguous
  * @property {string} [tone] the color of the button, which is `danger` by default
- * @property {() => Promise<string>} run returns the report of a success
+ * @property {() => Promise<string>} run performs the action, and returns the success message
  */
 
 const REPORT_MS = 8000;
@@ -39,7 +40,7 @@ export function confirm(question) {
 }
 
 /**
- * Shows a sentence for some seconds.
+ * Shows a status message for a few seconds.
  * @param {string} text
  */
 export function report(text) {
@@ -72,7 +73,7 @@ async function run(asked) {
   redraw();
 }
 
-/** The browser then returns the focus to the button that has opened the dialog. */
+/** Closes the dialog through the browser, which returns the focus to the button that opened it. */
 function close() {
   document.querySelector("dialog")?.close();
 }
@@ -112,7 +113,8 @@ export function dialog() {
   };
   /** @param {HTMLDialogElement} element */
   const drawn = (element) => {
-    // A closed dialog has this mark until its event arrives.
+    // Open the dialog only once. Otherwise, a redraw between closing it and its `close` event would reopen
+    // it.
     if (!element.hasAttribute("data-shown")) element.showModal();
     element.setAttribute("data-shown", "");
   };

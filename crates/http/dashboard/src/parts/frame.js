@@ -1,4 +1,4 @@
-// What surrounds each page: navigation, the cluster's health, the theme, and the form for a token.
+// The frame around every page (navigation, cluster health and the theme switch), and the sign-in form.
 
 import { access, changeToken } from "../data/api.js";
 import { leaderOf, useClusterName, useManages, useStatus } from "../data/cluster.js";
@@ -70,7 +70,8 @@ export function frame(pages, present, content) {
   const askForToken = () => {
     access.isAsking = true;
   };
-  // Only rules limit a caller, and a token adds nothing for a caller that has all rights.
+  // Offer to sign in only if the ACL restricts this user. A token is no use to someone who has all
+  // permissions.
   const isLimited = useManages() === false;
   const skip = () => document.querySelector("main")?.focus();
   return [

@@ -1,14 +1,17 @@
-// Shows users' text. It can't reorder the text around it, hide characters, or grow without bound.
+// Displays untrusted text safely, so that it can't reorder the surrounding text, hide characters or take up
+// unlimited space.
 
 import { indented, stringIn } from "../data/json.js";
 import { h } from "../dom.js";
 import { count } from "../format.js";
 
-/** Control characters, and those that change the direction or have no width. Joiners of scripts stay. */
+/**
+ * Matches control, bidirectional and zero-width characters, except the two joiners that some scripts need.
+ */
 const INVISIBLE = /(?![\u200c\u200d])[\p{Cc}\p{Cf}\p{Zl}\p{Zp}]/gu;
 
 /**
- * Returns a text with escapes for its invisible characters, cut after `most` characters.
+ * Escapes the invisible characters in a string, and truncates it after `most` characters.
  * @param {string} raw
  */
 export function visible(raw, most = 600) {
@@ -19,7 +22,7 @@ export function visible(raw, most = 600) {
 }
 
 /**
- * Returns a text that wraps. Paths and host names often differ only at their ends, so those must be in sight.
+ * Shows text that wraps instead of being clipped, because paths and host names often differ only at the end.
  * @param {string} raw
  */
 export function text(raw, classes = "") {
@@ -27,7 +30,7 @@ export function text(raw, classes = "") {
 }
 
 /**
- * Returns a text on one line. Its tooltip has the part that does not fit.
+ * Shows text on a single line, with a tooltip in case it doesn't fit.
  * @param {string} raw
  */
 export function line(raw, classes = "") {
@@ -36,7 +39,7 @@ export function line(raw, classes = "") {
 }
 
 /**
- * Returns a text that wraps, and keeps its line breaks and tabs.
+ * Shows text that wraps, and preserves its line breaks and tabs.
  * @param {string} raw
  */
 export function paragraph(raw, classes = "", most = 2000) {
@@ -59,7 +62,8 @@ export function jsonBlock(json) {
 }
 
 /**
- * Returns JSON for a table. Above `most` characters, it takes one line and opens on demand.
+ * Shows JSON in a table cell. JSON longer than `most` characters is collapsed to one line that can be
+ * expanded.
  * @param {RawJson} json
  */
 export function jsonCell(json, most = 32) {
@@ -68,7 +72,8 @@ export function jsonCell(json, most = 32) {
 }
 
 /**
- * Returns a key. It is shown whole up to a greater length than a value, because it tells the rows apart.
+ * Shows a key in a table cell. Keys tell the rows apart, so they can be longer than values before they
+ * collapse.
  * @param {RawJson} json
  */
 export function keyCell(json) {
@@ -76,7 +81,7 @@ export function keyCell(json) {
 }
 
 /**
- * Returns a message of the servers, with its `code` marked.
+ * Shows a message from the servers, and formats the parts in backticks as code.
  * @param {string} raw
  */
 export function message(raw) {

@@ -1,4 +1,4 @@
-// The errors of tasks, which often contain stack traces.
+// Shows task errors, which often contain stack traces.
 
 import { h } from "../dom.js";
 import { counted } from "../format.js";
