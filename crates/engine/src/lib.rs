@@ -6,7 +6,7 @@
 //! sessions are in here.
 //!
 //! [`Engine`] passes each input to the parts that it concerns. It applies no entry and answers no query itself:
-//! it lends the replicated state to a [`Call`], which the driver runs. Each part does one job, and owns the
+//! it lends the replicated state to a [`StateMachineCall`], which the driver runs. Each part does one job, and owns the
 //! state for it:
 //!
 //! | part | job |
@@ -56,7 +56,7 @@ pub use crate::admission::origin::Origin;
 pub use crate::autopilot::AutopilotOptions;
 pub use crate::autopilot::departure::KeptVote;
 pub use crate::autopilot::policy::{Reason, Step};
-pub use crate::calls::{Call, Returned};
+pub use crate::calls::{Returned, StateMachineCall};
 pub use crate::disk::repair::Reading;
 pub use crate::disk::scrub::{ScrubPace, ScrubStep};
 pub use crate::disk::storage::{Recovered, RecoveredLog};

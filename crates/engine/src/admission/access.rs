@@ -8,7 +8,7 @@ use atomix_protocol::missing_right::MissingRight;
 use atomix_protocol::{ClientId, Incarnation, LinkId, Member, ServerId};
 use atomix_session::{Access, Action};
 
-use crate::admission::origin::{Origin, Proof, SERVER};
+use crate::admission::origin::{Origin, SERVER, TransportIdentity};
 use crate::legacy;
 use crate::members::retired;
 use crate::node::Node;
@@ -47,15 +47,15 @@ pub(crate) fn action_of(request: &ClientRequest) -> Action<'static> {
 pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Result<(), Denial> {
     let origin = &node.links.link(id).ok_or(Denial::Anonymous)?.origin;
     let allows = |name: &str| allows(node, name, action);
-    let denial = match (&origin.proof, origin.name()) {
+    let denial = match (&origin.transport_identity, origin.name()) {
         // A member has a copy of all data, and a vote.
-        (Proof::Server(_), _) if is_member(node, origin) => return Ok(()),
-        (Proof::Server(_), _) => Denial::NotAMember,
+        (TransportIdentity::Server(_), _) if is_member(node, origin) => return Ok(()),
+        (TransportIdentity::Server(_), _) => Denial::NotAMember,
         (_, Some(name)) if allows(name) => return Ok(()),
         (_, Some(_)) => Denial::Forbidden,
         // A client with an unknown token does not fall back to the rights of anonymous clients.
         (_, None) if origin.token.is_some() => Denial::UnknownToken,
-        (Proof::Plain, None) if allows(ANONYMOUS) => return Ok(()),
+        (TransportIdentity::Plain, None) if allows(ANONYMOUS) => return Ok(()),
         (_, None) => Denial::Anonymous,
     };
     node.stats.denied += 1;
@@ -73,7 +73,7 @@ pub(crate) fn authorize(node: &mut Node, id: LinkId, action: Action<'_>) -> Resu
 
 /// Returns the right that a denied client lacks, unless it lacks a valid name instead.
 fn missing_right(node: &Node, id: LinkId, action: Action<'_>, denial: Denial) -> Option<MissingRight> {
-    let is_plain = matches!(node.links.link(id)?.origin.proof, Proof::Plain);
+    let is_plain = matches!(node.links.link(id)?.origin.transport_identity, TransportIdentity::Plain);
     let has_name = denial == Denial::Forbidden || (denial == Denial::Anonymous && is_plain);
     node.rules().filter(|_| has_name)?.missing_right(name_at(node, id), action)
 }
@@ -193,8 +193,8 @@ pub(crate) fn certificate_mismatch(
     if role == Role::Client || origin.fits(server, address) {
         return None;
     }
-    Some(match (&origin.proof, server) {
-        (Proof::Server(_), Some(server)) => format!(
+    Some(match (&origin.transport_identity, server) {
+        (TransportIdentity::Server(_), Some(server)) => format!(
             "the certificate is not that of server {server}: it must name that id, or the address in the configuration; after a move, the new address too"
         ),
         _ => "a server needs the certificate of a server".into(),

@@ -8,7 +8,7 @@ use atomix_protocol::{ClientId, LinkId, SessionId};
 use bytes::Bytes;
 
 use crate::admission::access;
-use crate::admission::origin::{Origin, Proof};
+use crate::admission::origin::{Origin, TransportIdentity};
 use crate::connections::spares;
 use crate::node::Node;
 use crate::node::accounts::{Amounts, Rate};
@@ -92,7 +92,7 @@ fn has_more_links_than(node: &mut Node, max: u64) -> bool {
 
 /// Returns whether a link can stay as a spare. An eighth of each limit stays free, so that spares don't keep
 /// displacing each other, and so that the transport drops no burst of new connections.
-pub(crate) fn has_room_for_spare(node: &Node, id: LinkId) -> bool {
+pub(crate) fn has_capacity_for_spare(node: &Node, id: LinkId) -> bool {
     let leaves_room = |used: u64, max: u64| used <= max - max.div_ceil(8);
     let own = node.accounts.used(&node.account_of(id)).connections;
     leaves_room(node.links.len(), links_for_clients(node))
@@ -103,7 +103,8 @@ pub(crate) fn has_room_for_spare(node: &Node, id: LinkId) -> bool {
 /// reached its limit.
 pub(crate) fn on_identified(node: &mut Node, id: LinkId, origin: Origin) {
     let Some(link) = node.links.link_mut(id) else { return };
-    let is_client = matches!(origin.proof, Proof::Client(_) | Proof::Missing);
+    let is_client =
+        matches!(origin.transport_identity, TransportIdentity::Client(_) | TransportIdentity::Missing);
     let is_accepted = link.dialed.is_none();
     link.origin = origin;
     if is_client && is_near_link_limit(node) {

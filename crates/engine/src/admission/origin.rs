@@ -11,7 +11,7 @@ pub(crate) const SERVER: &str = "server/";
 /// The other end of a link.
 #[derive(Clone, Debug, Default)]
 pub struct Origin {
-    pub(crate) proof: Proof,
+    pub(crate) transport_identity: TransportIdentity,
     /// The cluster of the certificate, if the certificate names it by its id. The transport compares other
     /// names.
     pub(crate) cluster: Option<ClusterId>,
@@ -26,7 +26,7 @@ pub struct Origin {
 
 /// What the transport has verified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum Proof {
+pub(crate) enum TransportIdentity {
     /// The transport authenticates no connection.
     #[default]
     Plain,
@@ -53,40 +53,49 @@ impl Origin {
         let uris = peer.into_iter().flat_map(|peer| peer.split(' '));
         let (clusters, names): (Vec<&str>, Vec<&str>) =
             uris.filter_map(|uri| uri.strip_prefix("atomix://")?.split_once('/')).unzip();
-        let proof = match (peer, &names[..]) {
-            (None, _) => Proof::Plain,
-            (Some(peer), _) if !peer.starts_with("atomix://") => Proof::Foreign(peer.into()),
-            (_, [name]) if let Some(client) = name.strip_prefix("client/") => Proof::Client(client.into()),
-            (_, [_, ..]) if names.iter().all(|name| name.starts_with(SERVER)) => {
-                Proof::Server(names.into_iter().map(String::from).collect())
+        let transport_identity = match (peer, &names[..]) {
+            (None, _) => TransportIdentity::Plain,
+            (Some(peer), _) if !peer.starts_with("atomix://") => TransportIdentity::Foreign(peer.into()),
+            (_, [name]) if let Some(client) = name.strip_prefix("client/") => {
+                TransportIdentity::Client(client.into())
             }
-            _ => Proof::Missing,
+            (_, [_, ..]) if names.iter().all(|name| name.starts_with(SERVER)) => {
+                TransportIdentity::Server(names.into_iter().map(String::from).collect())
+            }
+            _ => TransportIdentity::Missing,
         };
         let id = clusters.first().filter(|cluster| cluster.len() == 32);
         let cluster = id.and_then(|id| u128::from_str_radix(id, 16).ok()).map(ClusterId);
-        Origin { proof, cluster, host, peer: peer.map(Arc::from), remote: remote.into(), token: None }
+        Origin {
+            transport_identity,
+            cluster,
+            host,
+            peer: peer.map(Arc::from),
+            remote: remote.into(),
+            token: None,
+        }
     }
 
     /// Returns the name under which rules and limits know the other end. A token takes the place of a
     /// client's certificate.
     pub(crate) fn name(&self) -> Option<&str> {
-        match (&self.proof, &self.token) {
-            (Proof::Server(names), _) => names.first().map(String::as_str),
+        match (&self.transport_identity, &self.token) {
+            (TransportIdentity::Server(names), _) => names.first().map(String::as_str),
             (_, Some((_, name))) => name.as_deref(),
-            (Proof::Client(name) | Proof::Foreign(name), None) => Some(name),
-            (Proof::Plain | Proof::Missing, None) => None,
+            (TransportIdentity::Client(name) | TransportIdentity::Foreign(name), None) => Some(name),
+            (TransportIdentity::Plain | TransportIdentity::Missing, None) => None,
         }
     }
 
     /// Returns whether the transport distinguishes servers from clients.
     pub(crate) fn has_role(&self) -> bool {
-        !matches!(self.proof, Proof::Plain | Proof::Foreign(_))
+        !matches!(self.transport_identity, TransportIdentity::Plain | TransportIdentity::Foreign(_))
     }
 
     /// Returns the addresses and server ids in the certificate of a server. Other certificates have none.
     pub(crate) fn server_names(&self) -> impl Iterator<Item = &str> {
-        let names = match &self.proof {
-            Proof::Server(names) => &names[..],
+        let names = match &self.transport_identity {
+            TransportIdentity::Server(names) => &names[..],
             _ => &[],
         };
         names.iter().filter_map(|name| name.strip_prefix(SERVER))

@@ -56,9 +56,9 @@ impl Quota {
     }
 
     /// Returns what the state may have after the commands that it does not show yet.
-    fn foreseen(self, node: &Node) -> u64 {
+    fn projected(self, node: &Node) -> u64 {
         match self {
-            Quota::Bytes => sizes::foreseen_bytes(node),
+            Quota::Bytes => sizes::projected_bytes(node),
             Quota::Memory => {
                 let unmeasured = sizes::unmeasured_bytes(node) * MEMORY_PER_UNMEASURED_BYTE;
                 self.used(node) + unmeasured + node.accounts.pending_memory.sum
@@ -67,7 +67,7 @@ impl Quota {
     }
 
     fn may_be_reached(self, node: &Node) -> bool {
-        self.maximum(node).is_some_and(|max| self.foreseen(node) >= max)
+        self.maximum(node).is_some_and(|max| self.projected(node) >= max)
     }
 
     /// Returns what a command can do to the amount that this quota counts.

@@ -81,7 +81,7 @@ pub(crate) fn state_bytes(node: &Node) -> u64 {
 }
 
 /// Returns the size of the state if all commands that it does not show yet add their bytes.
-pub(crate) fn foreseen_bytes(node: &Node) -> u64 {
+pub(crate) fn projected_bytes(node: &Node) -> u64 {
     state_bytes(node) + unmeasured_bytes(node) + node.raft.as_ref().map_or(0, Raft::unapplied_bytes)
 }
 

@@ -15,7 +15,7 @@ use crate::reports::readiness;
 
 /// Maximum wait under one leader: a multiple of `replace_after` and an election timeout. If the vote has not moved
 /// by then, the leader still reaches the voter.
-const PATIENCE: u32 = 3;
+const MAX_WAIT_FACTOR: u32 = 3;
 
 /// How far a server that has started from seeds is from being ready for the first time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -41,12 +41,12 @@ pub(crate) fn observe(node: &mut Node) {
     let Some(settings) = &node.options.autopilot else { return };
     let since = match node.roster.arrival {
         Arrival::Behind => node.now,
-        Arrival::Waiting(_) if missing_lasting_voter(node).is_some() => node.now,
+        Arrival::Waiting(_) if missing_persistent_voter(node).is_some() => node.now,
         Arrival::Waiting(since) => since,
         Arrival::WithoutCopy | Arrival::Complete => return observe_copy(node),
     };
     let replacement = settings.replace_after.saturating_add(node.options.raft.election_timeout.1);
-    let is_overdue = node.now.since(since) >= replacement.saturating_mul(PATIENCE);
+    let is_overdue = node.now.since(since) >= replacement.saturating_mul(MAX_WAIT_FACTOR);
     let keeps_up = node.is_managed_reserve() || node.lag.is_caught_up;
     let awaits_own_vote = readiness::is_being_promoted(node) || readiness::replaces_voter(node);
     node.roster.arrival = if node.known_leader().is_none() || node.has_fixed_leader() || !keeps_up {
@@ -71,7 +71,7 @@ fn observe_copy(node: &mut Node) {
 ///
 /// The wait for that voter has no limit. A deployment that replaces lasting disks by ephemeral ones would otherwise
 /// go on, and end the majority for good.
-fn missing_lasting_voter(node: &Node) -> Option<&Member> {
+fn missing_persistent_voter(node: &Node) -> Option<&Member> {
     let own = node.server().filter(|_| node.has_ephemeral_disk())?;
     let configuration = node.configuration().filter(|latest| !latest.is_voter(own))?;
     let margin = node.margin(configuration);
@@ -97,7 +97,7 @@ pub(crate) fn obstacle(node: &Node) -> Option<String> {
     let is_reached = |server: ServerId| server == own || node.peers.reaches(server);
     let stays = |server: ServerId| node.intent_of(server) == Intent::Stay;
 
-    if let Some(voter) = missing_lasting_voter(node) {
+    if let Some(voter) = missing_persistent_voter(node) {
         let Member { id, peer_address, .. } = voter;
         return Some(format!(
             "the voter at {peer_address} is not responding, and the voters with persistent disks need its \

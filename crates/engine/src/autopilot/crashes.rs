@@ -8,9 +8,9 @@ use atomix_protocol::{BootNonce, LocalTime, ServerId};
 use crate::node::Node;
 
 /// Number of crashes in a series that make a loop.
-const LOOP: u32 = 3;
+const CRASH_LOOP_THRESHOLD: u32 = 3;
 /// Time without a restart that ends a series: a multiple of `replace_after`.
-const CALM: u32 = 2;
+const CRASH_RESET_FACTOR: u32 = 2;
 
 /// The latest process of a member.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ pub(super) fn note_process(node: &mut Node, server: ServerId, boot_nonce: BootNo
 }
 
 pub(super) fn is_looping(node: &Node, server: ServerId) -> bool {
-    recent(node, server) >= LOOP
+    recent(node, server) >= CRASH_LOOP_THRESHOLD
 }
 
 /// Returns the length of a member's series of crashes, or zero if the series has ended.
@@ -45,6 +45,6 @@ fn recent(node: &Node, server: ServerId) -> u32 {
     else {
         return 0;
     };
-    let is_calm = node.now.since(process.since) >= settings.replace_after.saturating_mul(CALM);
+    let is_calm = node.now.since(process.since) >= settings.replace_after.saturating_mul(CRASH_RESET_FACTOR);
     if is_calm { 0 } else { process.crashes }
 }

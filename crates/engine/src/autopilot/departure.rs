@@ -59,7 +59,7 @@ impl Autopilot {
         self.departing.as_ref().map(|departing| departing.next_request)
     }
 
-    // Implements U3 of protocol.md.
+    // Implements U3 of protocol/membership.md.
     pub(super) fn continue_departure(&mut self, node: &mut Node, members: &mut Members) {
         let Some(departing) = &mut self.departing else { return };
         let now = node.now;
@@ -88,7 +88,7 @@ impl Autopilot {
             || (lacks_leader && !must_pass_vote)
             || node.has_fixed_leader()
             || departing.until <= now;
-        if (departing.is_released && !has_young_follower(node)) || is_in_vain {
+        if (departing.is_released && !has_newly_connected_voter(node)) || is_in_vain {
             let was_released = departing.is_released;
             self.departing = None;
             // A member without a log does not see its own removal.
@@ -122,7 +122,7 @@ fn holds_ephemeral_vote(node: &Node) -> bool {
 
 /// Returns whether this server leads, and a voter has just connected. A server that has just started can't be elected
 /// for an election timeout, and writes would wait that long if it were the successor.
-fn has_young_follower(node: &Node) -> bool {
+fn has_newly_connected_voter(node: &Node) -> bool {
     let Some(raft) = node.raft.as_ref().filter(|_| node.leads()) else { return false };
     let voters = raft.configuration().voters().filter_map(|voter| node.record(voter));
     let mut connected = voters.filter_map(|voter| node.peers.open_since(&voter.peer_address));
@@ -143,7 +143,7 @@ fn report_kept_vote(node: &mut Node, was_released: bool) {
     });
     let cause = if !was_released {
         KeptVote::NotMoved
-    } else if has_ephemeral_spare && node.margin(configuration).needs(Disk::Lasting) {
+    } else if has_ephemeral_spare && node.margin(configuration).needs(Disk::Persistent) {
         KeptVote::PersistentMajority
     } else {
         KeptVote::NoSuccessor

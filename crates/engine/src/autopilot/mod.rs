@@ -223,6 +223,6 @@ fn view<'a>(node: &'a Node, presences: &Presences) -> Option<View<'a>> {
         standbys: settings.standbys.min(limits::MEMBERS),
         replace_after: settings.replace_after,
     };
-    let has_applicant = node.roster.turned_away.is_some_and(|at| node.now.since(at) < FULL_LIST_TIME);
+    let has_applicant = node.roster.last_full_rejection.is_some_and(|at| node.now.since(at) < FULL_LIST_TIME);
     Some(View { goal, members: all.iter().map(view_of).collect(), has_applicant })
 }

@@ -32,11 +32,11 @@ const REFERRAL: &str = "; the leader is at ";
 const REFUSAL_TIME: Duration = Duration::from_secs(3);
 /// Time for which a verdict with weak evidence must last: a multiple of `replace_after`. A leader waits as long
 /// before it removes a silent member.
-const PATIENCE: u32 = 10;
+const WEAK_EVIDENCE_WAIT_FACTOR: u32 = 10;
 
 /// The unbroken series of refusals from one address, while this server is stranded.
 #[derive(Debug)]
-pub(crate) struct Witness {
+pub(crate) struct RejectionStreak {
     since: LocalTime,
     last: LocalTime,
 }
@@ -145,7 +145,7 @@ pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     let now = node.now;
     let witnesses = &mut node.roster.witnesses;
     witnesses.retain(|_, witness| now.since(witness.last) < REFUSAL_TIME);
-    let witness = witnesses.entry(address.clone()).or_insert(Witness { since: now, last: now });
+    let witness = witnesses.entry(address.clone()).or_insert(RejectionStreak { since: now, last: now });
     witness.last = now;
     let refused_for = now.since(witness.since);
 
@@ -158,7 +158,7 @@ pub(crate) fn weigh_refusal(node: &mut Node, address: &Address) -> bool {
     let has_enough_witnesses = !votes || members.max(seeds) > 1;
     // Several seeds that all refuse are no stale address among right ones.
     let are_seeds_unanimous = seeds > 1 && seeds >= node.peers.listed(&node.options).count();
-    let patience = if are_seeds_unanimous { 1 } else { PATIENCE };
+    let patience = if are_seeds_unanimous { 1 } else { WEAK_EVIDENCE_WAIT_FACTOR };
     let has_lasted = refused_for >= replace_after.saturating_mul(patience);
     // Silent members may be down for a moment, or may all have been replaced. Only time tells.
     if has_lasted { has_own_witness || has_enough_witnesses } else { has_own_witness && has_enough_witnesses }

@@ -16,7 +16,7 @@ use crate::node::lending::LentState;
 /// An entry to apply or a query to answer, with the replicated state. See
 /// [`Engine::next_call`](crate::Engine::next_call).
 #[must_use = "the engine needs its state back"]
-pub struct Call {
+pub struct StateMachineCall {
     pub(crate) state: LentState,
     pub(crate) work: Work,
 }
@@ -27,7 +27,7 @@ pub(crate) enum Work {
     Answer(SessionId, Bytes),
 }
 
-/// The result of a [`Call`], with the replicated state.
+/// The result of a [`StateMachineCall`], with the replicated state.
 #[must_use = "the engine needs its state back"]
 pub struct Returned {
     pub(crate) state: LentState,
@@ -39,10 +39,10 @@ pub(crate) enum Outcome {
     Answered(Bytes),
 }
 
-impl Call {
+impl StateMachineCall {
     /// Runs the code of the resources, on any thread.
     pub fn run(self) -> Returned {
-        let Call { mut state, work } = self;
+        let StateMachineCall { mut state, work } = self;
         let outcome = match work {
             Work::Apply(entry, mut effects) => {
                 state.table.apply_into(&entry, &mut *state.machine, &mut effects);
@@ -64,9 +64,9 @@ impl Call {
     }
 }
 
-impl fmt::Debug for Call {
+impl fmt::Debug for StateMachineCall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Call").field("is_query", &self.is_query()).finish_non_exhaustive()
+        f.debug_struct("StateMachineCall").field("is_query", &self.is_query()).finish_non_exhaustive()
     }
 }
 

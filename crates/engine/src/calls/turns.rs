@@ -12,7 +12,7 @@ use atomix_protocol::LinkId;
 use crate::node::links::Links;
 
 /// A turn lasts for this much time of its calls. That keeps the cost of the order away from cheap calls.
-const TURN: Duration = Duration::from_micros(500);
+const QUANTUM: Duration = Duration::from_micros(500);
 /// Maximum time that one turn counts for. The log carries the writes of all clients, which must not wait long
 /// because one of them was slow.
 const MAX_CHARGED: Duration = Duration::from_millis(20);
@@ -36,7 +36,7 @@ pub(crate) struct Share {
 
 /// The sources that have calls.
 #[derive(Debug, Default)]
-pub(crate) struct Turns {
+pub(crate) struct CallScheduler {
     log: Share,
     waiting: BTreeSet<(Duration, Source)>,
     /// The source whose turn it is, and the time of its calls so far.
@@ -45,7 +45,7 @@ pub(crate) struct Turns {
     floor: Duration,
 }
 
-impl Turns {
+impl CallScheduler {
     /// Notes that a source has calls.
     pub(crate) fn enter(&mut self, links: &mut Links, source: Source) {
         let floor = self.floor;
@@ -58,10 +58,10 @@ impl Turns {
     /// Returns the source whose turn it is.
     pub(crate) fn next(&mut self, links: &mut Links) -> Option<Source> {
         if let Some((source, time)) = self.current {
-            if time < TURN {
+            if time < QUANTUM {
                 return Some(source);
             }
-            self.end_turn(links);
+            self.end_quantum(links);
             self.enter(links, source);
         }
         let (used, source) = self.waiting.pop_first()?;
@@ -77,8 +77,8 @@ impl Turns {
         }
     }
 
-    /// Ends the current turn. Its source gets another one only after [`Turns::enter`].
-    pub(crate) fn end_turn(&mut self, links: &mut Links) {
+    /// Ends the current turn. Its source gets another one only after [`CallScheduler::enter`].
+    pub(crate) fn end_quantum(&mut self, links: &mut Links) {
         let Some((source, time)) = self.current.take() else { return };
         let weight = match source {
             Source::Log => {

@@ -48,7 +48,7 @@ impl CallWatch {
     }
 
     /// Returns `true` once in each interval between two looks.
-    pub(crate) fn is_sign_due(&mut self) -> bool {
+    pub(crate) fn is_progress_report_due(&mut self) -> bool {
         let is_due = self.looked >= self.next_look();
         if is_due {
             self.signed = self.looked;

@@ -71,7 +71,7 @@ pub(crate) fn ask(node: &mut Node) -> bool {
 
 fn new_link(node: &mut Node, address: Address) -> LinkId {
     let id = node.links.next_id();
-    node.links.insert(id, Some(address), LinkStage::SeekingTwin);
+    node.links.insert(id, Some(address), LinkStage::CheckingFormerAddress);
     id
 }
 
@@ -107,7 +107,7 @@ pub(crate) fn on_answer(node: &mut Node, forming: &mut Forming, id: LinkId, byte
         return node.push(Output::Send(id, ours.encode()));
     }
     match Frame::decode_first(bytes) {
-        Ok(Frame::Refusal(refusal)) if refusal.detail.ends_with(identity::IS_TWIN) => {
+        Ok(Frame::Refusal(refusal)) if refusal.detail.ends_with(identity::DUPLICATE_IDENTITY) => {
             return node.stop(StopReason::DuplicateIdentity(format!(
                 "this data directory is a copy of the server that runs at {address}; leave that server as it is. To run a second cluster from this copy, use `atomix restore` with a new directory, or set a different `cluster-name` on each side"
             )));

@@ -24,7 +24,7 @@ const UNCONFIRMED: &str = "this server keeps running until its own cluster's mem
     the address may lead to a copy of its cluster";
 
 impl Connections {
-    // Implements I5 of protocol.md.
+    // Implements I5 of protocol/identity.md.
     pub(crate) fn on_first_frame(
         &mut self,
         node: &mut Node,
@@ -104,7 +104,7 @@ impl Connections {
             let detail = removal::with_referral(node, &hello, detail);
             return access::refuse_certificate(node, id, &detail);
         }
-        if twins::is_twin(node, &hello) && forming.renew_identity(node) {
+        if twins::shares_our_identity(node, &hello) && forming.renew_identity(node) {
             return;
         }
         self.on_authorized(node, forming, id, hello);

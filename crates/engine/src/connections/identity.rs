@@ -15,7 +15,7 @@ use crate::node::links::LinkStage;
 pub(super) const THIS_SERVER: &str = "that is this very server";
 /// The end of the refusal that a server gives to another process with its identity.
 // Other versions match on this text, so never reword it.
-pub(super) const IS_TWIN: &str = "uses this data directory's identity";
+pub(super) const DUPLICATE_IDENTITY: &str = "uses this data directory's identity";
 /// A part of the refusal that any member gives to a removed one.
 // Other versions match on this text, so never reword it.
 pub(crate) const WAS_REMOVED: &str = "it was removed";
@@ -99,7 +99,7 @@ fn check_identity(node: &Node, hello: &Hello) -> Result<(), Rejection> {
         raft.leader().is_some_and(|leader| leader != raft.server() || node.is_established())
     });
     let reason = if takes_part { RefusalReason::DuplicateIdentity } else { RefusalReason::WrongRole };
-    Err((reason, format!("the server at {} {IS_TWIN}", node.options.address)))
+    Err((reason, format!("the server at {} {DUPLICATE_IDENTITY}", node.options.address)))
 }
 
 /// Decides whether a server of this cluster is the member that its handshake names. If this configuration is

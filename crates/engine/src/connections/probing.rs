@@ -45,8 +45,8 @@ pub(crate) fn on_dialed(node: &mut Node, id: LinkId) {
         LinkStage::Dialing => {}
         LinkStage::Surveying => return survey::on_dialed(node, id),
         LinkStage::CheckingAddress => return address_checks::on_dialed(node, id),
-        LinkStage::SeekingTwin => return former_address::on_dialed(node, id),
-        LinkStage::Relay(RelayStage::Calling { .. }) => return relay::on_dialed(node, id),
+        LinkStage::CheckingFormerAddress => return former_address::on_dialed(node, id),
+        LinkStage::Relay(RelayStage::Connecting { .. }) => return relay::on_dialed(node, id),
         _ => return,
     }
     link.stage = LinkStage::Greeting;

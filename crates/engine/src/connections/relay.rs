@@ -17,15 +17,15 @@ use atomix_session::Action;
 use bytes::Bytes;
 
 use super::{identity, relayed, token_check};
-use crate::admission::origin::Proof;
+use crate::admission::origin::TransportIdentity;
 use crate::admission::{access, limits};
 use crate::node::Node;
-use crate::node::links::{Callee, LinkStage, RelayStage};
+use crate::node::links::{LinkStage, RelayStage, RelayTarget};
 use crate::output::Output;
 
 /// Maximum number of calls to one member at once. Until its handshake, a call counts for this server's connections there.
 /// With TLS it also shares threads with this server's own dials.
-const CALLS: usize = 32;
+const MAX_PENDING_DIALS: usize = 32;
 /// How long frames still pass after the relay or its destination has left the cluster. The operator who has
 /// requested that may wait for the answer.
 const LAST_FRAMES: Duration = Duration::from_secs(1);
@@ -37,9 +37,9 @@ const ADDRESS_BYTES: usize = 261;
 #[derive(Debug, Default)]
 pub(crate) struct Relays {
     /// Links of clients that have no call yet.
-    waiting: BTreeSet<(Callee, LinkId)>,
+    waiting: BTreeSet<(RelayTarget, LinkId)>,
     /// Links to members whose handshake has not arrived yet.
-    calls: BTreeSet<(Callee, LinkId)>,
+    calls: BTreeSet<(RelayTarget, LinkId)>,
     /// Handshakes of the clients whose call only checks their token.
     unchecked: BTreeMap<LinkId, Hello>,
     /// Number of requests so far, by which voters take turns.
@@ -64,7 +64,7 @@ impl Relays {
             Err(reason) => return decline(node, id, &reason),
         };
         node.links.set_deadline(id, Some(node.now + node.options.handshake_timeout));
-        if node.server().map(Callee::Member) == Some(server) {
+        if node.server().map(RelayTarget::Member) == Some(server) {
             // The client is at its destination already, as behind a load balancer.
             node.links.set_stage(id, LinkStage::Greeting);
             return send(node, id, &RelayFrame::Granted);
@@ -72,11 +72,11 @@ impl Relays {
         if earlier_relays(node, id) >= MOST_RELAYS {
             return decline(node, id, "the connection has passed too many servers");
         }
-        let as_leader = *to == Destination::Leader && leader(node).map(Callee::Member) == Some(server);
+        let as_leader = *to == Destination::Leader && leader(node).map(RelayTarget::Member) == Some(server);
         node.links.set_stage(id, LinkStage::Relay(RelayStage::Waiting { server, as_leader, call: None }));
         match to {
-            Destination::Newcomer(address) if server == Callee::Newcomer => {
-                if self.may_call(server) {
+            Destination::Newcomer(address) if server == RelayTarget::Newcomer => {
+                if self.may_dial(server) {
                     self.call(node, id, server, address.clone());
                 } else {
                     decline(node, id, "too many calls to new servers are in progress");
@@ -84,7 +84,7 @@ impl Relays {
             }
             _ => {
                 self.waiting.insert((server, id));
-                self.call_waiting(node, server);
+                self.dial_for_waiting_clients(node, server);
             }
         }
     }
@@ -97,18 +97,18 @@ impl Relays {
             .set_stage(id, LinkStage::Relay(RelayStage::Waiting { server, as_leader: false, call: None }));
         self.unchecked.insert(id, hello.clone());
         self.waiting.insert((server, id));
-        self.call_waiting(node, server);
+        self.dial_for_waiting_clients(node, server);
         true
     }
 
-    fn may_call(&self, server: Callee) -> bool {
-        self.calls.range(links_of(server)).count() < CALLS
+    fn may_dial(&self, server: RelayTarget) -> bool {
+        self.calls.range(links_of(server)).count() < MAX_PENDING_DIALS
     }
 
     /// Dials a member for the clients that wait, as far as the limit of calls allows.
-    fn call_waiting(&mut self, node: &mut Node, server: Callee) {
-        let Callee::Member(member) = server else { return };
-        while self.may_call(server)
+    fn dial_for_waiting_clients(&mut self, node: &mut Node, server: RelayTarget) {
+        let RelayTarget::Member(member) = server else { return };
+        while self.may_dial(server)
             && let Some((_, client)) = self.waiting.range(links_of(server)).next().copied()
         {
             self.waiting.remove(&(server, client));
@@ -119,7 +119,7 @@ impl Relays {
         }
     }
 
-    fn call(&mut self, node: &mut Node, client: LinkId, server: Callee, address: Address) {
+    fn call(&mut self, node: &mut Node, client: LinkId, server: RelayTarget, address: Address) {
         let Some(RelayStage::Waiting { as_leader, .. }) = node.links.relay(client) else { return };
         if limits::is_near_link_limit(node) {
             return decline(node, client, "too many clients");
@@ -128,7 +128,7 @@ impl Relays {
         node.links.insert(
             call,
             Some(address.clone()),
-            LinkStage::Relay(RelayStage::Calling { server, client }),
+            LinkStage::Relay(RelayStage::Connecting { server, client }),
         );
         let waiting = RelayStage::Waiting { server, as_leader, call: Some(call) };
         node.links.set_stage(client, LinkStage::Relay(waiting));
@@ -140,18 +140,18 @@ impl Relays {
     pub(crate) fn on_frame(&mut self, node: &mut Node, id: LinkId, stage: RelayStage, bytes: &Bytes) {
         match stage {
             RelayStage::Forwarding { other, .. } => node.push(Output::Send(other, bytes.clone())),
-            RelayStage::Calling { server, client } => self.on_answer(node, id, server, client, bytes),
+            RelayStage::Connecting { server, client } => self.on_answer(node, id, server, client, bytes),
             RelayStage::Checking { client, .. } => token_check::on_verdict(node, id, client, bytes),
-            RelayStage::Called { by } => relayed::on_introduction(node, id, by, bytes),
+            RelayStage::AwaitingIntroduction { by } => relayed::on_introduction(node, id, by, bytes),
             RelayStage::Waiting { .. } => node.reject(id, "a frame before the relay was granted".into()),
         }
     }
 
     /// Takes the first frame of a called member. The client's token leaves only after this check.
-    fn on_answer(&mut self, node: &mut Node, id: LinkId, server: Callee, client: LinkId, bytes: &Bytes) {
+    fn on_answer(&mut self, node: &mut Node, id: LinkId, server: RelayTarget, client: LinkId, bytes: &Bytes) {
         let answered = match (RelayFrame::decode_first(bytes), Frame::decode_first(bytes)) {
-            (Some(hello), _) if server == Callee::Newcomer && relayed::is_newcomer(&hello) => Ok(server),
-            (Some(hello), _) => relayed::member_at(node, id, &hello).map(Callee::Member),
+            (Some(hello), _) if server == RelayTarget::Newcomer && relayed::is_newcomer(&hello) => Ok(server),
+            (Some(hello), _) => relayed::member_at(node, id, &hello).map(RelayTarget::Member),
             (_, Ok(Frame::Refusal(refusal))) => Err(brief(refusal.detail)),
             _ => Err("its first frame is not a handshake".into()),
         };
@@ -164,7 +164,7 @@ impl Relays {
                 }
                 self.calls.remove(&(server, id));
                 join(node, id, server, client);
-                return self.call_waiting(node, server);
+                return self.dial_for_waiting_clients(node, server);
             }
             Ok(found) => format!("{found} answers at its address"),
             Err(reason) => reason,
@@ -183,15 +183,15 @@ impl Relays {
                     node.close(other);
                 }
             }
-            RelayStage::Calling { server, client } | RelayStage::Checking { server, client } => {
+            RelayStage::Connecting { server, client } | RelayStage::Checking { server, client } => {
                 self.calls.remove(&(server, id));
                 if matches!(node.links.relay(client), Some(RelayStage::Waiting { call, .. }) if call == Some(id))
                 {
                     decline(node, client, &format!("{server} does not answer"));
                 }
-                self.call_waiting(node, server);
+                self.dial_for_waiting_clients(node, server);
             }
-            RelayStage::Called { .. } => {}
+            RelayStage::AwaitingIntroduction { .. } => {}
         }
     }
 }
@@ -213,7 +213,7 @@ pub(crate) fn on_deadline(node: &mut Node, id: LinkId, stage: RelayStage) {
 pub(crate) fn on_leader_changed(node: &mut Node, leader: Option<ServerId>) {
     for id in node.links.ids() {
         if let Some(RelayStage::Waiting { server, as_leader: true, .. }) = node.links.relay(id)
-            && leader.map(Callee::Member) != Some(server)
+            && leader.map(RelayTarget::Member) != Some(server)
         {
             decline(node, id, "the leader has changed");
         }
@@ -222,7 +222,7 @@ pub(crate) fn on_leader_changed(node: &mut Node, leader: Option<ServerId>) {
 
 /// Checks a link again after a change of the configuration.
 pub(super) fn check_link(node: &mut Node, id: LinkId) {
-    if let Some(RelayStage::Forwarding { server: Callee::Member(server), .. }) = node.links.relay(id)
+    if let Some(RelayStage::Forwarding { server: RelayTarget::Member(server), .. }) = node.links.relay(id)
         && relayed::member(node, server).is_none()
     {
         close_soon(node, id);
@@ -239,14 +239,14 @@ pub(crate) fn close_soon(node: &mut Node, id: LinkId) -> bool {
 }
 
 /// Tells the called server what this one knows about the client.
-fn introduce(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
+fn introduce(node: &mut Node, call: LinkId, server: RelayTarget, client: LinkId) {
     let Some(origin) = node.links.link(client).map(|link| &link.origin) else { return };
     let mut introduction = RelayedClient::default();
     introduction.peer = origin.peer.as_deref().map(Into::into);
     introduction.remote = origin.remote.to_string();
-    if server != Callee::Newcomer {
+    if server != RelayTarget::Newcomer {
         introduction.token = origin.token.as_ref().map(|(token, _)| token.clone());
-    } else if origin.proof == Proof::Missing
+    } else if origin.transport_identity == TransportIdentity::Missing
         && let Some(cluster) = origin.peer.as_deref().and_then(|peer| peer.strip_suffix(ANONYMOUS))
         && let Some(name) = origin.name()
     {
@@ -258,7 +258,7 @@ fn introduce(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
 }
 
 /// Passes the frames of a client and the called server on from now on.
-fn join(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
+fn join(node: &mut Node, call: LinkId, server: RelayTarget, client: LinkId) {
     if node.links.link(client).is_none() {
         return node.close(call);
     }
@@ -270,12 +270,12 @@ fn join(node: &mut Node, call: LinkId, server: Callee, client: LinkId) {
     node.stats.relays += 1;
 }
 
-fn links_of(server: Callee) -> RangeInclusive<(Callee, LinkId)> {
+fn links_of(server: RelayTarget) -> RangeInclusive<(RelayTarget, LinkId)> {
     (server, LinkId(0))..=(server, LinkId(u64::MAX))
 }
 
 /// Returns the server that a destination stands for.
-fn choose(node: &Node, to: &Destination, turn: u64) -> Result<Callee, String> {
+fn choose(node: &Node, to: &Destination, turn: u64) -> Result<RelayTarget, String> {
     let Some(raft) = &node.raft else { return Err("it takes no part in a cluster".into()) };
     let own = raft.configuration().member(raft.server());
     let member_at = |address: &Address| {
@@ -288,7 +288,7 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<Callee, String> {
             Some(member) if member == raft.server() || node.peers.reaches(member) => member,
             _ if !node.is_current() => return Err("it may have old rules".into()),
             _ if address.as_str().len() > ADDRESS_BYTES => return Err("the address is too long".into()),
-            _ => return Ok(Callee::Newcomer),
+            _ => return Ok(RelayTarget::Newcomer),
         },
         Destination::Leader if is_reserve(node) => {
             let voters = raft.configuration().voters().filter(|voter| address_of(node, *voter).is_ok());
@@ -300,7 +300,7 @@ fn choose(node: &Node, to: &Destination, turn: u64) -> Result<Callee, String> {
         Destination::Leader => leader(node).ok_or("it knows no leader")?,
         _ => return Err("it does not know that kind of destination".into()),
     };
-    Ok(Callee::Member(member))
+    Ok(RelayTarget::Member(member))
 }
 
 pub(super) fn is_reserve(node: &Node) -> bool {

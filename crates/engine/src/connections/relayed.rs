@@ -7,7 +7,7 @@ use atomix_protocol::{LinkId, Member, ServerId};
 use bytes::Bytes;
 
 use super::{identity, relay};
-use crate::admission::origin::{Origin, Proof};
+use crate::admission::origin::{Origin, TransportIdentity};
 use crate::admission::{access, limits};
 use crate::node::Node;
 use crate::node::links::{LinkStage, RelayStage, Relayed};
@@ -28,7 +28,7 @@ pub(super) fn on_hello(node: &mut Node, id: LinkId, hello: &Hello) {
     if by.is_some() {
         node.release_connection(id);
     }
-    node.links.set_stage(id, LinkStage::Relay(RelayStage::Called { by }));
+    node.links.set_stage(id, LinkStage::Relay(RelayStage::AwaitingIntroduction { by }));
     relay::send(node, id, &RelayFrame::Hello(identity::hello(node, Role::Peer)));
 }
 
@@ -45,7 +45,7 @@ pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: Option<ServerId>,
     };
     let Some(link) = node.links.link_mut(id) else { return };
     // Any process can claim to be a member here, so a name would replace a token.
-    let is_unproven = link.origin.proof == Proof::Plain && client.peer.is_some();
+    let is_unproven = link.origin.transport_identity == TransportIdentity::Plain && client.peer.is_some();
     let length = client.remote.len() + client.peer.as_ref().map_or(0, String::len);
     if is_unproven || length > ORIGIN_BYTES || client.earlier_relays >= MOST_RELAYS {
         return node.refuse(id, RefusalReason::WrongRole, "the relay can't introduce such a client");
@@ -62,7 +62,7 @@ pub(super) fn on_introduction(node: &mut Node, id: LinkId, by: Option<ServerId>,
 /// Closes a link unless a member has spoken for its client, and still is one.
 pub(super) fn check_link(node: &mut Node, id: LinkId) {
     let by = match node.links.relay(id) {
-        Some(RelayStage::Called { by }) => Some(by),
+        Some(RelayStage::AwaitingIntroduction { by }) => Some(by),
         _ => node.links.link(id).and_then(|link| link.relayed).map(|relayed| relayed.by),
     };
     if by.is_some_and(|by| by.and_then(|by| member(node, by)).is_none()) {
@@ -90,7 +90,10 @@ pub(super) fn member_at(node: &Node, id: LinkId, hello: &Hello) -> Result<Server
     let origin = node.links.link(id).map(|link| &link.origin).ok_or("the link has closed")?;
     let is_same_process = |known: LinkId| {
         // The names of a program's own transport have no roles, so only the member's own name counts.
-        let has_same_name = node.links.link(known).is_some_and(|known| known.origin.proof == origin.proof);
+        let has_same_name = node
+            .links
+            .link(known)
+            .is_some_and(|known| known.origin.transport_identity == origin.transport_identity);
         let has_same_start = node.links.peer(known).is_some_and(|peer| peer.boot_nonce == hello.boot_nonce);
         has_same_start && (origin.has_role() || has_same_name)
     };

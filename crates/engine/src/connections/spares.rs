@@ -38,7 +38,7 @@ pub(crate) fn on_mark(node: &mut Node, leader: Option<&mut Leader>, id: LinkId) 
 
 /// Keeps a link as a spare, if there is room for it.
 pub(crate) fn keep_or_close(node: &mut Node, id: LinkId) {
-    if id.0 >= node.links.spares.first_trusted && limits::has_room_for_spare(node, id) {
+    if id.0 >= node.links.spares.first_trusted && limits::has_capacity_for_spare(node, id) {
         let account = node.account_of(id);
         node.links.spares.marked.insert((account, id));
     } else if is_idle(node, id) {

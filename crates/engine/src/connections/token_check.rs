@@ -7,15 +7,15 @@ use atomix_protocol::codec::Frame;
 use bytes::Bytes;
 
 use super::{handshake, relay};
-use crate::admission::origin::Proof;
+use crate::admission::origin::TransportIdentity;
 use crate::node::Node;
 use crate::output::Output;
 
 /// Returns whether only a voter can decide about the client at a link.
 pub(super) fn is_needed(node: &Node, id: LinkId) -> bool {
     let Some(origin) = node.links.link(id).map(|link| &link.origin) else { return false };
-    let depends_on_token =
-        matches!(origin.token, Some((_, None))) && !matches!(origin.proof, Proof::Server(_));
+    let depends_on_token = matches!(origin.token, Some((_, None)))
+        && !matches!(origin.transport_identity, TransportIdentity::Server(_));
     depends_on_token && relay::is_reserve(node) && node.rules().is_none()
 }
 

@@ -10,9 +10,9 @@ use atomix_protocol::{Entry, EntryKind, Index, LinkId, LocalTime};
 use atomix_session::table::Effect;
 
 use super::Engine;
-use crate::calls::turns::{Source, Turns};
+use crate::calls::turns::{CallScheduler, Source};
 use crate::calls::watch::{self, Caller};
-use crate::calls::{Call, Outcome, Returned, Work};
+use crate::calls::{Outcome, Returned, StateMachineCall, Work};
 use crate::disk::storage::KEPT_SHARE;
 use crate::leader::Leader;
 use crate::output::{Notice, Output};
@@ -27,7 +27,7 @@ const SLICE: Duration = Duration::from_millis(2);
 pub(super) struct Calls {
     /// Committed entries that are not applied yet. Consensus limits their bytes.
     pub(super) backlog: VecDeque<Entry>,
-    pub(super) turns: Turns,
+    pub(super) scheduler: CallScheduler,
     /// The call that has the state.
     running: Option<Running>,
     /// When the last call began or returned.
@@ -67,7 +67,7 @@ impl Engine {
     ///
     /// The driver runs the call, and passes the result to [`Engine::finish_call`]. Meanwhile it may go on with
     /// turns. The engine then takes part in consensus and confirms keep-alives. What needs the state waits.
-    pub fn next_call(&mut self, clock: &dyn Fn() -> LocalTime) -> Option<Call> {
+    pub fn next_call(&mut self, clock: &dyn Fn() -> LocalTime) -> Option<StateMachineCall> {
         if self.calls.slice.is_zero() {
             self.calls.since = self.node.now;
         }
@@ -75,15 +75,16 @@ impl Engine {
             return None;
         }
         while !self.node.stopped && !self.node.is_lent() && self.calls.slice < SLICE {
-            self.reads.take_ready(|link| self.calls.turns.enter(&mut self.node.links, Source::Link(link)));
-            let call = match self.calls.turns.next(&mut self.node.links)? {
+            self.reads
+                .take_ready(|link| self.calls.scheduler.enter(&mut self.node.links, Source::Link(link)));
+            let call = match self.calls.scheduler.next(&mut self.node.links)? {
                 Source::Log => self.next_entry(),
                 Source::Link(link) => self.next_query(link, clock),
             };
             if let Some((running, work)) = call {
                 self.calls.running = Some(running);
                 self.node.call_watch.begin(self.calls.since);
-                return Some(Call { state: self.node.lend(), work });
+                return Some(StateMachineCall { state: self.node.lend(), work });
             }
         }
         None
@@ -122,7 +123,7 @@ impl Engine {
     /// Returns whether the last turn may have left calls or events. The driver must then begin the next turn without waiting.
     #[must_use]
     pub fn has_work(&self) -> bool {
-        let is_due = !self.calls.turns.is_idle()
+        let is_due = !self.calls.scheduler.is_idle()
             || self.reads.has_ready()
             || self.leader.as_ref().is_some_and(Leader::has_unsent);
         is_due && !self.node.stopped && !self.node.is_lent()
@@ -138,18 +139,18 @@ impl Engine {
     fn count_time(&mut self, now: LocalTime) -> Duration {
         self.node.now = self.node.now.max(now);
         let took = self.node.now.since(core::mem::replace(&mut self.calls.since, self.node.now));
-        self.calls.turns.charge(took);
+        self.calls.scheduler.charge(took);
         self.calls.slice += took;
         took
     }
 
     fn next_entry(&mut self) -> Option<(Running, Work)> {
         let Some(entry) = self.calls.backlog.pop_front() else {
-            self.calls.turns.end_turn(&mut self.node.links);
+            self.calls.scheduler.end_quantum(&mut self.node.links);
             self.report_applied();
             return None;
         };
-        if self.node.stop_if_lacking(&entry) {
+        if self.node.stop_if_unsupported(&entry) {
             return None;
         }
         Some((Running::Entry(entry.clone()), Work::Apply(entry, core::mem::take(&mut self.calls.effects))))
@@ -159,7 +160,7 @@ impl Engine {
         // A query must see the rules of the state that it reads.
         self.report_applied();
         let Some(read) = self.reads.next_ready(&self.node, link) else {
-            self.calls.turns.end_turn(&mut self.node.links);
+            self.calls.scheduler.end_quantum(&mut self.node.links);
             return None;
         };
         let Some(query) = self.reads.begin(&mut self.node, self.leader.as_mut(), read) else {
@@ -256,12 +257,12 @@ impl Engine {
     pub(super) fn watch_call(&mut self) {
         let Some(running) = &mut self.calls.running else { return };
         let has_begun_to_hang = watch::look(&mut self.node, || running.caller(self.leader.as_ref()));
-        let is_sign_due = self.node.call_watch.is_sign_due();
+        let is_progress_report_due = self.node.call_watch.is_progress_report_due();
         let Running::Query(_, query) = running else { return };
         // The client would repeat the query at another server, and so stop one after the other.
         if let Some(query) = query.take_if(|_| has_begun_to_hang) {
             query.abandon(&mut self.node);
-        } else if let Some(query) = query.as_ref().filter(|_| is_sign_due) {
+        } else if let Some(query) = query.as_ref().filter(|_| is_progress_report_due) {
             // A link that only reads has no keep-alives, and its client leaves it if it is silent.
             self.node.tell_servers(&[query.read.link]);
         }

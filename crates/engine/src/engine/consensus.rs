@@ -81,10 +81,10 @@ impl Engine {
             }
             Asked::Committed { entries } => {
                 if let Some((leader, last)) = self.leader.as_mut().zip(entries.last()) {
-                    leader.on_committed(node.now, last.id.index, self.calls.turns.is_idle());
+                    leader.on_committed(node.now, last.id.index, self.calls.scheduler.is_idle());
                 }
                 self.calls.backlog.extend(entries);
-                self.calls.turns.enter(&mut node.links, Source::Log);
+                self.calls.scheduler.enter(&mut node.links, Source::Log);
             }
             Asked::ReadsReady { reads, index, lease } => {
                 self.reads.on_confirmed(node, &reads, index, lease);

@@ -45,7 +45,9 @@ impl Engine {
         link.unanswered = 0;
         let (is_greeting, relay) = match link.stage {
             LinkStage::Surveying => return survey::on_answer(node, id, bytes),
-            LinkStage::SeekingTwin => return former_address::on_answer(node, &mut self.forming, id, bytes),
+            LinkStage::CheckingFormerAddress => {
+                return former_address::on_answer(node, &mut self.forming, id, bytes);
+            }
             LinkStage::CheckingAddress => return address_checks::on_answer(node, id, bytes),
             LinkStage::Greeting => (true, None),
             LinkStage::Relay(stage) => (false, Some(stage)),
@@ -320,7 +322,7 @@ impl Engine {
             LinkStage::Peer(_) | LinkStage::Forming(_) if accepted => probing::watch(node, id),
             LinkStage::Greeting => node.reject(id, "no handshake in time".into()),
             LinkStage::Contested(_) => self.connections.end_contest(node, id),
-            LinkStage::Forming(_) if joining::is_fruitless(node, id) => node.close(id),
+            LinkStage::Forming(_) if joining::has_join_stalled(node, id) => node.close(id),
             LinkStage::Forming(_) => {
                 if probing::probe(node, id) {
                     bootstrap::send_messages(node, id);
@@ -334,7 +336,7 @@ impl Engine {
             LinkStage::Client(_) => readers::on_attach_deadline(node, id),
             LinkStage::Relay(stage) => relay::on_deadline(node, id, *stage),
             LinkStage::Surveying | LinkStage::CheckingAddress => node.close(id),
-            LinkStage::SeekingTwin => former_address::on_deadline(node, id),
+            LinkStage::CheckingFormerAddress => former_address::on_deadline(node, id),
             LinkStage::Dialing => {}
         }
     }

@@ -175,7 +175,7 @@ impl Forming {
             }
             return;
         }
-        if twins::has_twin_in(node, &configuration) && self.renew_identity(node) {
+        if twins::has_duplicate_identity_in(node, &configuration) && self.renew_identity(node) {
             self.met_cluster = Some(configuration.cluster);
             return;
         }
@@ -340,7 +340,7 @@ pub(crate) fn known_empty(node: &Node, address: &Address) -> Option<Incarnation>
     node.peers.targets.get(address)?.empty
 }
 
-// Implements I3 of protocol.md.
+// Implements I3 of protocol/identity.md.
 fn first_configuration(node: &Node, voters: Vec<(Address, Incarnation)>) -> Configuration {
     let members: Vec<Member> = (1..)
         .zip(voters)

@@ -74,7 +74,7 @@ impl Forming {
     pub(crate) fn met_foreign(&mut self, node: &mut Node, address: &Address) {
         node.peers.met_foreign(address);
         if self.is_restored_alone(node) {
-            restored::stop_beside(node, address, !self.awaits_listed);
+            restored::stop_for_other_cluster(node, address, !self.awaits_listed);
         } else if self.check_until.is_none() {
             self.stop_if_misplaced(node);
         }

@@ -25,7 +25,7 @@ const MAX_NAMED: usize = 8;
 enum Obstacle<'a> {
     NoSeeds,
     ExpectsCluster(&'a Address),
-    Called(ClusterId),
+    DialedByMember(ClusterId),
     Missing(Vec<&'a str>),
     TooFew { found: usize, voters: usize },
     Founder(&'a Address),
@@ -123,7 +123,7 @@ fn founders<'a>(node: &'a Node, forming: &Forming) -> Result<Vec<(Address, Incar
         return Err(Obstacle::NoSeeds);
     };
     if let Some(cluster) = forming.called_by().filter(|_| !expects_cluster(node)) {
-        return Err(Obstacle::Called(cluster));
+        return Err(Obstacle::DialedByMember(cluster));
     }
     let others =
         || node.peers.targets.iter().filter(|(_, target)| !target.is_this_server && !target.has_other_name);
@@ -165,7 +165,7 @@ pub(crate) fn why_waiting(node: &Node, forming: &Forming) -> String {
              addresses. This server won't form a new cluster, which would lack its data. Start the existing \
              members, or correct the seeds"
         ),
-        Err(Obstacle::Called(cluster)) => format!(
+        Err(Obstacle::DialedByMember(cluster)) => format!(
             "a member of cluster {cluster} contacted this server, so it won't form a new cluster, which \
              would lack its data. Add a member of that cluster to the seeds. If that cluster is unrelated, \
              give each cluster its own `cluster-name` and restart this server"

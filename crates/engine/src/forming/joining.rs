@@ -148,7 +148,7 @@ pub(crate) fn ask_members(node: &mut Node, configuration: &Configuration) {
 /// Returns whether a link to a listed address has not led into the cluster in time. The address may be a name
 /// of several servers. The server that answered may be empty too, or frozen, and the next dial reaches
 /// another one.
-pub(crate) fn is_fruitless(node: &Node, id: LinkId) -> bool {
+pub(crate) fn has_join_stalled(node: &Node, id: LinkId) -> bool {
     let Some(address) = node.links.link(id).and_then(|link| link.dialed.as_ref()) else { return false };
     let is_waiting = node.joins() && matches!(node.membership, Membership::Empty { .. });
     let is_old = node.peers.open_since(address).is_some_and(|since| node.now.since(since) >= JOIN_TIMEOUT);

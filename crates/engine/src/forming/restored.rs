@@ -116,7 +116,7 @@ fn lacking_servers(node: &Node) -> usize {
 }
 
 /// Stops this server, because a listed one belongs to another cluster. Both could grant the same lock.
-pub(super) fn stop_beside(node: &mut Node, address: &Address, may_have_served: bool) {
+pub(super) fn stop_for_other_cluster(node: &mut Node, address: &Address, may_have_served: bool) {
     let caution = if may_have_served {
         "This server may have accepted writes since the restore that no other server has, so don't delete its directory. "
     } else {

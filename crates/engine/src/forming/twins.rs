@@ -12,14 +12,14 @@ use crate::node::membership::Membership;
 use crate::output::Notice;
 
 /// Returns whether a handshake comes from another process with this server's identity.
-pub(crate) fn is_twin(node: &Node, hello: &Hello) -> bool {
+pub(crate) fn shares_our_identity(node: &Node, hello: &Hello) -> bool {
     hello.role == Role::Peer
         && hello.incarnation == node.identity.incarnation
         && hello.boot_nonce != node.options.boot_nonce
 }
 
 /// Returns whether a member at another address has the identity of this server with seeds.
-pub(super) fn has_twin_in(node: &Node, configuration: &Configuration) -> bool {
+pub(super) fn has_duplicate_identity_in(node: &Node, configuration: &Configuration) -> bool {
     let record = node.own_record(configuration);
     node.options.autopilot.is_some()
         && record.is_some_and(|record| record.peer_address != node.options.address)

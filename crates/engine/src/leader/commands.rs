@@ -233,7 +233,7 @@ fn admit_command(
         if !node.machine.admits(header.session, body) {
             return Err(NotLogged::Malformed);
         }
-        if let Some(reason) = lacks_level(node, header.session, body) {
+        if let Some(reason) = check_kind_levels(node, header.session, body) {
             return Err(reason);
         }
         check_space(node, conditions, header.session, body)?;
@@ -285,7 +285,7 @@ fn check_space(
 
 /// Returns why a command must not be logged, if it creates a resource of a kind without a level, or if the
 /// cluster would lose its majority by it.
-fn lacks_level(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLogged> {
+fn check_kind_levels(node: &Node, session: SessionId, command: &Bytes) -> Option<NotLogged> {
     if node.levels.own.is_empty() {
         return None;
     }

@@ -14,7 +14,7 @@ use crate::output::Output;
 
 /// Number of sessions from which on clients keep spares. The handshakes of fewer clients take about as long as
 /// an election. The spares stay until half of the sessions are gone.
-const CROWD: usize = 64;
+const MIN_SESSIONS_FOR_SPARES: usize = 64;
 
 /// The invitation that each client should have.
 #[derive(Debug, Default)]
@@ -41,7 +41,8 @@ impl Leader {
     pub(super) fn update_invitation(&mut self, node: &Node) {
         let sessions = self.invitations.sessions.len();
         let current = &self.invitations.current;
-        let is_crowd = sessions >= if current.voters.is_empty() { CROWD } else { CROWD / 2 };
+        let is_crowd = sessions
+            >= if current.voters.is_empty() { MIN_SESSIONS_FOR_SPARES } else { MIN_SESSIONS_FOR_SPARES / 2 };
         let voters =
             is_crowd.then(|| reachable_voters(node)).filter(|voters| voters.len() > 1).unwrap_or_default();
         let sessions = u32::try_from(sessions).unwrap_or(u32::MAX);

@@ -27,7 +27,7 @@ const OVERDUE: Duration = Duration::from_secs(120);
 /// What a leader keeps of an upgrade for one term.
 #[derive(Debug, Default)]
 pub(super) struct Upgrade {
-    /// At the last decision: the value of `Levels::changes`, and whether the time of the hold was up.
+    /// At the last decision: the value of `MemberLevels::changes`, and whether the time of the hold was up.
     decided_for: Option<(u64, bool)>,
     /// The last entry that changes a level.
     entry: Index,

@@ -29,7 +29,7 @@ impl Members {
         let members = node.configuration().map_or(0, |configuration| configuration.members.len());
         let is_full = members + change.add.len() > limits::MEMBERS + change.remove.len();
         if let Some(leader) = node.server().filter(|_| has_seeds && is_full) {
-            node.roster.turned_away = Some(node.now);
+            node.roster.last_full_rejection = Some(node.now);
             node.send_autopilot(id, &Message::ListIsFull(leader));
         } else if self.waiting_on(id) == 0 {
             self.request(node, change, Purpose::Join { link: id, address: joining.peer_address });

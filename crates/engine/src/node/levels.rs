@@ -28,7 +28,7 @@ pub(crate) struct Announced {
 
 /// The levels of the members' programs.
 #[derive(Debug, Default)]
-pub(crate) struct Levels {
+pub(crate) struct MemberLevels {
     /// Levels of this server's program, by kind. Empty if the state machine has no kinds, and so needs no
     /// levels.
     pub(crate) own: BTreeMap<String, u16>,
@@ -44,20 +44,20 @@ pub(crate) struct Levels {
     unannounced: Vec<Feature>,
     /// The kinds of `own` that have a revision, each with the name of that level.
     revisions: Vec<(String, String)>,
-    /// The applied levels, as last [checked](Levels::follow).
+    /// The applied levels, as last [checked](MemberLevels::follow).
     agreed: atomix_session::Levels,
     /// Whether this program lacks a kind or an operation that they allow.
     has_gaps: bool,
     /// Whether a connected server lacks a level of `own`.
     is_ahead: bool,
     /// Whether a server with another program has connected since this one started.
-    has_met_other_program: bool,
+    has_seen_other_binary: bool,
     /// Whether another server has reported the same of itself. The last server of an upgrade meets no other
     /// program.
     has_heard_of_upgrade: bool,
 }
 
-impl Levels {
+impl MemberLevels {
     pub(crate) fn new(kinds: Vec<KindLevel>, further: Vec<KindLevel>) -> Self {
         let all = kinds.into_iter().chain(further);
         let mut own: BTreeMap<_, _> = all.map(|KindLevel { kind, level }| (kind, level)).collect();
@@ -72,14 +72,14 @@ impl Levels {
         own.extend(features.iter().map(|feature| (feature.name().into(), 1)));
         let names = own.keys().map(|kind| (kind.clone(), revision_of(kind)));
         let revisions = names.filter(|(_, name)| own.contains_key(name)).collect();
-        Levels { own, unannounced, revisions, ..Levels::default() }
+        MemberLevels { own, unannounced, revisions, ..MemberLevels::default() }
     }
 
     /// Returns the levels of this server's program and its setting, for the first frame on a link that it
     /// dialled.
     pub(crate) fn announcement(&self, program: u64, hold: Option<Hold>) -> Frame {
         let mut levels = self.of_program(program);
-        if self.has_met_other_program && levels.contains_key(PROGRAM) {
+        if self.has_seen_other_binary && levels.contains_key(PROGRAM) {
             levels.insert(UPGRADE.into(), 1);
         }
         if let Some(hold) = hold.filter(|_| levels.len() < limits::KINDS) {
@@ -103,7 +103,7 @@ impl Levels {
         self.has_heard_of_upgrade |= levels.remove(UPGRADE).is_some();
         let hold = levels.keys().find_map(|name| holds::setting_in(name));
         levels.retain(|name, _| !feature::is_record(name));
-        self.has_met_other_program |= levels != self.of_program(program);
+        self.has_seen_other_binary |= levels != self.of_program(program);
         levels.remove(PROGRAM);
         self.others.insert(from, Announced { link, levels, hold });
         self.changed();
@@ -111,7 +111,7 @@ impl Levels {
 
     /// Returns whether servers have run different programs since this one started, or shortly before.
     pub(crate) fn knows_of_upgrade(&self) -> bool {
-        self.has_met_other_program || self.has_heard_of_upgrade
+        self.has_seen_other_binary || self.has_heard_of_upgrade
     }
 
     /// Returns whether a level is the revision of one of this program's kinds.
@@ -285,7 +285,7 @@ mod tests {
         for room in 0..=Feature::ALL.len() {
             let kinds = (room..limits::KINDS).map(|number| level(number.to_string())).collect();
             let features = Feature::ALL.iter().map(|feature| level(feature.name().into())).collect();
-            let levels = Levels::new(kinds, features);
+            let levels = MemberLevels::new(kinds, features);
             let announced = Feature::ALL.iter().filter(|feature| levels.own.contains_key(feature.name()));
             assert!(announced.eq(&Feature::ALL[..room]));
             assert!(Feature::ALL.iter().all(|feature| levels.known(feature.name()) == 1));

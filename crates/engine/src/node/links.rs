@@ -69,7 +69,7 @@ pub(crate) enum LinkStage {
     /// To a seed that is only asked for its nameplate.
     Surveying,
     /// To the former address of this server, which is only asked for a twin.
-    SeekingTwin,
+    CheckingFormerAddress,
     /// To an address where this server only checks which process responds.
     CheckingAddress,
     /// Open, and waiting for the handshake of the other end.
@@ -91,30 +91,30 @@ pub(crate) enum LinkStage {
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum RelayStage {
     /// From a client that has asked for a relay. `call` is the link to the destination, once it is dialled.
-    Waiting { server: Callee, as_leader: bool, call: Option<LinkId> },
+    Waiting { server: RelayTarget, as_leader: bool, call: Option<LinkId> },
     /// To the destination, which has not sent its handshake yet.
-    Calling { server: Callee, client: LinkId },
+    Connecting { server: RelayTarget, client: LinkId },
     /// Either link of a complete relay. Its frames leave on the other one.
-    Forwarding { server: Callee, other: LinkId },
+    Forwarding { server: RelayTarget, other: LinkId },
     /// To a voter, which has got the handshake of a client with a token. That client is still `Waiting`.
-    Checking { server: Callee, client: LinkId },
+    Checking { server: RelayTarget, client: LinkId },
     /// At the destination, from a relay that has not introduced its client yet. `by` is as in [`Relayed`].
-    Called { by: Option<ServerId> },
+    AwaitingIntroduction { by: Option<ServerId> },
 }
 
 /// The server that a relay calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Callee {
+pub(crate) enum RelayTarget {
     Member(ServerId),
     /// A server without a cluster, which an operator wants to add.
     Newcomer,
 }
 
-impl fmt::Display for Callee {
+impl fmt::Display for RelayTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Callee::Member(server) => write!(f, "server {server}"),
-            Callee::Newcomer => f.write_str("the new server"),
+            RelayTarget::Member(server) => write!(f, "server {server}"),
+            RelayTarget::Newcomer => f.write_str("the new server"),
         }
     }
 }

@@ -14,7 +14,7 @@ use atomix_protocol::{
 use crate::autopilot::arrival::Arrival;
 use crate::autopilot::crashes::Process;
 use crate::autopilot::policy::Disk;
-use crate::autopilot::removal::Witness;
+use crate::autopilot::removal::RejectionStreak;
 use crate::autopilot::standing::Standing;
 use crate::connections::address_checks::AddressCheck;
 use crate::connections::former_address::FormerAddress;
@@ -109,14 +109,14 @@ pub(crate) struct Roster {
     /// When this server has last kept up with a leader, if it has started from seeds and has been ready.
     pub(crate) kept_up: Option<(Term, LocalTime)>,
     /// When this leader has last told a server that the list of members is full.
-    pub(crate) turned_away: Option<LocalTime>,
+    pub(crate) last_full_rejection: Option<LocalTime>,
     /// What this server is about to do.
     pub(crate) intent: Intent,
     /// The last leader that has sent this reserve member the configuration, and when it did.
     pub(crate) configured_by: Option<(ServerId, LocalTime)>,
     pub(crate) standing: Standing,
     /// The addresses whose servers have lately refused this one as a member.
-    pub(crate) witnesses: BTreeMap<Address, Witness>,
+    pub(crate) witnesses: BTreeMap<Address, RejectionStreak>,
 }
 
 impl Roster {

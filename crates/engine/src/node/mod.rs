@@ -33,7 +33,7 @@ use bytes::Bytes;
 use self::accounts::Accounts;
 use self::differences::Differences;
 use self::lending::{Lendable, Outline};
-use self::levels::Levels;
+use self::levels::MemberLevels;
 use self::links::Links;
 use self::membership::{DiskFailure, Membership, Roster};
 use self::peers::Peers;
@@ -69,7 +69,7 @@ pub(crate) struct Node {
     pub(crate) machine: Lendable<dyn StateMachine>,
     pub(crate) outline: Outline,
     pub(crate) call_watch: CallWatch,
-    pub(crate) levels: Levels,
+    pub(crate) levels: MemberLevels,
     pub(crate) differences: Differences,
     pub(crate) disk: Disk,
     pub(crate) disk_watch: DiskWatch,
@@ -105,7 +105,7 @@ impl Node {
                 sessions: options.sessions,
                 window: options.window,
             }))),
-            levels: Levels::new(machine.kinds(), machine.further_levels()),
+            levels: MemberLevels::new(machine.kinds(), machine.further_levels()),
             machine: Lendable::new(machine),
             outline: Outline::default(),
             call_watch: CallWatch::default(),
@@ -181,7 +181,7 @@ impl Node {
 
     /// Stops this server if the next entry uses a kind or an operation that its program lacks (M2). Returns
     /// whether it has stopped.
-    pub(crate) fn stop_if_lacking(&mut self, entry: &Entry) -> bool {
+    pub(crate) fn stop_if_unsupported(&mut self, entry: &Entry) -> bool {
         let Err(reason) = self.levels.check_entry(&*self.machine, entry) else { return false };
         self.stop(StopReason::Outdated(reason));
         true

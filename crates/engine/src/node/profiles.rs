@@ -19,7 +19,7 @@ impl Node {
         let Some(profile) = self.own_profile().filter(|_| self.knows_autopilot(id)) else { return };
         let members = self.configuration().into_iter().flat_map(|configuration| &configuration.members);
         let others = members.map(|member| member.id).filter(|member| Some(*member) != self.server());
-        let lasting = others.filter(|member| self.disk_of(*member) == Disk::Lasting).collect();
+        let lasting = others.filter(|member| self.disk_of(*member) == Disk::Persistent).collect();
         let disks = Disks { is_ephemeral: self.has_ephemeral_disk(), lasting };
         self.push(Output::Send(id, disks.encode_behind(profile)));
     }
@@ -48,14 +48,14 @@ impl Node {
         let Some(Disks { is_ephemeral, lasting }) = disks else {
             // A server before 0.1.5 does not tell, but with an ephemeral disk it would leave.
             if intent == Intent::Stop {
-                self.note_disk(from, Disk::Lasting);
+                self.note_disk(from, Disk::Persistent);
             }
             return;
         };
-        self.note_disk(from, if is_ephemeral { Disk::Ephemeral } else { Disk::Lasting });
+        self.note_disk(from, if is_ephemeral { Disk::Ephemeral } else { Disk::Persistent });
         for server in lasting {
             if self.disk_of(server) == Disk::Unknown {
-                self.note_disk(server, Disk::Lasting);
+                self.note_disk(server, Disk::Persistent);
             }
         }
     }
@@ -73,11 +73,11 @@ impl Node {
     /// Returns what this server knows of a member's disk.
     pub(crate) fn disk_of(&self, server: ServerId) -> Disk {
         if self.server() == Some(server) {
-            return if self.has_ephemeral_disk() { Disk::Ephemeral } else { Disk::Lasting };
+            return if self.has_ephemeral_disk() { Disk::Ephemeral } else { Disk::Persistent };
         }
         match self.roster.profiles.get(&server) {
             // The settings allow no ephemeral disk with a fixed role.
-            Some(None) => Disk::Lasting,
+            Some(None) => Disk::Persistent,
             _ => self.roster.disks.get(&server).copied().unwrap_or(Disk::Unknown),
         }
     }

@@ -68,7 +68,7 @@ impl Reclaiming {
         self.shrunk_since = self.has_shrunk(node).then(|| self.shrunk_since.unwrap_or(node.now));
         // A storage that has never reported its space has no use for the rest.
         if node.disk.space.is_some() {
-            let needed = sizes::foreseen_bytes(node) + self.other_bytes;
+            let needed = sizes::projected_bytes(node) + self.other_bytes;
             let margin = needed / MARGIN_SHARE + node.options.snapshot_log_bytes / (8 * MARGIN_SHARE);
             if self.kept_free.is_none_or(|kept| kept < needed || kept > needed + 2 * margin) {
                 self.kept_free = Some(needed + margin);

@@ -12,7 +12,7 @@ use super::{MemberView, Reason, Step, View};
 /// Whether a member's data outlasts its process. The best kind is the lowest.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Disk {
-    Lasting,
+    Persistent,
     /// The member has not connected, or its version does not tell. It counts as lasting, which is the default.
     Unknown,
     Ephemeral,
@@ -29,11 +29,11 @@ impl Margin {
 
     /// Returns whether lasting disks would lose their majority if the vote on `disk` went to an ephemeral one.
     pub(crate) fn needs(self, disk: Disk) -> bool {
-        disk == Disk::Lasting && matches!(self.0, 1 | 2)
+        disk == Disk::Persistent && matches!(self.0, 1 | 2)
     }
 
     /// Returns whether lasting disks would lose their majority by one vote less, or by one more ephemeral vote.
-    pub(super) fn is_bare(self) -> bool {
+    pub(super) fn is_majority_of_one(self) -> bool {
         self.0 == 1
     }
 }
@@ -61,13 +61,13 @@ impl View<'_> {
     }
 
     /// Returns whether a member's disk suits the vote of `voter`. After a failure, any disk is better than none.
-    // Implements U9 of protocol.md.
+    // Implements U9 of protocol/membership.md.
     pub(super) fn may_succeed(&self, member: &MemberView, voter: &MemberView) -> bool {
         let takes_majority = match member.disk {
-            Disk::Lasting => false,
+            Disk::Persistent => false,
             Disk::Ephemeral if self.margin().needs(voter.disk) => true,
             // A doubt about disks is worth the wait for another member's copy, but not a missing vote.
-            _ => self.worst_margin().needs(voter.disk) && self.has_lasting_candidate(),
+            _ => self.worst_margin().needs(voter.disk) && self.has_persistent_candidate(),
         };
         !(takes_majority && voter.may_have_stopped())
     }
@@ -81,22 +81,22 @@ impl View<'_> {
     }
 
     /// Returns whether a voter keeps its vote only because of the other members' disks. No copy would change that.
-    pub(super) fn is_reserved_for(&self, voter: &MemberView) -> bool {
+    pub(super) fn lacks_suitable_successor(&self, voter: &MemberView) -> bool {
         self.non_voters().any(Self::is_healthy) && !self.has_candidate_for(voter)
     }
 
     /// Returns whether an ephemeral voter must go before this one, in a cluster with too many voters.
-    pub(super) fn must_outlast_surplus(&self, voter: &MemberView) -> bool {
-        voter.disk == Disk::Lasting && voter.may_have_stopped() && self.margin().is_bare()
+    pub(super) fn must_demote_ephemeral_first(&self, voter: &MemberView) -> bool {
+        voter.disk == Disk::Persistent && voter.may_have_stopped() && self.margin().is_majority_of_one()
     }
 
     /// Returns whether a voter that stops may wait for a member whose disk is known to last.
-    pub(super) fn awaits_lasting_copy(&self) -> bool {
+    pub(super) fn awaits_persistent_copy(&self) -> bool {
         self.vacating().any(|(voter, _)| self.worst_margin().needs(voter.disk))
     }
 
-    pub(super) fn has_lasting_candidate(&self) -> bool {
-        self.non_voters().any(|member| member.disk == Disk::Lasting && Self::is_healthy(member))
+    pub(super) fn has_persistent_candidate(&self) -> bool {
+        self.non_voters().any(|member| member.disk == Disk::Persistent && Self::is_healthy(member))
     }
 
     /// Returns whether a standby's disk suits a further vote. Growth takes the majority from lasting disks only if
@@ -108,21 +108,21 @@ impl View<'_> {
         };
         let members = self.of_kind(Voter).chain(self.non_voters().filter(is_expected));
         let are_enough = members.filter(|member| !member.is_ephemeral()).count() * 2 > self.goal.voters;
-        !(standby.is_ephemeral() && self.margin().is_bare() && are_enough)
+        !(standby.is_ephemeral() && self.margin().is_majority_of_one() && are_enough)
     }
 
     /// Returns whether a member with a lasting disk should get the vote of an ephemeral one.
     pub(super) fn owes_vote(&self) -> bool {
         self.of_kind(Voter).any(MemberView::is_ephemeral)
-            && self.non_voters().any(|member| member.disk == Disk::Lasting && self.is_reliable(member))
+            && self.non_voters().any(|member| member.disk == Disk::Persistent && self.is_reliable(member))
     }
 
     /// Moves a vote to a lasting disk. That does not wait for stable voters, which a deployment may never leave.
     pub(super) fn return_vote(&self) -> Option<Step> {
-        self.move_vote(Reason::LastingDisk, |standby, voter| match (standby.disk, voter.disk) {
-            (Disk::Lasting, Disk::Ephemeral) => true,
+        self.move_vote(Reason::PersistentDisk, |standby, voter| match (standby.disk, voter.disk) {
+            (Disk::Persistent, Disk::Ephemeral) => true,
             // The voter's disk may last as well, so the zones must not suffer.
-            (Disk::Lasting, Disk::Unknown) if self.is_reliable(voter) => {
+            (Disk::Persistent, Disk::Unknown) if self.is_reliable(voter) => {
                 standby.zone == voter.zone || self.voters_in(standby.zone) < self.voters_in(voter.zone)
             }
             _ => false,

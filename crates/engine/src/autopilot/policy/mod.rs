@@ -128,7 +128,7 @@ impl<'a> View<'a> {
         let waits = self.members.iter().flat_map(|member| match member.presence {
             Presence::Up(time) => [self.goal.stable_after(); 2].map(|due| due.saturating_sub(time)),
             Presence::Gone(time) => {
-                [self.patience_with(member), self.goal.remove_after()].map(|due| due.saturating_sub(time))
+                [self.replacement_delay(member), self.goal.remove_after()].map(|due| due.saturating_sub(time))
             }
         });
         let full_disks = self.members.iter().filter_map(|member| match member.health {
@@ -204,13 +204,13 @@ impl<'a> View<'a> {
     }
 
     /// Returns how long a silent member keeps its role. A deployment waits for that time.
-    fn patience_with(&self, member: &MemberView) -> Duration {
+    fn replacement_delay(&self, member: &MemberView) -> Duration {
         if member.has_replacement { self.goal.stable_after() } else { self.goal.replace_after }
     }
 
     /// Returns the reason to take the role of a member that has been silent for too long.
     fn silence(&self, member: &MemberView) -> Option<Reason> {
-        Self::gone_for(member, self.patience_with(member)).map(Reason::Gone)
+        Self::gone_for(member, self.replacement_delay(member)).map(Reason::Gone)
     }
 
     /// Returns the lasting failure for which another member should take this one's place.
@@ -254,7 +254,7 @@ impl<'a> View<'a> {
 
     /// Returns how many votes need a new holder.
     fn vacancies(&self) -> usize {
-        let vacating = self.vacating().filter(|(voter, _)| !self.is_reserved_for(voter));
+        let vacating = self.vacating().filter(|(voter, _)| !self.lacks_suitable_successor(voter));
         self.goal.voters.saturating_sub(self.of_kind(Voter).count() - vacating.count())
     }
 
@@ -303,7 +303,7 @@ impl<'a> View<'a> {
 
     /// Returns the next step towards `demotion` of a voter that needs no successor, because there are too many.
     fn shrink(&self, voter: &MemberView, demotion: Step) -> Option<Step> {
-        let step = if self.must_outlast_surplus(voter) { self.demote_surplus()? } else { demotion };
+        let step = if self.must_demote_ephemeral_first(voter) { self.demote_surplus()? } else { demotion };
         let (demoted, _) = step.demote?;
         let rest = self.of_kind(Voter).filter(|other| other.id != demoted);
         let (responding, silent): (Vec<&MemberView>, Vec<_>) = rest.partition(|other| other.presence.is_up());
@@ -313,7 +313,7 @@ impl<'a> View<'a> {
         // Consensus would reject that step, and a voter that is stopping would then take the majority with it. Demote
         // a silent voter first, unless persistent disks need its vote.
         let can_go = |other: &&MemberView| {
-            !other.presence.is_up() && (other.is_ephemeral() || !self.margin().is_bare())
+            !other.presence.is_up() && (other.is_ephemeral() || !self.margin().is_majority_of_one())
         };
         let demote = Some((self.dispensable_voters().into_iter().find(can_go)?.id, Some(Learner)));
         Some(Step { promote: None, demote, reason: Reason::TooManyVoters })
@@ -327,7 +327,8 @@ impl<'a> View<'a> {
             let staying = self.of_kind(Voter).filter(|other| Self::is_available(other)).count();
             // The voter may be killed before a candidate has its copy. The voters that stay must survive that.
             let can_wait = voter.presence.is_up() && (staying == 0 || staying * 2 > voters);
-            let awaits_lasting = can_wait && self.margin().needs(voter.disk) && self.has_lasting_candidate();
+            let awaits_lasting =
+                can_wait && self.margin().needs(voter.disk) && self.has_persistent_candidate();
             let successors = self.successors(|standby| {
                 (Self::is_healthy(standby) || staying == 0) && !(awaits_lasting && standby.is_ephemeral())
             });

@@ -23,7 +23,7 @@ impl<'a> View<'a> {
             }
             _ => self.is_reliable(member),
         };
-        let is_disk_first = self.awaits_lasting_copy();
+        let is_disk_first = self.awaits_persistent_copy();
         let mut rest: Vec<_> = self.non_voters().filter(is_suitable).collect();
         let mut chosen: Vec<&MemberView> = Vec::new();
         // A vote returns only to a member with a copy, also if the settings ask for no standby.

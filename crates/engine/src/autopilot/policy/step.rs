@@ -61,7 +61,7 @@ pub enum Reason {
     /// The voters can be spread over the zones more evenly.
     Zones,
     /// A member whose disk is known to last can take the vote.
-    LastingDisk,
+    PersistentDisk,
     /// The cluster needs this member as a standby.
     NeedsStandby,
     /// The cluster has enough standbys without this member.
@@ -83,7 +83,7 @@ impl fmt::Display for Reason {
             Reason::TooFewVoters => "the cluster has too few voters",
             Reason::TooManyVoters => "the cluster has too many voters",
             Reason::Zones => "this spreads the voters more evenly across zones",
-            Reason::LastingDisk => "members with persistent disks are preferred as voters",
+            Reason::PersistentDisk => "members with persistent disks are preferred as voters",
             Reason::NeedsStandby => "the cluster needs a standby",
             Reason::EnoughStandbys => "the cluster has enough standbys",
         })

@@ -17,7 +17,7 @@ pub(super) fn view(voters: usize, members: &str) -> View<'_> {
             kind,
             zone: "",
             intent: Intent::Stay,
-            disk: Disk::Lasting,
+            disk: Disk::Persistent,
             presence: Presence::Up(LONG),
             is_connected: false,
             was_heard: true,

@@ -31,7 +31,7 @@ fn is_working(member: &MemberView) -> bool {
 
 /// Returns whether a member with a persistent disk stopped gracefully, or may have before this leader started.
 fn has_stopped(member: &MemberView) -> bool {
-    member.disk == Disk::Lasting
+    member.disk == Disk::Persistent
         && (member.intent == Intent::Stop || !member.was_heard)
         && !member.is_superseded
 }
