@@ -44,7 +44,7 @@ impl Driver {
         writer.join().await;
         reader.join().await;
         let (opening, opened) = Opening::new(machine, rejoining.options.raft.log_memory_bytes);
-        storage.give(Job::SetAside(opening));
+        storage.submit(Job::SetAside(opening));
         let ended =
             || StorageError::Failed("the storage stopped while its data was being moved aside".into());
         let opened = match opened.await.unwrap_or_else(|_| Err(ServerError::Storage(ended()))) {
@@ -56,7 +56,7 @@ impl Driver {
         };
         // These results concern the earlier data.
         while self.done.try_recv().is_ok() {}
-        storage.give(Job::ReportRoom);
+        storage.submit(Job::ReportSpace);
         let writer = start_writer(&self.host, opened.writer, rejoining.done.clone())?;
         let reader = start_reader(&self.host, opened.reader, rejoining.done.clone())?;
         self.disk = Some(Disk { storage, writer, reader });

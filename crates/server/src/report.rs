@@ -79,7 +79,7 @@ struct Channels {
 
 impl Report {
     /// Returns the gauges that the program has set.
-    pub(crate) fn gauges_of_program(&self) -> BTreeMap<&'static str, u64> {
+    pub(crate) fn application_gauges(&self) -> BTreeMap<&'static str, u64> {
         self.remark.gauges.lock().clone()
     }
 

@@ -22,7 +22,7 @@ impl Driver {
         error!("{}", status.notice);
         self.report.publish(status);
         self.links.close_all().await;
-        while timeout(SPACE_INTERVAL, self.cycle.stop_requested()).await.is_err() {
+        while timeout(SPACE_INTERVAL, self.loop_state.stop_requested()).await.is_err() {
             if self.write_seal().await.is_ok() {
                 return;
             }
@@ -32,7 +32,7 @@ impl Driver {
     async fn write_seal(&mut self) -> Result<(), StorageError> {
         let failed = || StorageError::Failed("the disk has failed".into());
         let (sender, written) = oneshot::channel();
-        self.disk.as_ref().ok_or_else(failed)?.storage.give(Job::Seal(sender));
+        self.disk.as_ref().ok_or_else(failed)?.storage.submit(Job::Seal(sender));
         written.await.map_err(|_| failed())?
     }
 }

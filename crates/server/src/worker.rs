@@ -58,7 +58,7 @@ impl<J: Send + 'static> Worker<J> {
 
     /// Queues a job. If the thread has ended, the job is dropped; the thread has already reported why it
     /// ended.
-    pub(crate) fn give(&self, job: J) {
+    pub(crate) fn submit(&self, job: J) {
         let _ = self.jobs.send(job);
         self.thread.0.wake_by_ref();
     }

@@ -46,7 +46,7 @@ pub(crate) enum Job {
     /// Writes the [`SEAL`]. No other write may follow.
     Seal(oneshot::Sender<Result<(), StorageError>>),
     /// Tells a new engine whether there is space.
-    ReportRoom,
+    ReportSpace,
     /// Sets the histogram of later writes. Its label is known only once the server listens.
     Measure(Histogram),
 }
@@ -87,7 +87,7 @@ struct StorageLoop {
     /// Time at which the space is reported next.
     next_space: LocalTime,
     /// Time of the next look for missing files.
-    next_look: LocalTime,
+    next_corruption_check: LocalTime,
     /// Durations of writes, each until it is durable.
     syncs: Histogram,
 }
@@ -106,7 +106,7 @@ impl StorageLoop {
             room: true,
             last_check,
             next_space: last_check,
-            next_look: last_check,
+            next_corruption_check: last_check,
             syncs: Histogram::noop(),
         }
     }
@@ -121,7 +121,7 @@ impl StorageLoop {
         if self.host.now() >= self.next_space {
             self.report_space();
         }
-        if self.host.now() >= self.next_look {
+        if self.host.now() >= self.next_corruption_check {
             self.find_corruption();
         }
         // While there is space, check after every job: one second of writes could use up the reserve.
@@ -132,13 +132,13 @@ impl StorageLoop {
     }
 
     fn find_corruption(&mut self) {
-        self.next_look = self.host.now() + CORRUPTION_INTERVAL;
+        self.next_corruption_check = self.host.now() + CORRUPTION_INTERVAL;
         if let Some(damage) = self.storage.find_damage() {
             self.report(Input::Corrupt(Reading::Nothing, damage));
         }
     }
 
-    // Implements D5 of protocol.md.
+    // Implements D5 of protocol/disks.md.
     fn carry_out(&mut self, job: Job) -> Result<(), StorageError> {
         match job {
             Job::Write(token, batch) => {
@@ -193,7 +193,7 @@ impl StorageLoop {
                 }
             }
             Job::Seal(result) => self.seal(result)?,
-            Job::ReportRoom => self.report(Input::Room(self.room)),
+            Job::ReportSpace => self.report(Input::Room(self.room)),
             Job::Publish(meta) => {
                 self.waiting.push_back(meta);
                 self.publish()?;

@@ -111,7 +111,7 @@ fn run_with(snapshots: bool, until: u32, jobs: Vec<Job>) -> Run {
     let host: Arc<dyn Host> = Arc::new(atomix_host::System);
     let worker = start(&host, Box::new(storage), report, opening).expect("a thread");
     opened.blocking_recv().expect("it runs").expect("memory");
-    jobs.into_iter().for_each(|job| worker.give(job));
+    jobs.into_iter().for_each(|job| worker.submit(job));
     Run { worker, reported, done }
 }
 
@@ -139,7 +139,7 @@ fn a_write_without_room_is_given_back_and_asked_for_again() {
     assert!(matches!(next(), Input::NotWritten(7, batch) if batch == written));
     // After a refused write, each check is reported, so that the engine can repeat the write.
     assert!(matches!(next(), Input::Room(false)));
-    run.worker.give(Job::Write(8, written));
+    run.worker.submit(Job::Write(8, written));
     assert!(matches!(next(), Input::Written(8)));
     assert!(matches!(next(), Input::Room(true)));
     let done = run.done.lock().clone();
