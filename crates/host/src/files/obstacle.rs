@@ -56,7 +56,7 @@ impl Process {
 
 pub(super) fn find(path: &Path, need: Need, process: &Process) -> Found {
     let path = follow_links(path).ok()?;
-    if let Some(closed) = closed_ancestor(&path, process, LINKS) {
+    if let Some(closed) = inaccessible_ancestor(&path, process, LINKS) {
         let remedy =
             format!("use another location, or give all users access with `chmod a+x {}`", word(&closed));
         return process.report(&closed, "", ENTER, &remedy);
@@ -85,14 +85,14 @@ pub(super) fn find(path: &Path, need: Need, process: &Process) -> Found {
 }
 
 /// Returns the first directory on the way to a path that the process can't enter.
-fn closed_ancestor(path: &Path, process: &Process, links: usize) -> Option<PathBuf> {
+fn inaccessible_ancestor(path: &Path, process: &Process, links: usize) -> Option<PathBuf> {
     let ancestors = Vec::from_iter(path.ancestors().skip(1));
     let closed = ancestors.into_iter().rev().find(|ancestor| (process.is_denied)(ancestor, ENTER))?;
     let target = follow_links(closed).ok()?;
     if target == closed || links == 0 {
         return target.is_dir().then_some(target);
     }
-    closed_ancestor(&target, process, links - 1).or(Some(target))
+    inaccessible_ancestor(&target, process, links - 1).or(Some(target))
 }
 
 fn in_replacing(path: &Path, found: Option<Metadata>, process: &Process) -> Found {
@@ -114,7 +114,7 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
     let listed = fs::read_dir(directory).into_iter().flatten().flatten();
     let mut files = Vec::from_iter(listed.map(|item| item.path()).filter(|file| file.is_file()));
     // Advice to change the owner must not hit a directory that was named by mistake, such as /var/lib.
-    let is_for_data = is_data_directory(directory) || is_empty_or_closed(directory);
+    let is_for_data = is_data_directory(directory) || is_empty_or_unreadable(directory);
     files.retain(|file| is_for_data && (process.is_denied)(file, access));
     files.sort_by_key(|file| (!file.ends_with(LOCK), file.clone()));
     let (first, access, more) = match &files[..] {
@@ -143,7 +143,7 @@ fn in_directory(directory: &Path, need: Need, process: &Process) -> Found {
 }
 
 /// Returns whether this process finds nothing in a directory but what a new file system has.
-fn is_empty_or_closed(directory: &Path) -> bool {
+fn is_empty_or_unreadable(directory: &Path) -> bool {
     fs::read_dir(directory).into_iter().flatten().flatten().all(|item| item.file_name() == "lost+found")
 }
 
