@@ -15,7 +15,7 @@ use tokio::sync::watch;
 /// The paths that tell whether a server runs, and whether it is ready.
 pub(crate) const PROBES: [&str; 2] = ["/live", "/ready"];
 /// Time after which the recorder sorts new samples into their buckets, and frees their memory.
-const UPKEEP: Duration = Duration::from_secs(1);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(1);
 /// Upper ends of the buckets of durations.
 const SECONDS: &[f64] = &[
     1e-4, 2.5e-4, 5e-4, 0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1., 2.5, 5., 10., 30., 60.,
@@ -69,7 +69,7 @@ impl Health {
         let metrics = METRICS.get_or_init(|| metrics).clone();
         let upkeep = move || {
             loop {
-                thread::sleep(UPKEEP);
+                thread::sleep(UPKEEP_INTERVAL);
                 metrics.run_upkeep();
             }
         };

@@ -118,7 +118,7 @@ mod tests {
         while let Some(command) = commands.pop() {
             for name in command.get_arguments().filter_map(clap::Arg::get_env) {
                 let said = variables::warning(Reader::Server, &name.to_string_lossy(), "set", &|_| false);
-                assert_eq!(said, None, "add it to OF_CLIENTS");
+                assert_eq!(said, None, "add it to CLIENT_VARIABLES");
             }
             commands.extend(command.get_subcommands().cloned());
         }

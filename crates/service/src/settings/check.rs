@@ -94,7 +94,7 @@ impl Layers {
             .map_err(|failure| self.refuse(&["token-file"], &failure.to_string()))?;
         let values = self.given.iter().map(|(name, given)| (*name, given.texts.clone())).collect();
         let mut warnings = Vec::from_iter(self.check_data_dir(&data_dir, &settings)?);
-        warnings.extend(Setting::all().filter_map(|setting| self.forgotten_unit(setting)));
+        warnings.extend(Setting::all().filter_map(|setting| self.missing_unit_warning(setting)));
         Ok(ValidSettings {
             is_open,
             listen,
@@ -120,7 +120,7 @@ impl Layers {
     }
 
     /// Returns a warning for a size such as `512`. A refusal would stop a server that has run with the setting so far.
-    fn forgotten_unit(&self, setting: Setting) -> Option<String> {
+    fn missing_unit_warning(&self, setting: Setting) -> Option<String> {
         let name = setting.name();
         let (source, text) = self.find(name).filter(|_| setting.unit() == "BYTES")?;
         let bytes = text.trim().parse::<u64>().ok().filter(|bytes| (1..PLAUSIBLE_BYTES).contains(bytes))?;

@@ -17,7 +17,7 @@ const MAX_SHOWN: usize = 100;
 const WARNINGS: usize = 20;
 
 /// Variables of clients, without the prefix.
-const OF_CLIENTS: [&str; 8] =
+const CLIENT_VARIABLES: [&str; 8] =
     ["CLUSTER", "CLUSTER_NAME", "LABEL", "TLS_CA", "TLS_CERT", "TLS_KEY", "TOKEN", "TOKEN_FILE"];
 /// Variables that commands give to their jobs, and that of HTTP callers. A job may start a server or a
 /// client.
@@ -89,20 +89,24 @@ pub fn warnings(reader: Reader) -> Vec<String> {
 pub fn warning(reader: Reader, name: &str, value: &str, is_set: &dyn Fn(&str) -> bool) -> Option<String> {
     let tidy = name.trim_matches(|c: char| !c.is_alphanumeric()).to_uppercase().replace(['-', '.'], "_");
     let (prefix, rest) = tidy.split_once('_')?;
-    if value.is_empty() || strsim::damerau_levenshtein(prefix, PREFIX) > 1 || is_of_kubernetes(rest, value) {
+    if value.is_empty()
+        || strsim::damerau_levenshtein(prefix, PREFIX) > 1
+        || is_set_by_kubernetes(rest, value)
+    {
         return None;
     }
     let settings = Setting::all().map(Setting::name).chain(["config"]);
     let settings = Vec::from_iter(settings.map(|name| name.to_uppercase().replace('-', "_")));
     let is_setting = settings.iter().any(|setting| setting == rest);
-    let is_shared = OF_CLIENTS.contains(&rest);
+    let is_shared = CLIENT_VARIABLES.contains(&rest);
     let shown = shortened(name, MAX_SHOWN, 0);
     if name == variable(rest) && (is_setting || is_shared || OTHERS.contains(&rest)) {
         let is_ignored = reader == Reader::Dev && is_setting && !is_shared && rest != "LOG";
         return is_ignored
             .then(|| format!("{shown} has no effect on `atomix dev`: use its flags, or `atomix serve`"));
     }
-    let known = settings.iter().map(String::as_str).filter(|_| reader != Reader::Client).chain(OF_CLIENTS);
+    let known =
+        settings.iter().map(String::as_str).filter(|_| reader != Reader::Client).chain(CLIENT_VARIABLES);
     let meant = nearest(rest, &Vec::from_iter(known));
     let flag = ONLY_FLAGS.iter().find(|(only, _)| *only == rest);
     let advice = match (meant, flag) {
@@ -145,7 +149,7 @@ pub fn void(layers: &Layers) -> Vec<String> {
 
 /// Returns the known name that a user has probably meant.
 fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
-    const ALIKE: f64 = 0.83;
+    const MIN_SIMILARITY: f64 = 0.83;
     if let Some((_, meant)) = SYNONYMS.iter().find(|(synonym, _)| *synonym == name) {
         return known.iter().copied().find(|known| known == meant);
     }
@@ -154,11 +158,11 @@ fn nearest<'a>(name: &str, known: &[&'a str]) -> Option<&'a str> {
         .iter()
         .copied()
         .max_by(|a, b| likeness(a).total_cmp(&likeness(b)))
-        .filter(|best| likeness(best) > ALIKE)
+        .filter(|best| likeness(best) > MIN_SIMILARITY)
 }
 
 /// Returns whether Kubernetes sets such a variable for a service whose name begins with `atomix`.
-fn is_of_kubernetes(name: &str, value: &str) -> bool {
+fn is_set_by_kubernetes(name: &str, value: &str) -> bool {
     let words = Vec::from_iter(name.split('_'));
     let is_link =
         |part: &[&str]| matches!(part, ["PORT", port, "TCP" | "UDP" | "SCTP"] if port.parse::<u16>().is_ok());
