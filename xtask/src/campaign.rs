@@ -1,4 +1,4 @@
-//! `cargo xtask campaign`: the checks that take too long for CI.
+//! `cargo xtask campaign`: runs the checks that take too long for CI.
 
 use std::path::PathBuf;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};

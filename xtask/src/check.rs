@@ -1,4 +1,5 @@
-//! `cargo xtask check`: the quick check of a change.
+//! `cargo xtask check`: quickly checks a change by testing only the affected crates, and linting the whole
+//! workspace.
 
 use std::collections::BTreeSet;
 use std::path::Path;

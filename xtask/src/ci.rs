@@ -1,10 +1,11 @@
-//! `cargo xtask ci`: runs the checks that catch everyday mistakes. It never writes outside the target folder.
+//! `cargo xtask ci`: runs the checks that catch everyday mistakes. It never modifies the source tree.
 //!
-//! No step optimises, so all share the build of the tests. A check that needs another build belongs to the
-//! [campaign](crate::campaign).
+//! No step makes an optimized build, so they can all share the build of the tests. A check that needs a
+//! different build belongs in the [campaign](crate::campaign).
 //!
-//! Many checks wait for real servers. So a second lane compiles and simulates meanwhile, at the lowest
-//! priority. Cargo's lock on the target folder keeps the two lanes from building at the same time.
+//! Many checks spend their time waiting for real servers, so a second *lane* of steps compiles and simulates
+//! in parallel, at the lowest priority. Cargo's lock on the target directory keeps the two lanes from
+//! building at the same time.
 
 use std::path::PathBuf;
 use std::sync::atomic::AtomicBool;

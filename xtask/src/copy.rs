@@ -1,4 +1,5 @@
-//! Copies of folders in memory: sources that tasks check, change or build, and data directories.
+//! Reads directory trees into memory and writes them back. Tasks use this for data directories, and for
+//! sources that they check, patch or build.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

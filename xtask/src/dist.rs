@@ -1,7 +1,9 @@
-//! `cargo xtask dist`: builds a tarball, a Debian package and wheels of `atomix`, for this machine's platform.
+//! `cargo xtask dist`: builds a tarball, a Debian package and Python wheels of `atomix` for this machine's
+//! platform.
 //!
-//! The task lays all files out as below `/usr/local`. `tar` packs that folder, and `cargo deb` takes the same
-//! files by the list in `crates/cli/Cargo.toml`. The server's wheel gets the binary and its licences.
+//! The task arranges all files as they would be installed under `/usr/local`. `tar` archives that directory,
+//! and `cargo deb` picks up the same files using the list in `crates/cli/Cargo.toml`. The server's wheel
+//! contains the binary and its licenses.
 
 use std::collections::BTreeSet;
 use std::env::consts::{ARCH, OS};

@@ -1,4 +1,4 @@
-//! Checks the features that cargo gives to dependencies. `tests/features` explains why they matter.
+//! Tests which features Cargo enables in dependencies. `tests/features` explains why this matters.
 
 use std::collections::BTreeSet;
 

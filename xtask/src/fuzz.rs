@@ -1,7 +1,7 @@
-//! `cargo xtask fuzz`: runs the targets of `xtask/fuzz` under libFuzzer, one after the other.
+//! `cargo xtask fuzz`: runs the targets in `xtask/fuzz` under libFuzzer, one at a time.
 //!
-//! The build needs a C++ compiler, but no nightly toolchain: it has coverage counters and no sanitizer. The
-//! corpus of each target stays in the target folder, so a later run goes on from there.
+//! The build needs a C++ compiler. It doesn't need a nightly toolchain, because it uses coverage counters but
+//! no sanitizer. Each target's corpus is kept in Cargo's target directory, so the next run continues from it.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,13 +1,13 @@
 //! `cargo xtask ignored`: runs the tests that `cargo test` ignores.
 //!
-//! A test can't report at run time that it was skipped. So a test that needs more than Rust and a C compiler
-//! is ignored, and this task runs it if the machine has what it needs. The reason of `#[ignore]` has one of
-//! two forms:
+//! A Rust test can't report at run time that it was skipped. Any test that needs more than Rust and a C
+//! compiler is therefore marked `#[ignore]`, and this task runs it if the machine meets its requirements. The
+//! reason given in `#[ignore]` must have one of two forms:
 //!
-//! | reason | meaning |
+//! | Example | Meaning |
 //! |---|---|
-//! | `needs curl and python3` | programs on the `PATH`, or `root`, `namespaces` or `ACLs` |
-//! | `takes minutes` | too long for CI; `--long` runs these tests |
+//! | `needs curl and python3` | The test needs programs on the `PATH`, or `root`, `namespaces` or `ACLs`. |
+//! | `takes minutes` | The test is too slow for CI, and runs only with `--long`. |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::process::Command;

@@ -1,5 +1,7 @@
-//! `cargo xtask instructions`: builds the package in `xtask/instructions` with optimisation, and runs it. For
-//! `--check`, it also builds that package of the last release with the same settings, as the baseline.
+//! `cargo xtask instructions`: makes an optimized build of the package in `xtask/instructions`, and runs it.
+//!
+//! With `--check`, the task also builds the latest release's version of that package with the same settings,
+//! to serve as the baseline.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;

@@ -1,7 +1,7 @@
-//! `cargo xtask javascript`: checks the types, the lints and the format of the dashboard, of BullMQ's
-//! benchmark, and of the example in the HTTP guide.
+//! `cargo xtask javascript`: checks the types, lints and formatting of the dashboard, the BullMQ benchmark,
+//! and the example in the HTTP guide.
 //!
-//! The tools run on a copy in the target folder, so they leave nothing in the tree.
+//! The tools run on a copy in the target directory, so they leave no files in the source tree.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,7 @@
-//! The project's own tasks: `cargo xtask help`.
+//! The project's development tasks. Run `cargo xtask help` to list them.
 //!
-//! This package links no crate of the product, so it starts quickly, and also works while the product does
-//! not compile. It passes all other tasks on to the package in `xtask/product`.
+//! This package doesn't link any Atomix crate, so it starts quickly and works even when those crates don't
+//! compile. It forwards the tasks that need them to the package in `xtask/product`.
 
 #[macro_use]
 extern crate harness;

@@ -1,4 +1,4 @@
-//! The launcher of the project's own tasks: `cargo xtask help`.
+//! The entry point of `cargo xtask`. Run `cargo xtask help` to list the tasks.
 
 fn main() -> std::process::ExitCode {
     xtask::main()

@@ -1,4 +1,4 @@
-//! The output of `cargo metadata`, as far as the checks need it.
+//! The parts of the output of `cargo metadata` that the tasks use.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};

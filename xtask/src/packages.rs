@@ -1,5 +1,5 @@
-//! `cargo xtask packages`: packages every published crate, and compiles what no test builds: the command
-//! line without features, and clients for other platforms.
+//! `cargo xtask packages`: packages every published crate, and compiles the configurations that no test
+//! builds. These are the command-line tool without optional features, and clients for other platforms.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,4 @@
-//! Passes a task on to the package that links the product.
+//! Forwards a task to the package in `xtask/product`, which links Atomix's own crates.
 
 use std::ffi::OsString;
 use std::io::IsTerminal as _;

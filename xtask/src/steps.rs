@@ -1,4 +1,5 @@
-//! The steps of `check`, `ci` and `campaign`. Each is a call of cargo, which a person can repeat.
+//! Runs the steps of `check`, `ci` and `campaign`. Each step is a Cargo command that you can also run by
+//! hand.
 
 use std::collections::BTreeMap;
 use std::fmt;

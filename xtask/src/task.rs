@@ -1,4 +1,4 @@
-//! What all tasks share.
+//! Helpers that all tasks share.
 
 use std::path::Path;
 use std::process::ExitCode;

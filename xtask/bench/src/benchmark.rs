@@ -1,4 +1,5 @@
-//! The list of benchmarks. `cargo xtask bench` includes this file, to refuse a wrong name before it builds.
+//! The list of benchmarks. `cargo xtask bench` also includes this file, so that it can reject an unknown name
+//! before it builds anything.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Benchmark {

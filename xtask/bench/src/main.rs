@@ -1,5 +1,7 @@
-//! All benchmarks. `cargo xtask bench NAME` builds this program and the server in the release profile, and
-//! runs it. It needs Linux.
+//! The program that runs all benchmarks. It requires Linux.
+//!
+//! `cargo xtask bench NAME` builds this program and the server with the `dist` profile (or the one given with
+//! `--profile`), and then runs the named benchmark.
 
 #[macro_use]
 extern crate harness;

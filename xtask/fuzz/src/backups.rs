@@ -1,7 +1,8 @@
-//! Backup files, as `atomix::restore` reads them.
+//! The fuzz target for backup files, which it reads with `atomix::restore`.
 //!
-//! An input that begins like a backup is the file. Any other input is `length u8 | description | state`, with
-//! a state as the snapshots' target takes it. It gets correct lengths and checksums.
+//! An input that starts like a backup file is used unchanged. Any other input is read as
+//! `length u8 | description | state`, where the state has the input format of the `snapshots` target. It is
+//! then turned into a file with correct lengths and checksums.
 
 use std::fs;
 use std::path::Path;

@@ -1,4 +1,5 @@
-//! Keys and values of users: as tools read them, and as the types of a program.
+//! The fuzz targets for users' keys and values. Each input is decoded both as an untyped value, as tools do,
+//! and as an application's Rust type.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

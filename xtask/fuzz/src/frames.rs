@@ -1,4 +1,4 @@
-//! Frames, and what they carry: log entries, envelopes, and the operations of resources.
+//! The fuzz target for network frames and their contents: log entries, envelopes and resource operations.
 
 use std::fmt::Debug;
 

@@ -1,11 +1,11 @@
-//! Fuzz targets for the project's own decoders. `cargo xtask fuzz` runs them under libFuzzer.
+//! Fuzz targets for Atomix's own decoders. `cargo xtask fuzz` runs them under libFuzzer.
 //!
-//! A target takes any bytes. It panics if a decoder panics, or breaks a promise such as "what was read can be
-//! written again". The fuzzer also reports inputs that need too much memory or time. Each target corrects
-//! lengths and checksums, which the fuzzer could not guess.
+//! A target accepts arbitrary bytes. It panics if a decoder panics or breaks a guarantee, such as that any
+//! decoded value can be encoded again. The fuzzer also reports inputs that use too much memory or time. The
+//! targets correct the lengths and checksums in an input, because the fuzzer can't guess those.
 //!
-//! The tests of this crate need no fuzzer. They check that each target accepts its seeds, and they run all
-//! inputs in `findings/TARGET`.
+//! This crate's tests run without the fuzzer. They check that each target accepts its *seeds* (the valid
+//! inputs from which fuzzing starts), and they replay the inputs saved in `findings/TARGET`.
 
 mod backups;
 mod encoding;

@@ -1,7 +1,7 @@
-//! Runs one target under libFuzzer. `cargo xtask fuzz` builds and starts this program.
+//! Runs one fuzz target under libFuzzer. `cargo xtask fuzz` builds and starts this program.
 //!
-//! The arguments belong to libFuzzer, and the first one is the folder of the corpus. So the other settings
-//! are environment variables.
+//! libFuzzer parses the command-line arguments, the first of which is the corpus directory. This program's
+//! own settings therefore come from environment variables.
 
 #![no_main]
 

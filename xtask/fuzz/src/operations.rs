@@ -1,6 +1,7 @@
-//! Commands and queries with any bytes, applied to resources that are in use.
+//! Applies arbitrary bytes as commands and queries to resources that are already in use.
 //!
-//! An input is `scene u8`, and then steps of the form `flags u8 | length u8 | envelope`.
+//! An input starts with `scene u8`, which selects the initial state. It continues with steps of the form
+//! `flags u8 | length u8 | envelope`.
 
 use std::cell::LazyCell;
 

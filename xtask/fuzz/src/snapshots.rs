@@ -1,7 +1,7 @@
-//! Snapshots of the session table and all resources.
+//! The fuzz target for snapshots of the session table and all resources.
 //!
-//! A snapshot consists of parts with their lengths. An input with separators is a list of parts instead, and
-//! gets correct lengths.
+//! A snapshot consists of length-prefixed parts. If an input contains separators, it is treated as a list of
+//! parts, and assembled into a snapshot with correct lengths.
 
 use atomix::resource::Registry;
 use atomix_protocol::{codec, limits, mark};

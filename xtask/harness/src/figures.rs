@@ -1,4 +1,4 @@
-//! Rate, latency and pauses of operations.
+//! Records the throughput, latency and longest pause of a series of operations.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! Gets the source of earlier commits from git.
+//! Checks out the source of older commits from git.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! What the tasks in `xtask` and the benchmarks in `xtask/bench` share: errors, calls of other programs, and
-//! real servers under load.
+//! Code shared by the tasks in `xtask` and the benchmarks in `xtask/bench`. It handles errors, runs other
+//! programs, and puts real servers under load.
 
 #![cfg_attr(feature = "servers", expect(missing_debug_implementations, reason = "nothing prints a load"))]
 

@@ -1,4 +1,5 @@
-//! Real server processes: calls of the binary, data directories, and the end of a cluster.
+//! Helpers for real server processes: running the `atomix` binary, inspecting data directories, and stopping
+//! a cluster.
 
 use std::collections::BTreeMap;
 use std::path::Path;

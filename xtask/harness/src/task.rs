@@ -1,4 +1,4 @@
-//! How a task fails and ends.
+//! The error and outcome types of `xtask` tasks.
 
 use std::fmt::Display;
 use std::process::ExitCode;

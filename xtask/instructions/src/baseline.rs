@@ -1,7 +1,8 @@
-//! Compares this tree's counts with those of the last release.
+//! Compares the instruction counts of the working tree with those of the latest release.
 //!
-//! Each check counts the release again, with the same toolchain and on the same machine. Stored counts would
-//! need a new record for each compiler, and each record would hide the growth before it.
+//! Every check measures the release again, with the same toolchain and on the same machine. Stored counts
+//! would have to be recorded again for each new compiler, and each new recording would hide any growth up to
+//! that point.
 
 use std::path::Path;
 use std::process::Command;

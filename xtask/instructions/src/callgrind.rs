@@ -1,4 +1,4 @@
-//! Processes that run under Valgrind's tool callgrind, which counts their instructions.
+//! Runs processes under Valgrind's callgrind tool, which counts the instructions that they execute.
 
 use std::ffi::OsString;
 use std::fs;

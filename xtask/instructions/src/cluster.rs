@@ -1,4 +1,5 @@
-//! Three members under callgrind. Dropping the cluster kills them and removes their files.
+//! Runs a three-server cluster under callgrind. Dropping the cluster kills the servers and removes their
+//! files.
 
 use std::fs::{self, File};
 use std::net::TcpListener;

@@ -1,4 +1,4 @@
-//! The client, and its loads. Keys and values are those of the comparison with etcd.
+//! The client and the workloads that it runs. The keys and values match those in the comparison with etcd.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,7 +1,7 @@
-//! `cargo xtask instructions`: counts the instructions per write and per read, at the leader, at a follower and
-//! in the client. Unlike times, these hardly depend on what else the machine does.
+//! `cargo xtask instructions`: counts the instructions per write and per read on the leader, a follower and
+//! the client. Unlike timings, these counts are barely affected by other activity on the machine.
 //!
-//! This program is also the server and the client that it runs under callgrind.
+//! This program runs copies of itself under callgrind to act as the servers and the client.
 
 #[macro_use]
 extern crate harness;

@@ -1,4 +1,5 @@
-//! The printed table of counts. The next version reads its baseline from this table, so keep the format.
+//! Prints and parses the table of instruction counts. Don't change its format, because the next version reads
+//! its baseline from this table.
 
 use std::collections::BTreeMap;
 

@@ -1,5 +1,5 @@
-//! `cargo xtask examples`: runs the example crates, with real servers where they need some. The examples of the
-//! crate `atomix` are tests, so `cargo test` runs those.
+//! `cargo xtask examples`: runs the example crates, starting real servers for those that need them. The
+//! examples in the `atomix` crate are tests, so `cargo test` runs those instead.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,4 +1,5 @@
-//! The tasks of `cargo xtask` that link the product. The launcher in `xtask` builds and runs this program.
+//! The `cargo xtask` tasks that link Atomix's own crates. The launcher in `xtask` builds and runs this
+//! program.
 
 #[macro_use]
 extern crate harness;

@@ -1,8 +1,8 @@
-//! A second root of this workspace, with further members.
+//! Creates a *mirror*, which is a second root for this workspace that has additional members.
 //!
-//! The mirror links to the folders of this tree. Cargo identifies a member by its path below the root, so it
-//! uses the crates that it has compiled for the tests. Only the further members are compiled. A workspace of
-//! their own would compile all crates again.
+//! The mirror contains symlinks to this workspace's directories. Cargo identifies a member by its path
+//! relative to the root, so it reuses the crates that it already compiled for the tests, and compiles only
+//! the additional members. Putting those members in a separate workspace would recompile every crate.
 
 use std::fs;
 use std::os::unix::fs::symlink;

@@ -1,4 +1,4 @@
-//! Runs simulated clusters on several threads.
+//! Runs the cluster simulator for many seeds in parallel.
 
 use std::ops::Range;
 use std::thread;

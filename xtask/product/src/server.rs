@@ -1,4 +1,4 @@
-//! Real server processes: the binary, options and checks that the tasks share.
+//! The options, build step and checks shared by the tasks that start real server processes.
 
 use std::path::PathBuf;
 

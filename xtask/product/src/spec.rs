@@ -1,6 +1,8 @@
-//! `cargo xtask spec`: checks that each rule and each threat has a test, and that pages name real checks.
+//! `cargo xtask spec`: checks that every protocol rule and security threat has a test, and that the checks
+//! named in the documentation exist.
 //!
-//! "Tests of rules" in docs/internals/testing.md says how code, tests and planted bugs name their rules.
+//! "Tests of rules" in docs/internals/testing.md explains how to associate code, tests and planted bugs with
+//! a rule.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::mem::take;

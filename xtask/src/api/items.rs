@@ -1,4 +1,5 @@
-//! Lists the public items of the crates. Rustdoc describes them in JSON, which the binary `public-items` reads.
+//! Lists the public items of each crate. Rustdoc describes the items in JSON, which the `public-items` binary
+//! then reads.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

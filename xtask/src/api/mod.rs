@@ -1,9 +1,9 @@
-//! `cargo xtask api`: lists the public items and the sizes of the crates in `xtask/api`, so that growth shows
-//! in a diff.
+//! `cargo xtask api`: records each crate's public items and size in `xtask/api`, so that growth is visible in
+//! a diff.
 //!
-//! Each crate has a file that lists its items with all features enabled. An item that a crate re-exports from
-//! another crate takes one line there, and its members are in the other crate's file. Hidden items are
-//! [listed separately](hidden).
+//! Each crate has a file that lists its items with all features enabled. A re-export from another crate takes
+//! only one line, and its members appear in the other crate's file. Hidden items are [listed
+//! separately](hidden).
 
 mod hidden;
 mod items;

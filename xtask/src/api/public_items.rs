@@ -1,7 +1,7 @@
-//! The binary `public-items`: prints the public items in a JSON file of rustdoc, for `cargo xtask api`.
+//! The `public-items` binary, which prints the public items in a rustdoc JSON file for `cargo xtask api`.
 //!
-//! The line of an item that is hidden from the documentation starts with `#[doc(hidden)]`. An item is also hidden
-//! if it is inside a hidden module, type or `impl` block.
+//! If an item is hidden from the documentation, its line starts with `#[doc(hidden)]`. Items inside a hidden
+//! module, type or `impl` block also count as hidden.
 
 use std::collections::HashSet;
 use std::fs;

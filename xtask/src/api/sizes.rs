@@ -1,4 +1,4 @@
-//! The table of sizes: lines of Rust in each crate, in `tests` and in `xtask`.
+//! Generates the table that counts the lines of Rust in each crate, in `tests` and in `xtask`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Checks the dependencies between the crates, and on outside crates.
+//! Checks the dependencies between our crates, and their dependencies on third-party crates.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,12 +1,19 @@
-//! `cargo xtask layers`: checks the boundaries of the crates.
+//! `cargo xtask layers`: enforces the boundaries between the crates.
 //!
-//! [`TABLE`] is the crate table of docs/internals/architecture.md. The task checks normal and build
-//! dependencies between the crates, outside crates and tokio's features where a crate must stay pure or
-//! small, `no_std`, the ban list of crates that decide, the one binary, the length of files, and the imports
-//! between the folders of `resource`. Clippy checks the length of functions, and `unwrap`.
+//! [`TABLE`] is a copy of the crate tables in docs/internals/architecture.md. The task checks:
 //!
-//! A rule or a permission that matches nothing is a violation too. After a rename, it would otherwise check
-//! nothing without notice.
+//! - The normal and build dependencies between our crates.
+//! - The third-party crates and tokio features used by crates that must remain free of I/O or small.
+//! - That the deterministic cores enable Clippy's ban on I/O, clocks and threads, and `no_std` where
+//!   required.
+//! - That the product has only one binary, and each crate at most one integration test binary.
+//! - That crates inherit the workspace's lints, and that source files stay within the length limits.
+//! - The imports between the directories of the `resource` crate.
+//!
+//! Function length and uses of `unwrap` are left to Clippy.
+//!
+//! A rule or an allowed dependency that matches nothing is also a violation. Otherwise, a rename could
+//! silently disable a check.
 
 mod edges;
 mod plants;

@@ -1,5 +1,5 @@
-//! `cargo xtask layers --plant`: plants violations in a copy of the workspace in memory. The check must find
-//! each.
+//! `cargo xtask layers --plant`: tests the check itself, by planting violations in an in-memory copy of the
+//! workspace and confirming that each one is detected.
 
 use clap::ValueEnum as _;
 

@@ -1,4 +1,5 @@
-//! Checks the imports between the folders of `resource`, which Cargo can't do within one crate.
+//! Checks the imports between the directories of the `resource` crate, because Cargo can't enforce boundaries
+//! within a crate.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,5 @@
-//! Checks the sources: `no_std`, the ban list, the length of files, and the common lints.
+//! Checks each crate's sources for `no_std`, the ban on I/O, clocks and threads, the file length limits, and
+//! the workspace's shared lints.
 
 use std::collections::BTreeMap;
 use std::path::Path;

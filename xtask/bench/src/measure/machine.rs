@@ -1,4 +1,4 @@
-//! Durable writes of this machine's disk, and processor time and memory of processes.
+//! Measures the machine itself: the time of raw disk syncs, and the CPU time and memory that processes use.
 
 use std::fs::{self, File};
 use std::os::unix::fs::FileExt;

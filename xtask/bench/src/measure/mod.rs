@@ -1,4 +1,5 @@
-//! Load generators, statistics and counters for all benchmarks. They know no measured system.
+//! Load generators, statistics and counters that the benchmarks share. None of this code depends on the
+//! system being measured.
 
 mod alarm;
 pub(crate) mod machine;

@@ -1,4 +1,5 @@
-//! The open loop: operations start at a fixed pace, even while earlier ones are outstanding.
+//! An open-loop load generator, which starts operations at a fixed rate even if earlier ones haven't
+//! finished.
 
 use std::ops::Range;
 use std::time::{Duration, Instant};

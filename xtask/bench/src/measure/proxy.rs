@@ -1,4 +1,4 @@
-//! A connection between two processes with a delay.
+//! A TCP proxy that adds latency to the connections between two processes.
 
 use std::io;
 use std::time::{Duration, Instant};

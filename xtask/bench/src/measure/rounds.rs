@@ -1,4 +1,4 @@
-//! Medians of the rounds of a measurement.
+//! Summarizes the rounds of a measurement by their median, minimum and maximum.
 
 /// Returns the ratio of each round. Within a round, both measurements had the same load of the machine.
 pub(crate) fn ratios(measured: &[f64], reference: &[f64]) -> Vec<f64> {

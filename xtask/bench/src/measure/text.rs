@@ -1,4 +1,4 @@
-//! Numbers and Markdown tables as text.
+//! Formats numbers and Markdown tables for benchmark reports.
 
 use std::time::Duration;
 

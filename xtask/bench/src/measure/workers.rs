@@ -1,4 +1,5 @@
-//! Tasks that each have one operation outstanding. One failed operation fails all of them.
+//! Runs operations on concurrent workers, each of which has one operation in flight at a time. If any
+//! operation fails, the whole run fails.
 
 use std::ops::Range;
 use std::sync::Arc;

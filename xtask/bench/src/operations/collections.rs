@@ -1,4 +1,4 @@
-//! Maps, sets and queues.
+//! The scenes for maps, sets and queues in the `operations` benchmark.
 
 use atomix_protocol::Index;
 

@@ -1,4 +1,5 @@
-//! Locks, semaphores, elections, barriers, latches, groups and shards.
+//! The scenes for locks, semaphores, elections, barriers, latches, groups and shards in the `operations`
+//! benchmark.
 
 use atomix_protocol::codec::from_bytes;
 use atomix_protocol::{Index, Sequence};

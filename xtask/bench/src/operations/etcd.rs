@@ -1,4 +1,5 @@
-//! The store behind the etcd API. A gateway reads large ranges from a copy of the state, on another thread.
+//! The scenes for the store behind the etcd API in the `operations` benchmark. Gateways read large ranges
+//! from a copy of the state, on a separate thread.
 
 use serde::Serialize;
 

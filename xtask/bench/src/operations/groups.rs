@@ -1,4 +1,5 @@
-//! `cargo xtask bench groups`: the cost of a task with a group, among few tasks and among very many.
+//! `cargo xtask bench groups`: compares the cost of a task that belongs to a task group in a small queue and
+//! in a very large one.
 
 use std::time::Duration;
 

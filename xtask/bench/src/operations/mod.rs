@@ -1,4 +1,8 @@
-//! `cargo xtask bench operations`: each built-in operation on a state of the usual size, and of ten times that.
+//! `cargo xtask bench operations`: times each built-in operation on a state of typical size, and on one that
+//! is ten times as large.
+//!
+//! The benchmark fails if an operation's cost grows much faster than its result, unless its case gives a
+//! reason.
 
 mod collections;
 mod coordination;

@@ -1,4 +1,4 @@
-//! Variables, messaging, permissions, and the registry itself.
+//! The scenes for variables, messaging, permissions and the registry itself in the `operations` benchmark.
 
 use atomix::resource::Registry;
 use atomix_protocol::codec::from_bytes;

@@ -1,7 +1,9 @@
-//! A resource in a large state, and the requests to measure on it.
+//! Defines a *scene*, which is a resource with a large state, and its *cases*, which are the requests to
+//! measure on that resource.
 //!
-//! The types of most operations are private. So a scene writes their fields as a tuple, with the index of the
-//! variant for an enum. Each case states how its reply begins, which shows that the request was understood.
+//! Most operation types are private, so a scene writes an operation's fields as a tuple, and an enum as the
+//! index of its variant. Each case also states how the response must start, which confirms that the resource
+//! understood the request.
 
 use atomix_protocol::codec::to_bytes;
 use atomix_protocol::envelope::{DeleteResource, Envelope, OperationStatus};

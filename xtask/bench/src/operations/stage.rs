@@ -1,4 +1,4 @@
-//! The replicated state of one server, to which a benchmark applies requests as a server does.
+//! Holds one server's replicated state, so that a benchmark can apply requests to it just as a server would.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! The member processes of one system. Dropping a cluster kills them and removes their files.
+//! Runs the server processes of one measured system. Dropping a cluster kills the processes and removes their
+//! files.
 
 use std::fs::{self, File};
 use std::net::TcpListener;

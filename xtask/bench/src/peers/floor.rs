@@ -1,16 +1,20 @@
-//! The floor: the least that a durable write to three copies must do. It has no elections and no recovery.
+//! The *floor*, a baseline that does the least work needed to write durably to three copies. It has no
+//! elections and no recovery.
 //!
-//! Each member has one thread. The leader makes a batch of all requests that have arrived, and sends it to
-//! the followers. It syncs its own log meanwhile, and replies when a majority of the copies is durable. The
-//! leader answers a read alone, with only the length of the value. It also sends each committed write to
-//! the watchers of its key, and keeps no record of that.
+//! Each member runs on one thread. The leader collects all pending writes into a batch, sends the batch to
+//! the followers, and syncs its own log while they sync theirs. It responds once the batch is durable on a
+//! majority, and also sends each committed write to the watchers of its key without tracking delivery. The
+//! leader answers a read without contacting the followers, and returns only the value's length.
 //!
-//! On a slow disk, the leader syncs on a second thread. Otherwise requests and acknowledgements would wait
-//! for its sync.
+//! On a slow disk, the leader syncs on a second thread, so that requests and acknowledgments don't have to
+//! wait for the sync.
 //!
-//! A request is its length, an id, the operation, the key's length, the key and the value. A reply is the id
-//! and a length. A batch is its length, its index and the writes. A follower acknowledges the index. An
-//! event is a reply with the id [`EVENT`], followed by the value.
+//! The messages have these fields:
+//!
+//! - Request: length, ID, operation, key length, key and value.
+//! - Response: ID and a length.
+//! - Batch: length, index and writes. A follower acknowledges a batch by sending back its index.
+//! - Event: a response whose ID is [`EVENT`], followed by the value.
 
 use std::collections::{HashMap, VecDeque};
 use std::fs::File;

@@ -1,4 +1,5 @@
-//! Writes at a fixed pace to a cluster with a large state: alone, during snapshots, and while a member joins.
+//! Measures the latency of writes at a fixed rate on a cluster with a large state: with no other activity,
+//! during snapshots, and while a new member catches up.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

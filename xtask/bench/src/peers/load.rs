@@ -1,4 +1,5 @@
-//! The closed loop, and the loads that run in it. One failed operation fails its whole measurement.
+//! The closed-loop workloads, in which each worker starts its next operation when the previous one finishes.
+//! If any operation fails, the whole measurement fails.
 
 use std::fmt;
 use std::ops::Range;

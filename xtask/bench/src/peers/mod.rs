@@ -1,4 +1,4 @@
-//! Measures Atomix beside other systems and the floor.
+//! Benchmarks that compare Atomix with other systems, and with the minimal baseline in `floor`.
 
 mod client;
 mod cluster;

@@ -1,4 +1,4 @@
-//! Times without service: after a start, and after the leader fails.
+//! Measures how long a cluster is unavailable after it starts, and after its leader fails.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Certificates and rules of the clusters with TLS. All of them share one authority.
+//! Sets up the certificates and ACL rules of the clusters that use TLS. All of these clusters share one
+//! certificate authority.
 
 use std::fs;
 use std::path::Path;

@@ -1,5 +1,5 @@
-//! The measured systems, and the command lines of their members. All sync to disk, and keep their default
-//! timeouts.
+//! Defines the measured systems and the command lines that start their servers. Every system syncs to disk
+//! and uses its default timeouts.
 
 use std::fs;
 use std::path::{Path, PathBuf};

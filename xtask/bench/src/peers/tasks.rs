@@ -1,4 +1,4 @@
-//! The task queue beside BullMQ on Redis. The systems take turns in each round.
+//! Compares the task queue with BullMQ on Redis. The two systems take turns within each round.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! `cargo xtask bench bus`: requests over a message bus, beside bare requests and replies over the same
-//! transport.
+//! `cargo xtask bench bus`: compares requests over a message bus with plain requests and responses over the
+//! same transport.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};

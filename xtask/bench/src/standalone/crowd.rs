@@ -1,4 +1,5 @@
-//! `cargo xtask bench crowd`: what idle connections and slow writers at the leader cost other clients.
+//! `cargo xtask bench crowd`: measures how other clients are affected when the leader has many idle
+//! connections and slow writers.
 
 use std::io::{self, Read, Write};
 use std::net::TcpStream;

@@ -1,4 +1,4 @@
-//! `cargo xtask bench failover`: how long writes pause when the leader dies or freezes.
+//! `cargo xtask bench failover`: measures how long writes pause when the leader is killed or frozen.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! `cargo xtask bench keys`: a map with a million keys under load, while a client reads pages and while many
-//! entries expire.
+//! `cargo xtask bench keys`: measures writes to a map with a million keys, including while a client reads
+//! pages and while many entries expire.
 
 use std::time::{Duration, Instant};
 

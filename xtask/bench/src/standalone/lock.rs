@@ -1,4 +1,4 @@
-//! `cargo xtask bench lock`: one lock, handed from one client to the next.
+//! `cargo xtask bench lock`: measures how quickly a contended lock passes from one client to the next.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

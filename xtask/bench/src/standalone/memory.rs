@@ -1,9 +1,9 @@
-//! `cargo xtask bench memory`: memory of a server while ten million entries go through its log, with
+//! `cargo xtask bench memory`: measures a server's memory while ten million entries go through its log, with
 //! snapshots and compaction.
 //!
-//! A server process, alone in its cluster, gets as many puts as it takes. Consensus, sessions, the state, the
-//! log, snapshots and compaction all use memory. The state does not grow: the same keys are written over and
-//! over. At the end the log must be short. Otherwise nothing was compacted.
+//! Clients send puts to a single-server cluster as fast as it accepts them. They keep overwriting the same
+//! keys, so the state doesn't grow, and neither should the memory used for consensus, sessions, the log,
+//! snapshots and compaction. The log must also be short at the end, which shows that it was compacted.
 
 use std::time::{Duration, Instant};
 

@@ -1,5 +1,5 @@
-//! Benchmarks of Atomix without another system, most of them with real server processes. Each also checks its
-//! results.
+//! Benchmarks that measure Atomix on its own, most of them with real server processes. Each one also checks
+//! its results.
 
 mod bus;
 mod crowd;

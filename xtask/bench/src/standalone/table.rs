@@ -1,4 +1,4 @@
-//! Tables of results.
+//! Prints benchmark results as tables.
 
 use atomix_cli::table::Table;
 

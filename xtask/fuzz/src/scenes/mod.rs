@@ -1,5 +1,5 @@
-//! Small states of all kinds of resources, and the calls that made them. They are the seeds of snapshots,
-//! backups and operations.
+//! Defines the *scenes*: a small state for each resource type, along with the calls that produced it. The
+//! scenes provide the seed inputs for fuzzing snapshots, backups and operations.
 
 mod recorder;
 

@@ -1,4 +1,4 @@
-//! Plays a scene without a cluster, and records what the state machine gets.
+//! Runs a scene without a cluster, and records the calls that reach the state machine.
 
 use std::sync::mpsc::{Sender, channel};
 

@@ -1,5 +1,5 @@
-//! Writers that record what a cluster acknowledged. A check finds each write that is lost, and each value
-//! that was never written.
+//! Generates write load, and records which writes the cluster acknowledged. A later check uses that record to
+//! detect lost writes, and values that were never written.
 
 mod record;
 

@@ -1,4 +1,5 @@
-//! What was written and acknowledged, and whether entries that were read agree with it.
+//! Records which writes were sent and acknowledged, and checks that the entries read back are consistent with
+//! that record.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

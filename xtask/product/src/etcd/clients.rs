@@ -1,4 +1,5 @@
-//! Runs scripts of real clients. Each gets the gateways' addresses, and exits with 0 if its scenario works.
+//! Runs scripts that use real etcd clients against the gateways. Each script receives the gateways'
+//! addresses, and must exit with code 0 if its scenario succeeds.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;

@@ -1,4 +1,5 @@
-//! Sends the same random requests to Atomix and to etcd, and compares replies, errors and watches.
+//! Sends the same random requests to Atomix and to etcd, and compares their responses, errors and watch
+//! events.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};

@@ -1,4 +1,5 @@
-//! Clients that ask for too much, under a cap on memory. Each must get a clear answer, and cause no election.
+//! Sends oversized and malformed requests to servers whose memory is capped. Each request must get a clear
+//! response, and none may cause an election.
 
 use std::fs;
 use std::time::{Duration, Instant};

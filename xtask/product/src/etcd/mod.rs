@@ -1,4 +1,4 @@
-//! `cargo xtask etcd`: checks etcd's API on real servers.
+//! `cargo xtask etcd`: tests the etcd gateway on real servers.
 
 mod clients;
 mod compare;

@@ -1,4 +1,4 @@
-//! Random requests in etcd's JSON form. They leave out what etcd does not define.
+//! Generates random requests in etcd's JSON format, avoiding those for which etcd's behavior is undefined.
 
 use atomix_etcd::wire::json::Json as _;
 use axum::body::Bytes;

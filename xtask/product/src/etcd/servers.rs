@@ -1,4 +1,4 @@
-//! Server processes with gateways.
+//! Runs server processes with the etcd gateway enabled.
 
 use std::fs;
 use std::path::{Path, PathBuf};

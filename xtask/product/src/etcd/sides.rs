@@ -1,4 +1,5 @@
-//! One side of the comparison: a server, reached over gRPC or JSON. Requests and replies are JSON in both.
+//! Represents one side of the comparison with etcd: a server that is reached over gRPC or JSON. Callers pass
+//! requests and receive responses as JSON in both cases.
 
 use atomix_etcd::wire::client::Client;
 use atomix_etcd::wire::json::Json;

@@ -1,7 +1,7 @@
-//! An ext4 file system in a file, for one task.
+//! Creates a temporary ext4 file system, backed by a file, for the duration of one task.
 //!
-//! A child process, the keeper, cleans up however the task ends. It waits until the task's end of a pipe
-//! closes. Then it unmounts the file system and removes its files.
+//! A child process, called the *keeper*, cleans up no matter how the task exits. The keeper waits for the
+//! task's end of a pipe to close, and then unmounts the file system and removes its files.
 
 use std::fs;
 use std::os::unix::fs::FileExt;

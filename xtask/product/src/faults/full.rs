@@ -1,12 +1,16 @@
-//! `cargo xtask full-disk`: three servers under load whose disks become full, and have room again.
+//! `cargo xtask full-disk`: fills the disks of three servers under load, and then frees the space again.
 //!
-//! | full disks | what must hold |
-//! |---|---|
-//! | one of three | The other servers go on. If the full one led, another leads. |
-//! | all | Commands are refused as not done for want of room. Queries are answered. No server is ready. Also after a start on full disks. |
-//! | all, with a small reserve | When the reserve is used up, no server can write anything. Then no server leads. |
+//! The task covers three situations:
 //!
-//! When the disks have room again, the cluster recovers by itself, in the same processes.
+//! - One disk is full. The other servers must keep working, and one of them must take over if the full server
+//!   was the leader.
+//! - All disks are full. Commands must be rejected as *not done* for lack of space, queries must still work,
+//!   and no server may be ready. This must also hold after a restart on full disks.
+//! - All disks are full, and the servers have only a small reserve of space. If rejected commands use up the
+//!   reserve, no server can write anything, and the cluster loses its leader. The task reports whether this
+//!   happened, but doesn't require it.
+//!
+//! Once space is available again, the cluster must recover automatically, without a restart.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

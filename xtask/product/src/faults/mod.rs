@@ -1,5 +1,5 @@
-//! Faults of real servers on real disks: power cuts, failing and full disks, flipped bits, and kills at any
-//! system call. Each public module is one task.
+//! Tests real servers on real disks under power cuts, failing and full disks, flipped bits, and kills just
+//! before a system call. Each public module implements one task.
 
 mod disk;
 pub(crate) mod flips;

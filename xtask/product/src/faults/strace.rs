@@ -1,4 +1,5 @@
-//! System calls of a server that strace records, delays or lets fail.
+//! Uses strace to record a server's system calls, delay them, make them fail, or kill the server just before
+//! one.
 
 use std::collections::BTreeMap;
 use std::os::unix::process::ExitStatusExt;

@@ -1,4 +1,4 @@
-//! Checks that relative links lead to files, and that their anchors name headings.
+//! Checks that every relative link points to an existing file, and that its anchor matches a heading.
 
 use std::collections::BTreeSet;
 use std::path::Path;

@@ -1,20 +1,24 @@
-//! `cargo xtask manual`: runs the commands in the README and the manual as they stand, and checks their
+//! `cargo xtask manual`: runs the commands in the README and the manual exactly as written, and checks their
 //! links. It also checks that `docs/SUMMARY.md` lists every page.
 //!
-//! The `sh` blocks of a page are one script. It runs in an empty directory, with `atomix` on the `PATH`, and
-//! must end all processes that it starts. Rust blocks are doc tests: this task checks that a crate includes
-//! their page. A comment on a line of its own tells the task what the page says only in prose:
+//! All `sh` blocks on a page form one script. The script runs in an empty directory with `atomix` on the
+//! `PATH`, and must stop every process that it starts. Rust blocks run as doc tests, so this task only checks
+//! that some crate includes their page.
 //!
-//! | comment | effect |
+//! If a page describes a step only in prose, you can pass that step to the task in a comment on its own line:
+//!
+//! | Comment | Effect |
 //! |---|---|
-//! | `<!-- manual: write: PATH -->` | writes the next block to a file |
-//! | `<!-- manual: append: PATH -->` | appends the next block to a file |
-//! | `<!-- manual: run: COMMAND -->` | runs a command |
-//! | `<!-- manual: not run: REASON -->` | skips the next block, which is `sh` or `rust,ignore` |
+//! | `<!-- manual: write: PATH -->` | Writes the next block to a file. |
+//! | `<!-- manual: append: PATH -->` | Appends the next block to a file. |
+//! | `<!-- manual: run: COMMAND -->` | Runs a command. |
+//! | `<!-- manual: not run: REASON -->` | Skips the next block, which must be `sh` or `rust,ignore`. |
 //!
-//! `ATOMIX_URL` is set as `atomix dev` tells its user to set it. The page starts that command itself.
+//! The task sets `ATOMIX_URL` to the value that `atomix dev` tells users to set, but the page must start
+//! `atomix dev` itself.
 //!
-//! The task lists all skipped blocks. Their calls of `atomix` and `cargo xtask` must still parse.
+//! The task prints a list of all skipped blocks. Any `atomix` and `cargo xtask` commands in those blocks must
+//! still parse.
 
 mod links;
 mod page;

@@ -1,4 +1,4 @@
-//! Reads a page of Markdown: its blocks, its prose, and the comments that address this task.
+//! Parses a Markdown page into code blocks, prose, and the `manual:` comments that control this task.
 
 use crate::task::{Context as _, Result};
 

@@ -1,7 +1,9 @@
-//! The `cargo` that pages call. It builds a page's project within a [`Mirror`] of this workspace, in seconds.
+//! A stand-in for `cargo` in the manual's scripts. It builds a page's project inside a [`Mirror`] of this
+//! workspace, which takes only seconds.
 //!
-//! Cargo also resolves the project's manifest as it stands, so a wrong path, version or feature fails. A
-//! feature that the manifest lacks goes unnoticed if another member of the workspace enables it.
+//! The real Cargo also resolves the project's unmodified manifest, so a wrong path, version or feature is
+//! detected. However, a feature that is missing from the manifest goes unnoticed if another workspace member
+//! enables it.
 
 use std::fs;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,5 @@
-//! Turns the blocks of a page into one script for bash. Each command keeps the line number that it has on the
-//! page, so bash's messages point to the page.
+//! Turns a page's code blocks into one bash script. Each command keeps its line number from the page, so
+//! bash's error messages point to the right line.
 
 use super::page::{Block, Language, Page, Treatment};
 

@@ -1,5 +1,5 @@
-//! Runs the script of a page: in an empty directory, in a process group of its own, and if possible in a
-//! network of its own.
+//! Runs a page's script in an empty directory, in its own process group and, if possible, in its own network
+//! namespace.
 
 use std::fs::{self, File};
 use std::net::TcpListener;

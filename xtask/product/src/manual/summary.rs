@@ -1,4 +1,5 @@
-//! Checks that the book's table of contents lists every page. mdBook silently leaves out the others.
+//! Checks that the book's table of contents lists every page, because mdBook silently omits pages that aren't
+//! listed.
 
 use super::page::Page;
 

@@ -1,4 +1,4 @@
-//! Checks the blocks that do not run: their calls of `atomix` and `cargo xtask` must parse.
+//! Checks that the `atomix` and `cargo xtask` commands in skipped blocks have valid arguments.
 
 use super::page::{Language, Page, Treatment};
 use crate::task::Result;

@@ -1,4 +1,5 @@
-//! The search for the mutant in this process: in ordinary seeds, and in the scenario for it.
+//! Tries to catch the mutant that is active in this process, by running ordinary simulator seeds and the
+//! scenario named in its patch.
 
 use atomix_testkit::sim::{self, Options, Profile};
 use serde::{Deserialize, Serialize};

@@ -1,4 +1,5 @@
-//! The mutants: patches in `xtask/mutants`, each with a description at its head.
+//! Loads the mutants from `xtask/mutants`. Each one is a patch whose header describes the bug and what must
+//! catch it.
 
 use std::path::Path;
 use std::process::Command;

@@ -1,10 +1,12 @@
-//! `cargo xtask mutants`: deliberate bugs, each to be caught by the checker named for it.
+//! `cargo xtask mutants`: plants deliberate bugs, called *mutants*, and checks that the tests catch them.
 //!
-//! Each bug (mutant) is a patch in `xtask/mutants`. All patches are applied to a copy of the source, which is
-//! built once. A switch selects one bug at run time. The head of a patch names checkers, and where they must
-//! catch the bug: in ordinary seeds, or in a scenario of the simulator. It may also name an ordinary test
-//! that must fail. The same seed, scenario and test must pass without the bug. A timeout or an assertion of
-//! the code itself does not count.
+//! Each mutant is a patch in `xtask/mutants`. All patches are applied to one copy of the source, which is
+//! built once, and a switch selects the active bug at run time.
+//!
+//! A patch's header names the checkers that must catch the bug, and whether they must do so in ordinary seeds
+//! or in a scripted simulator scenario. It can also name an ordinary test that must fail. The same seed,
+//! scenario or test must pass without the bug. A timeout, or a failed assertion in the code under test,
+//! doesn't count as catching the bug.
 
 mod hunt;
 mod list;

@@ -1,7 +1,7 @@
-//! Unified diffs, all applied to the same source.
+//! Parses unified diffs and applies them all to the same source.
 //!
-//! Each patch refers to the unchanged source, and not to the result of other patches. So their order does not
-//! matter. Two patches conflict only if both replace the same line.
+//! Every patch is relative to the unpatched source, so their order doesn't matter. Two patches conflict only
+//! if they replace the same line.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,9 @@
-//! The planted binary: this tool, built from a copy of the source with all patches applied.
+//! Builds the *planted binary*, which is this tool compiled from a copy of the source with all patches
+//! applied.
 //!
-//! An environment variable selects the bug of a process, so that one build serves all mutants. The copy is in
-//! the target folder. The task writes only files that differ, so that cargo compiles only what has changed.
+//! An environment variable selects the active bug in each process, so one build is enough for all mutants.
+//! The copy is kept in the target directory. Only files that differ are rewritten, so that Cargo recompiles
+//! only what changed.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;

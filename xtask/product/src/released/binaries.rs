@@ -1,4 +1,4 @@
-//! The programs of all releases, built as further members of a [`Mirror`] of this workspace.
+//! Builds the test programs of all releases as additional members of a [`Mirror`] of this workspace.
 
 use std::fs;
 use std::path::PathBuf;

@@ -1,4 +1,4 @@
-//! The binary `atomix` of some version, as a client of a cluster.
+//! Runs any version of the `atomix` binary as a client of a cluster.
 
 use std::path::Path;
 use std::process::{Output, Stdio};

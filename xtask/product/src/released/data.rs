@@ -1,6 +1,8 @@
-//! The data of a released version opens whole, stays usable, and survives a restart. Its backup is restored.
+//! Checks that a release's data directories open without loss, remain usable and survive a restart, and that
+//! its backup can be restored.
 //!
-//! The release's `read.sh` prints the contents. They must equal what the release's own binary has printed.
+//! The release's `read.sh` script prints the cluster's contents, which must match what it printed with the
+//! release's own binary.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! What the clients of a release can use.
+//! Lists the resource types, requests and gateways that a release's clients can use.
 
 use clap::ValueEnum;
 

@@ -1,14 +1,19 @@
-//! `cargo xtask released`: data, servers and programs of released versions work with this tree.
+//! `cargo xtask released`: checks that the current code is compatible with the data, servers and applications
+//! of released versions.
 //!
-//! Each folder of `tests/released` belongs to one version, and is named after its commit. Its files select
-//! the checks, so no code here names a release. `tests/released/README.md` describes the files.
+//! Each release has a directory in `tests/released`, named after its commit. The files in that directory
+//! determine which checks run, so this code doesn't need a list of releases. `tests/released/README.md`
+//! describes the files.
 //!
-//! | part | what must hold |
-//! |---|---|
-//! | `data` | its data directories open whole and stay usable, and its backup is restored |
-//! | `programs` | programs written against its public API compile unchanged, and pass |
-//! | `interfaces` | this tree still has its HTTP routes and its metrics |
-//! | `upgrade` | its servers are replaced one by one under old and new clients, and nothing is lost; if it lacks a feature, it then refuses the data |
+//! The task has four parts:
+//!
+//! - `data`: The release's data directories open without loss and remain usable, and its backup can be
+//!   restored.
+//! - `programs`: Programs written against the release's public API compile unchanged and pass.
+//! - `interfaces`: The release's HTTP routes and metrics still exist.
+//! - `upgrade`: The release's servers can be replaced one at a time, while old and new clients use them,
+//!   without losing data. If the release doesn't support a new feature, it must then reject the upgraded
+//!   data.
 
 mod binaries;
 mod client;

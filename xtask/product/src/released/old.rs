@@ -1,4 +1,4 @@
-//! The server of a released version, built from history.
+//! Builds a released version's server from the git history.
 
 use std::fs;
 use std::path::{Path, PathBuf};

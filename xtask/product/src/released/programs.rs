@@ -1,5 +1,4 @@
-//! Programs written against the public API of a released version compile unchanged against this tree, and
-//! pass.
+//! Checks that programs written against a release's public API still compile unchanged and pass.
 
 use std::path::Path;
 

@@ -1,7 +1,8 @@
-//! `cargo xtask released record`: makes the folder of a new release, with that release's own binary.
+//! `cargo xtask released record`: creates the directory for a new release, using that release's own binary.
 //!
-//! The folder gets a copy of `recipe`, whose `fill.sh` writes every kind of state. The expected contents are
-//! what the checks of [`data`] then find, so recording and checking can't drift apart.
+//! The directory starts as a copy of `recipe`, whose `fill.sh` script writes every kind of state. The
+//! expected contents are then recorded by running the checks in [`data`], so recording and checking can't
+//! drift apart.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;

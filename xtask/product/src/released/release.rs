@@ -1,4 +1,4 @@
-//! The folder of a released version.
+//! Reads and writes a release's directory in `tests/released`.
 
 use std::collections::BTreeMap;
 use std::fs;

@@ -1,4 +1,5 @@
-//! Runs the shell scripts of a release. `prelude.sh` has the functions and lists the variables that they get.
+//! Runs a release's shell scripts. `prelude.sh` defines the functions that they can call, and lists the
+//! variables that they receive.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};

@@ -1,4 +1,4 @@
-//! The servers of a check, with the gateways that a release has.
+//! Runs the servers for a compatibility check, with the gateways that the release supports.
 
 use std::path::{Path, PathBuf};
 

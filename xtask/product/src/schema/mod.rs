@@ -1,9 +1,9 @@
-//! `cargo xtask schema`: lets schemathesis compare a real cluster's replies with the description that it
-//! serves.
+//! `cargo xtask schema`: uses Schemathesis to check a real cluster's HTTP responses against the OpenAPI
+//! description that it serves.
 //!
-//! `hooks.py` leads most requests to resources, sessions and grants that exist, and counts the successes of
-//! each operation. It reads a stream up to its first event. The routes below `/v1/dev/` stop servers, after
-//! which a 5xx is right. So they are left to the tests of the dashboard.
+//! `hooks.py` directs most requests to resources, sessions and grants that exist, counts how often each
+//! operation succeeds, and reads only the first event of each stream. The routes under `/v1/dev/` stop
+//! servers, after which a 5xx status would be correct, so they are left to the dashboard's tests.
 
 use std::collections::BTreeMap;
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! `cargo xtask sim`: simulated clusters, one per seed.
+//! `cargo xtask sim`: runs the cluster simulator, with one simulated cluster per seed.
 
 mod plans;
 

@@ -1,4 +1,4 @@
-//! Prints the run of one seed or plan, or finds the smallest plan that fails like it.
+//! Prints the trace of one seed or saved plan, or shrinks it to a smaller plan that fails in the same way.
 
 use std::fs;
 use std::io::Write;

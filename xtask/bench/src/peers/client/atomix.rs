@@ -1,4 +1,5 @@
-//! Atomix through its public API, with all defaults. The client finds the leader from any address.
+//! The benchmark client for Atomix, which uses the public API with default settings. It finds the leader from
+//! any server's address.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The client of the floor.
+//! The benchmark client for the *floor*, the minimal replicated store in `peers::floor`.
 
 use std::collections::HashMap;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! The operations that the loads need, and a client with them for each system.
+//! Defines the operations that the workloads need, and implements them for each measured system.
 
 pub(crate) mod atomix;
 #[cfg(feature = "others")]

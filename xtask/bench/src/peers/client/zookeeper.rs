@@ -1,4 +1,5 @@
-//! ZooKeeper through the crate `zookeeper-client`. Each key is a child of one node.
+//! The benchmark client for ZooKeeper, which uses the `zookeeper-client` crate. All keys are children of one
+//! znode.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! What a linearizable read costs the leader, as clients spread over the members.
+//! Measures what a linearizable read costs the leader as the clients are spread over more members.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
-//! The comparison. The systems take turns in each round, so that drift of the machine affects all alike.
+//! `cargo xtask bench peers`: compares Atomix with other systems.
+//!
+//! The systems take turns within each round, so that changes in the machine's speed affect them all equally.
 
 mod members;
 mod operations;

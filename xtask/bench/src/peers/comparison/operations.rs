@@ -1,4 +1,5 @@
-//! The rows of a round that need an operator's requests: those with a large state, and those with a crowd.
+//! Measures the rows of the comparison that need administrative requests. These are the rows that use a large
+//! state or many clients.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The table of the comparison.
+//! Formats the results of the comparison as a table.
 
 use clap::ValueEnum as _;
 

@@ -1,4 +1,4 @@
-//! One round of one system.
+//! Runs one round of the comparison on one system.
 
 use std::time::{Duration, Instant};
 

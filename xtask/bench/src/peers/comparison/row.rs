@@ -1,4 +1,4 @@
-//! The rows of the comparison.
+//! Lists the measurements of the comparison. Each one is a row in the table of results.
 
 use super::Options;
 use crate::measure::text::integer;

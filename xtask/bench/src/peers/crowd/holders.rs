@@ -1,6 +1,7 @@
-//! A process with the clients of a crowd, or with a share of them.
+//! A child process that runs some or all of the clients in a crowd.
 //!
-//! It reads one [`Order`] from each line of its input, and answers with a line that has a [`Report`].
+//! The process reads one [`Order`] per line from standard input. It responds to every order except `Elected`
+//! by printing a line with a [`Report`].
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Many clients, each with its own connection, session, lock and watch: their idle cost, and their failover.
+//! Measures a *crowd*: many clients that each have their own connection, session, lock and watch. The
+//! measurements show what the clients cost while idle, and how they get through a failover.
 
 pub(crate) mod holders;
 

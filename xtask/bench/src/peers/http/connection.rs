@@ -1,4 +1,4 @@
-//! A light HTTP/1.1 client. It shares the processors with the servers, so it does as little as possible.
+//! A minimal HTTP/1.1 client. It shares the CPUs with the servers, so it does as little work as possible.
 
 use std::io::Write as _;
 

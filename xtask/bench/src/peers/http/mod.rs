@@ -1,4 +1,5 @@
-//! Measures the HTTP API: its rates beside etcd's JSON gateway, and the cost of readers that stand still.
+//! Benchmarks of the HTTP API: its throughput compared with etcd's JSON gateway, and the cost of stalled
+//! readers.
 
 mod connection;
 pub(crate) mod rates;

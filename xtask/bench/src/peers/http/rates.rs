@@ -1,4 +1,4 @@
-//! Writes and linearizable reads per second. The systems take turns in each round.
+//! Measures writes and linearizable reads per second over HTTP. Atomix and etcd take turns within each round.
 
 use std::path::PathBuf;
 use std::sync::Arc;

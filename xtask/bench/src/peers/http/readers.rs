@@ -1,4 +1,5 @@
-//! The cost of readers of events that stand still, while a writer goes on.
+//! Measures how much server memory is used by event streams whose readers have stalled while messages are
+//! still being published.
 
 use std::fs::read_to_string;
 use std::path::PathBuf;

@@ -1,4 +1,5 @@
-//! Slow syncs. strace delays the system calls, so it also reaches Go's programs, which bypass the C library.
+//! Simulates a slow disk by delaying each sync with strace. Because strace intercepts system calls, this also
+//! works for Go programs, which bypass the C library.
 
 use std::fs::{self, File};
 use std::path::Path;

@@ -1,4 +1,4 @@
-//! A network with delay and a slow disk, which are the same for all systems.
+//! Simulates network latency and a slow disk in the same way for every measured system.
 
 pub(crate) mod disk;
 pub(crate) mod network;

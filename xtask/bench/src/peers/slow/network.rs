@@ -1,7 +1,7 @@
-//! Proxies that delay every connection to a member.
+//! Adds latency to every connection to a member by routing it through a proxy.
 //!
-//! A member listens at a hidden host, and advertises the same port at the usual host, where its proxy
-//! listens. So each connection passes exactly one proxy, also after a redirect.
+//! Each member listens on a hidden loopback address, but advertises the same port on the usual address, where
+//! its proxy listens. Every connection therefore goes through exactly one proxy, even after a redirect.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,4 @@
-//! The requests of the benchmark that use etcd's API, in its JSON form.
+//! The requests in the `expensive` benchmark that go through etcd's JSON API.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,6 +1,8 @@
-//! `cargo xtask bench expensive`: what the most expensive requests of some clients cost a bystander.
+//! `cargo xtask bench expensive`: measures how the most expensive requests affect an unrelated client, called
+//! the *bystander*.
 //!
-//! The requests are those that `operations` lists, in states at their limits, and those with the largest results.
+//! The expensive requests are the ones that the `operations` benchmark lists, sent to resources that are at
+//! their limits, and the ones with the largest results.
 
 mod etcd;
 

@@ -1,15 +1,16 @@
-//! `cargo xtask bench log`: appends to the log, beside a raw loop of one write and one `fdatasync`.
+//! `cargo xtask bench log`: compares log appends with a raw loop of one write and one `fdatasync`.
 //!
-//! Both write to zero-filled files of the same length in the same directory. The raw loop writes, in one
-//! call, as many bytes as the log writes for such a batch, with headers, trailer and mark. Neither file
-//! grows, and the rounds end before the log would prepare its next segment. The two take turns after a few
-//! batches, so that other load on this machine slows down both.
+//! Both write to zero-filled files of the same length in the same directory. In a single call, the raw loop
+//! writes as many bytes as the log writes for a batch, including the headers, trailer and mark. The two
+//! alternate every few batches, so that other load on the machine slows both equally.
 //!
-//! A third row shows the log of a server over hours: segments of the usual length, a small snapshot for each,
-//! and compaction, which recycles the segments.
+//! In the first two rows, neither file grows, and the rounds finish before the log would prepare its next
+//! segment. The third row imitates a long-running server. It uses segments of the default length, takes a
+//! small snapshot for each one, and compacts the log, which recycles the segments.
 //!
-//! So all rows show a log that reuses its files. A young log only reserves their space, and syncs more slowly: see
-//! the row `young` of `bench peers`. The ratios depend on processor and disk, so none of them fails the benchmark.
+//! Every row therefore measures a log that reuses its files. A new log only reserves space for its files and
+//! syncs more slowly, as the `young` row of `bench peers` shows. The ratios depend on the CPU and disk, so
+//! the benchmark doesn't enforce a limit on them.
 
 mod recovery;
 

@@ -1,6 +1,7 @@
-//! Recovery of a log without a snapshot, beside a plain read of the same bytes.
+//! Compares the time to recover a log that has no snapshot with the time to simply read the same bytes.
 //!
-//! The two take turns, with the files in the page cache (warm) and without (cold).
+//! The two measurements alternate. Both run with the files in the page cache (warm) and evicted from it
+//! (cold).
 
 use std::fs::File;
 use std::io::{self, BufReader, Read as _};

@@ -1,4 +1,5 @@
-//! The data that take the most memory for their bytes, of each kind.
+//! Generates the most wasteful data for each resource type, meaning the data that uses the most memory
+//! relative to its encoded size.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,11 +1,12 @@
-//! `cargo xtask bench quota`: servers stay within three times `max-state-memory`.
+//! `cargo xtask bench quota`: checks that servers use at most three times `max-state-memory`.
 //!
-//! For each kind of [`Data`], clients fill three new servers until the quota refuses. All take a snapshot. A
-//! follower is killed, starts from its own snapshot, and installs the leader's beside that state. Then the leader
-//! is killed, and starts again.
+//! For each kind of [`Data`], clients fill a new three-server cluster until the quota rejects their writes,
+//! and the servers take snapshots. A follower is then killed. It restarts from its own snapshot, and has to
+//! install the leader's snapshot while it still holds that state. Finally, the leader is killed and
+//! restarted.
 //!
-//! The kernel enforces the limit as `RLIMIT_DATA`, which needs no privileges. It counts all private writable
-//! memory, also if that is not resident. So it is stricter than the limit of a container.
+//! The kernel enforces the memory limit through `RLIMIT_DATA`, which needs no privileges. That limit counts
+//! all private writable memory, even if it isn't resident, so it is stricter than a container's limit.
 
 mod data;
 

@@ -1,4 +1,4 @@
-//! The clients of a run. Each uses a random gateway, and another one after a failure.
+//! The clients in the etcd fault test. Each one uses a random gateway, and switches gateways after a failure.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -1,7 +1,7 @@
-//! The history of a run, and its checks.
+//! Records the history of the etcd fault test, and checks it against a reference model.
 //!
-//! An auditor reads all keys at each revision. Each write has its own number as its value, so each revision
-//! names its write. A model then repeats the writes in that order.
+//! An auditor reads all keys at every revision. Each write stores its own number as the value, which reveals
+//! the write that created each revision. The model then replays the writes in revision order.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;

@@ -1,7 +1,8 @@
-//! Clients that keep a lease alive, and contend for a lock with it.
+//! Clients that keep an etcd lease alive and use it to contend for a lock.
 //!
-//! A lease is *valid* for its time to live from before each keep-alive that was confirmed. All processes share one
-//! clock. An answer that arrives within the validity must show the lease and its keys.
+//! After a keep-alive is confirmed, the lease counts as *valid* for its TTL, measured from just before the
+//! keep-alive was sent. All processes share one clock. Any response that arrives while the lease is valid
+//! must show that the lease and its keys still exist.
 
 use std::sync::atomic::Ordering::SeqCst;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Writers, readers, watchers, holders of leases and compaction at once, while servers are killed, frozen and cut off.
+//! `cargo xtask etcd faults`: runs writers, readers, watchers, lease holders and compaction concurrently
+//! while servers are killed, frozen and partitioned.
 
 mod actors;
 mod history;

@@ -1,4 +1,5 @@
-//! Partitions between servers. A proxy has the address of each server, and holds back the bytes of a cut link.
+//! Creates network partitions between servers. A proxy listens on each server's address, and holds back the
+//! traffic between servers that are partitioned.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;

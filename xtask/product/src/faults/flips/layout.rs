@@ -1,7 +1,7 @@
-//! The meaning of each byte of a data directory, and the effect that a flip of one of its bits must have.
+//! Works out what each byte in a data directory means, and what effect flipping one of its bits must have.
 //!
-//! This code reads the format independently of the code that wrote the files. It accepts a directory only if
-//! every byte that matters is right. So each reading also checks the server that has written the directory.
+//! This parser shares no code with the storage that wrote the files. It accepts a directory only if every
+//! meaningful byte is correct, so parsing a directory also checks the server that wrote it.
 
 use std::ops::Range;
 

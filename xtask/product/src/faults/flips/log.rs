@@ -1,4 +1,4 @@
-//! Reads the bytes of the log.
+//! An independent parser for the log's segment files.
 
 use super::layout::{HEADER, header, u32_at, u64_at};
 use crate::copy::Files;

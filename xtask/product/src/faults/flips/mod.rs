@@ -1,22 +1,26 @@
-//! `cargo xtask flips`: flipped bits in the files of servers, one after the other.
+//! `cargo xtask flips`: flips one bit at a time in servers' files, and checks that the servers recover.
 //!
-//! Clusters of three servers run in this process, with real files, under a steady writer. A round stops one
-//! server, flips a bit of its files, and starts it again. The server must report the corruption, unless the byte
-//! does not matter. If acknowledged entries may be missing, it must not vote until the leader has replaced
-//! them. It must recover by itself, and never answer with a value that was not written. Before each start,
-//! `atomix log verify` must name the corrupt file, even if a start does not need the byte.
+//! Several three-server clusters run inside this process, with real files and a steady stream of writes. Each
+//! round stops a server, flips a bit in its files, and restarts it. The server must:
 //!
-//! | module | contents |
+//! - Report the corruption, unless the byte doesn't matter.
+//! - Not vote while it may be missing acknowledged entries, until the leader has replaced them.
+//! - Recover automatically, and never return a value that wasn't written.
+//!
+//! Before each restart, `atomix log verify` must identify the corrupt file, even if the server doesn't need
+//! the flipped byte to start.
+//!
+//! | Module | Purpose |
 //! |---|---|
-//! | `servers` | the servers, and a network that can be cut |
-//! | `layout`, `log`, `snapshots` | the meaning of each byte of a directory, and the effect of its flip |
-//! | `draw` | the choice of the bit |
-//! | `reader` | reads through a corrupt server |
-//! | `round` | one flip: stop, flip, start, check |
-//! | `running` | flips in files in use, and in both manifests |
-//! | `verify` | `atomix log verify` on a stopped directory |
-//! | `quiet` | the end: all servers compared, and started once more |
-//! | `tally` | figures |
+//! | `servers` | Runs the servers on a network that can be partitioned. |
+//! | `layout`, `log`, `snapshots` | Work out what each byte means, and the effect of flipping it. |
+//! | `draw` | Chooses the bit to flip. |
+//! | `reader` | Reads through a corrupt server. |
+//! | `round` | Stops a server, flips a bit, restarts the server and checks it. |
+//! | `running` | Flips bits in files that are in use, and in both manifests. |
+//! | `verify` | Checks `atomix log verify` on a stopped server's directory. |
+//! | `quiet` | Compares the servers at the end, and restarts them once more. |
+//! | `tally` | Collects statistics. |
 
 mod draw;
 mod layout;

@@ -1,4 +1,4 @@
-//! The end of a cluster's run: no client writes any more, and the servers are compared.
+//! The final check of a cluster, which compares the servers' states and logs after all writes have stopped.
 
 use std::collections::BTreeMap;
 

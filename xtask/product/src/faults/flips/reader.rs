@@ -1,4 +1,4 @@
-//! Reads through one server, while it is corrupt and after its repair.
+//! Reads through one server, both while its files are corrupt and after they are repaired.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

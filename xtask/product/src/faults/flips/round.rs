@@ -1,4 +1,5 @@
-//! One cluster, and one flip after the other in the files of its stopped servers.
+//! Runs the rounds on one cluster. Each round stops a server, flips a bit in its files, restarts it and
+//! checks the effects.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::FileExt;

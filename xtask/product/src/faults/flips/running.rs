@@ -1,4 +1,4 @@
-//! Flips in files that a running server uses, and in both manifests at once.
+//! Flips bits in files that a running server is using, and in both copies of the manifest at the same time.
 
 use std::path::Path;
 use std::time::Duration;

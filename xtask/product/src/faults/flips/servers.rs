@@ -1,4 +1,4 @@
-//! Three servers in this process, with real files and a network that can be cut.
+//! Runs three servers inside this process, with real files and a network that can be partitioned.
 
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Reads the bytes of snapshots.
+//! An independent parser for snapshot files.
 
 use atomix_protocol::codec;
 use atomix_protocol::peer::SnapshotMeta;

@@ -1,4 +1,4 @@
-//! The figures of all clusters.
+//! Collects statistics about the flips in all clusters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

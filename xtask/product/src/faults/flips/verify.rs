@@ -1,5 +1,7 @@
-//! Checks `atomix log verify` on a stopped directory. It must name each file in which a byte with a meaning
-//! was flipped, even if a start does not need the byte, and no other file.
+//! Checks `atomix log verify` on a stopped server's directory.
+//!
+//! The command must report every file in which a meaningful byte was flipped, even if the server doesn't need
+//! that byte to start. It must not report any other file.
 
 use std::path::{Path, PathBuf};
 

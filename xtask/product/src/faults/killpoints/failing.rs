@@ -1,8 +1,10 @@
-//! `cargo xtask killpoints --eio`: a write, sync or rename of one server of three fails once, under load.
+//! `cargo xtask killpoints --eio`: makes a single write, sync or rename fail on one of three servers under
+//! load.
 //!
-//! The server names the file whose call failed first. It stays up to report that, and does not use its disk
-//! any more, although the next call would succeed. On SIGTERM it ends with its own exit code. If it led,
-//! another server leads. No acknowledged write is lost, also not at the server itself after its next start.
+//! The server must report the file whose call failed first, and stay up so that it can keep reporting it. It
+//! must stop using its disk, even though the next call would succeed, and exit with a dedicated exit code on
+//! SIGTERM. If it was the leader, another server must take over. No acknowledged write may be lost, even on
+//! the failed server after it restarts.
 
 use std::path::Path;
 use std::time::Instant;

@@ -1,10 +1,12 @@
-//! `cargo xtask killpoints`: a server killed right before its n-th write, sync, rename, removal or creation
-//! of a file.
+//! `cargo xtask killpoints`: kills a server just before a system call that writes, syncs, renames, removes or
+//! creates a file.
 //!
-//! The points are spread over a first start, a run under load, its snapshots, and a start after such an end.
-//! The server is alone in its cluster, so that no other server replaces what its disk lacks. First, strace
-//! records the calls of a server. Each point is one of these calls, tried on a data directory of its own.
-//! Then the server starts again. It must lead, and have all acknowledged writes.
+//! The task first records a server's system calls with strace. Each *kill point* is one of those calls. The
+//! points are spread over a first start, normal work under load, snapshots, and a restart on the directory
+//! that the previous point left behind.
+//!
+//! After each kill, the server must restart, become the leader and have every acknowledged write. The cluster
+//! has only one server, so that no other server can replace data that is missing from its disk.
 
 mod failing;
 

@@ -1,12 +1,14 @@
-//! `cargo xtask powercut`: forced shutdowns of a file system under running servers, again and again.
+//! `cargo xtask powercut`: simulates power cuts by repeatedly forcing a file system to shut down while
+//! servers are using it.
 //!
-//! Two clusters keep their data on the file system, each under load: one of three servers, and one of a
-//! single server, whose lost data no other server could replace. A cut hits all of them at any moment: under
-//! load, during a snapshot, during a start, and during the recovery from the cut before. The file system
-//! keeps what was synced, and of the rest what it has written by chance.
+//! Two clusters under load keep their data on the file system. One has three servers. The other has a single
+//! server, so nothing can replace any data that it loses. A cut hits all servers at a random moment, which
+//! may be during normal work, a snapshot, a first start, or the recovery from the previous cut. The file
+//! system keeps all synced data, plus whatever unsynced data it happened to write.
 //!
-//! A disk in memory writes all of a batch or nothing. So in every other round syncs begin late, and only some
-//! sectors of what was not synced reach the disk (`tearing`).
+//! An in-memory disk writes either all of a batch or none of it, so the task creates torn writes itself (see
+//! `tearing`). In a random half of the rounds, it delays each sync and lets only some of the unsynced sectors
+//! reach the disk.
 
 mod tearing;
 

@@ -1,8 +1,8 @@
-//! Batches of which only a part reaches the disk before the power fails.
+//! Creates torn writes, in which only part of a batch of log entries reaches the disk before the power fails.
 //!
-//! A disk writes a request sector by sector, and may have written any of them when its power fails. Right
-//! before the cut, the task reads the last batch that a server has written and not synced. Right after the
-//! cut, it writes some sectors of the batch to the disk.
+//! A real disk writes one sector at a time, so any subset of a write's sectors may survive a power failure.
+//! To imitate this, the task reads each server's last batch just before the cut, when it may not be synced
+//! yet. Just after the cut, it writes some of that batch's sectors to the disk.
 
 use std::collections::BTreeMap;
 use std::fs;

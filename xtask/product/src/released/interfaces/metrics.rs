@@ -1,7 +1,8 @@
-//! Lists the metrics of a release, and finds those that this tree has lost or changed.
+//! Lists a release's metrics, and detects any that the current code removed or changed.
 //!
-//! The list has a line for each series: name, type and labels, as in `atomix_syncs_total counter server=*`. A
-//! metric that the manual has and no script can provoke has only its name. The binary must still contain that.
+//! The list has one line per series, with its name, type and labels, such as
+//! `atomix_syncs_total counter server=*`. If a metric is in the manual but no script can make it appear, its
+//! line has only the name. The check then just requires the binary to contain that name.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,6 +1,7 @@
-//! This tree still has the HTTP routes and the metrics of a released version.
+//! Checks that the current code still provides a release's HTTP routes and metrics.
 //!
-//! The release's `scrape.sh` starts servers of this tree, and saves their OpenAPI description and their metrics.
+//! The release's `scrape.sh` script starts servers built from the current code, and saves their OpenAPI
+//! description and metrics.
 
 mod metrics;
 mod openapi;

@@ -1,7 +1,7 @@
-//! Finds what a released OpenAPI description offers, and a later one does not.
+//! Finds breaking changes between a released OpenAPI description and a newer one.
 //!
-//! A later description may add routes, optional parameters, statuses, fields and values of enums. It may accept
-//! more in requests, and rename its schemas.
+//! The newer description may add routes, optional parameters, statuses, fields and enum values. It may also
+//! accept a wider range of requests, and rename its schemas.
 
 use serde_json::Value;
 

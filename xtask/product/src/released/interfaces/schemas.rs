@@ -1,4 +1,5 @@
-//! Compares a released JSON schema with a later one, by the values that they allow.
+//! Finds breaking changes between a released JSON schema and a newer one, by comparing the values that they
+//! allow.
 
 use std::collections::BTreeSet;
 use std::ptr;

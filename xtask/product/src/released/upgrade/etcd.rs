@@ -1,4 +1,4 @@
-//! Clients of etcd use the gateways of old and new servers, over gRPC.
+//! Runs etcd clients over gRPC against the gateways of old and new servers during an upgrade.
 
 use std::cell::Cell;
 

@@ -1,4 +1,4 @@
-//! Callers of the HTTP API use the gateways of old and new servers.
+//! Runs HTTP clients against the gateways of old and new servers during an upgrade.
 
 use std::cell::Cell;
 

@@ -1,8 +1,9 @@
-//! A cluster of a released version is upgraded server by server, while clients of both versions write.
+//! Upgrades a cluster from a released version, one server at a time, while old and new clients write to it.
 //!
-//! Before and after each step, the clients also share each kind of resource that both know. If the release
-//! lacks transactions, the new client tries them, and they work only after the last step. If it has gateways,
-//! callers write through those too. The upgrade from a recent release is [taken back](rollback) first.
+//! Before and after each step, the two clients also share every resource type that both support. If the
+//! release has no transactions, the new client keeps trying them, and they must work only after the last
+//! step. If the release has gateways, writes also go through those. An upgrade from a recent release is first
+//! [rolled back](rollback) and then repeated.
 
 mod etcd;
 mod http;

@@ -1,5 +1,8 @@
-//! A held upgrade can be taken back (M12). After a finished one, released binaries that lack a feature
-//! refuse the data (M2, M13). An upgrade that adds nothing is not held, and can be taken back at any time.
+//! Checks when an upgrade can be rolled back.
+//!
+//! A held upgrade can be rolled back (M12). Once an upgrade is finished, released binaries that don't support
+//! one of its features must reject the data (M2, M13). An upgrade that adds no features isn't held, and can
+//! be rolled back at any time.
 
 use std::fs;
 use std::path::Path;

@@ -1,7 +1,8 @@
-//! Clients of two versions share each kind of resource that both know.
+//! Checks that an old and a new client can share every resource type that both support.
 //!
-//! The clients take turns. In a turn, one client changes or holds a resource, and the other must see that.
-//! The resources stay the same through all turns, so state of old servers goes on in new ones.
+//! The clients take turns. In each turn, one client changes or holds a resource, and the other must observe
+//! the effect. All turns use the same resources, so state that old servers created carries over to the new
+//! ones.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

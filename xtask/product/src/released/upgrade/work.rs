@@ -1,4 +1,4 @@
-//! Turns in which two clients work together: transactions, shards, schedules and revocations.
+//! The turns in which an old and a new client cooperate on transactions, shards, schedules and revocations.
 //!
 //! In each function, the first client acts, and the second one observes or joins in.
 

@@ -1,4 +1,5 @@
-//! A client of etcd with a lease, a lock and a watch. It moves to the next member when its connection ends.
+//! An etcd client that holds a lease, a lock and a watch. If its connection closes, it connects to the next
+//! member.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! etcd's messages. They declare only the fields that the loads use.
+//! etcd's protobuf messages, with only the fields that the benchmarks use.
 
 use bytes::Bytes;
 use prost::Message;

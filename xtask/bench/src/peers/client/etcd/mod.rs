@@ -1,4 +1,4 @@
-//! etcd through gRPC on HTTP/2.
+//! The benchmark client for etcd, which speaks gRPC over HTTP/2.
 
 mod holder;
 mod messages;
