@@ -1,4 +1,4 @@
-//! A client's network that can be cut.
+//! A transport that lets a test disconnect a client from the network, or add latency.
 
 use std::fmt;
 use std::sync::Arc;

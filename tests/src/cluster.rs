@@ -1,4 +1,4 @@
-//! Short forms for [`atomix::Cluster`], which is the cluster of all tests in this package.
+//! Convenience helpers for [`atomix::Cluster`], which this package's tests use to run their servers.
 
 use std::path::Path;
 use std::time::Duration;

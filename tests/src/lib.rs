@@ -1,10 +1,11 @@
-//! Fixtures of the end-to-end tests. They use only `atomix`, and the traits of transports and storages.
+//! Fixtures for the end-to-end tests. They use only the `atomix` crate and the transport and storage
+//! interfaces.
 //!
-//! | item | what it is |
+//! | Item | Purpose |
 //! |---|---|
-//! | [`ClusterExt`], [`on_disk`] | short forms for [`atomix::Cluster`] |
-//! | [`Cable`] | a client's network, which can be slow or cut |
-//! | [`Process`] | a process of its own that belongs to a test |
+//! | [`ClusterExt`], [`on_disk`] | Convenience helpers for [`atomix::Cluster`] |
+//! | [`Cable`] | A client's network, which a test can slow down or disconnect |
+//! | [`Process`] | A child process that runs part of a test |
 
 #![forbid(unsafe_code)]
 

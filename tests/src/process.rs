@@ -1,4 +1,4 @@
-//! Processes that belong to a test.
+//! Runs part of a test in a child process.
 
 use std::env;
 use std::io::{BufRead, BufReader, Write};

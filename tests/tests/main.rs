@@ -1,4 +1,5 @@
-//! Atomix end to end, over its public API. One executable: each more would be linked anew.
+//! End-to-end tests of Atomix's public API. They all share one executable, because each additional one would
+//! have to be linked separately.
 
 mod client;
 mod cluster;

@@ -1,4 +1,4 @@
-//! A client that sends exactly the operation that a step names.
+//! A low-level client that sends exactly the operation that a step of a history specifies.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

@@ -1,7 +1,9 @@
-//! Random histories of a resource kind, drawn from the kind's own list of operations.
+//! Generates *random histories*, which are sequences of operations chosen from a resource type's own list of
+//! operations.
 //!
-//! Each history has each operation at least once. A test matches on the name of a step, and ends that match with
-//! [`Step::unknown`]. So a new operation fails the test until the reference model has it.
+//! Every history includes each operation at least once. A test matches on the name of each step, and calls
+//! [`Step::unknown`] in the last arm. A new operation therefore makes the test fail until you add it to the
+//! reference model.
 
 mod client;
 mod server;

@@ -1,4 +1,4 @@
-//! The real session table and registry, fed with log entries.
+//! Applies log entries directly to the real session table and registry, for use in exhaustive searches.
 
 use std::fmt;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! What a kind tells the registry about its state. No operation returns that.
+//! Lets tests inspect what a resource reports only to the registry, such as its size. No operation returns
+//! this information.
 
 use atomix_resource::delegation::Standing;
 use atomix_resource::{

@@ -1,4 +1,4 @@
-//! The reference model of turns, which maps and values share.
+//! The reference model for reservations (*turns*), which the tests of maps and values share.
 
 use atomix_resource::turns::{KeyHash, Turn, TurnRequest};
 use atomix_resource::{Sequence, SessionId};

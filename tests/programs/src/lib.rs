@@ -1,6 +1,6 @@
-//! The frame of the programs in `tests`: each seed draws its own deployment.
+//! The shared setup for this package's test applications. Each simulator seed chooses a different deployment.
 //!
-//! The programs use only the public API. They check what the page of each resource promises.
+//! The applications use only the public API, and check the guarantees in each resource's documentation.
 
 use std::collections::BTreeSet;
 use std::future::poll_fn;

@@ -1,4 +1,4 @@
-//! Programs that use the public API in the simulator. Each module describes what it checks.
+//! Test applications that use the public API in the simulator. Each module describes what it checks.
 
 mod contract;
 mod coordination;

@@ -1,9 +1,9 @@
-//! The two sizes of the tests.
+//! Scales tests between their small size and their full size.
 //!
-//! `cargo test` builds without optimisation, so a loop runs only a few of its seeds or cases.
-//! `cargo xtask campaign` builds with optimisation and sets `TEST_SIZE=full`, so each loop runs all of them. A
-//! test states its full size, and this crate chooses the small one. Only proptest has its own variable,
-//! `PROPTEST_CASES` in `.cargo/config.toml`.
+//! `cargo test` makes an unoptimized build, so each loop runs only a few of its seeds or cases.
+//! `cargo xtask campaign` makes an optimized build and sets `TEST_SIZE=full`, so each loop runs all of them.
+//! A test states its full size, and this crate derives the small one. Property tests instead use the
+//! `PROPTEST_CASES` variable, which is set in `.cargo/config.toml`.
 
 use std::env;
 use std::ops::Range;

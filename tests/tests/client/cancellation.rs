@@ -1,5 +1,5 @@
-//! A client's connection and its close leave no session behind, at whichever await point they are dropped.
-//! The contract suite drops the methods of handles in the same way.
+//! Checks that canceling a client's `connect` or `close` at any await point leaves no session behind. The
+//! contract suite cancels the methods of handles in the same way.
 
 use std::future::Future;
 use std::pin::Pin;

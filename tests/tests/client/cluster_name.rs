@@ -1,4 +1,4 @@
-//! A client with a name connects only to a cluster of that name.
+//! Checks that a client that is given a cluster name connects only to a cluster with that name.
 
 use std::time::Duration;
 

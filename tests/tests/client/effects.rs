@@ -1,4 +1,5 @@
-//! Errors of real calls tell *not done*, *unknown* and *done* apart, also after `?`.
+//! Checks that the errors of real calls distinguish *not done*, *unknown* and *done*, even after `?` converts
+//! them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! What an embedder is told.
+//! Tests the errors that an application gets when it starts an embedded server or connects to a cluster.
 
 use std::sync::Arc;
 use std::time::Duration;

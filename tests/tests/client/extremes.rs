@@ -1,4 +1,5 @@
-//! Values that are too deep or too large fail alone. Servers, sessions and locks go on.
+//! Checks that a value that is too large or too deeply nested fails only its own call, and doesn't affect
+//! servers, sessions or locks.
 
 use std::sync::Arc;
 use std::time::Duration;

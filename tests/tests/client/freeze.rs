@@ -1,4 +1,4 @@
-//! A client process that is frozen while a map that it watches changes a lot.
+//! Tests a client process that is frozen while a map that it watches receives many changes.
 
 use std::collections::VecDeque;
 use std::env;

@@ -1,4 +1,4 @@
-//! What a client reports and how it recovers, when calls, networks or processes fail.
+//! Tests what a client reports, and how it recovers, when calls, networks or processes fail.
 
 mod cancellation;
 #[cfg(unix)]

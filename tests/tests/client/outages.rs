@@ -1,4 +1,4 @@
-//! A service that goes through outages without a restart, and many clients that lose their network at the
+//! Tests a service that survives outages without restarting, and many clients that lose their network at the
 //! same time.
 
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! What callers are told when the cluster does not answer.
+//! Tests the errors that callers get when the cluster doesn't respond.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A client that loses its network for longer than its session timeout, and recovers.
+//! Tests a client that recovers after losing its network for longer than its session timeout.
 
 use std::sync::Arc;
 use std::time::Duration;

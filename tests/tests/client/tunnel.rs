@@ -1,4 +1,5 @@
-//! A client behind a tunnel, in whose own network another cluster has the same addresses.
+//! Tests a client that reaches its cluster through a tunnel, while a different cluster in the client's own
+//! network uses the same addresses.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Three replicas over real sockets and files, and a map that survives their leader.
+//! Basic tests of embedded servers, including that a map survives the loss of the leader in a cluster with
+//! real sockets and files.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Linearizable reads by lease: what a leader may answer by itself, and what it may not.
+//! Tests when a lease lets the leader answer a linearizable read without contacting a majority.
 
 use std::time::Duration;
 

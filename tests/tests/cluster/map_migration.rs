@@ -1,4 +1,5 @@
-//! A map of the first release moves to the present kind, while clients write and leaders are killed.
+//! Migrates a legacy map from the first release to the current map type while clients write and leaders are
+//! killed.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! An embedded replica answers the linearizable reads of its own program (Q6).
+//! Checks that an embedded server answers its own application's linearizable reads (Q6).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A cluster that grows while it is written to, and goes on when its leader is shut down.
+//! Tests adding and replacing members while clients write, and continuing after the leader shuts down.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

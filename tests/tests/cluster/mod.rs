@@ -1,4 +1,4 @@
-//! Whole clusters through lost leaders, restarts, new members and upgrades.
+//! Tests whole clusters through leader failures, restarts, membership changes and upgrades.
 
 mod leader_loss;
 mod lease_reads;

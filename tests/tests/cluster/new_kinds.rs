@@ -1,4 +1,4 @@
-//! A release adds a kind, and opens it at its start (M15).
+//! Tests an application release that adds a resource type and opens it at startup (M15).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

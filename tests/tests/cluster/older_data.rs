@@ -1,4 +1,4 @@
-//! All servers are stopped, and their data is put back from an older copy, while clients live on.
+//! Tests what running clients see when all servers are stopped and their data is replaced with an older copy.
 
 use std::fs;
 use std::path::Path;

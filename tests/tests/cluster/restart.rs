@@ -1,4 +1,4 @@
-//! What was acknowledged outlives all servers.
+//! Checks that acknowledged writes survive a restart of all servers.
 
 use atomix::{Cluster, DistributedMap};
 use atomix_tests::{ClusterExt as _, on_disk};

@@ -1,4 +1,5 @@
-//! A service that embeds its servers deploys a release with more operations or kinds, and takes it back.
+//! Tests a service with embedded servers that deploys a release with new operations or resource types, and
+//! then rolls it back.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

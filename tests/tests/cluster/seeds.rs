@@ -1,4 +1,4 @@
-//! Replicas that start from seeds, over TCP and on real directories.
+//! Tests embedded servers that form a cluster from seed addresses, over TCP and with real data directories.
 
 use std::path::Path;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Servers on threads of their own: neither the program nor a resource's code holds them up (W1, W2).
+//! Checks that servers run on dedicated threads, so that neither the application nor a resource's code can
+//! stall them (W1, W2).
 
 use std::sync::{Condvar, Mutex};
 use std::time::Duration;

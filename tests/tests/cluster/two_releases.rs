@@ -1,4 +1,5 @@
-//! A program with a replica in it is upgraded server by server, and its types change.
+//! Tests a rolling upgrade of an application with embedded servers, in which the types of its stored values
+//! change.
 
 use std::fmt::Debug;
 

@@ -1,4 +1,4 @@
-//! Clients that are busy or wait, on a healthy cluster and beyond its thresholds.
+//! Tests the doctor's findings about busy and waiting clients, both below and above its thresholds.
 
 use std::convert::Infallible;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! A map that differs at some members (M14).
+//! Tests the doctor's findings about a map whose copies diverge on some members (M14).
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Disks that are slow, hang, fill or fail.
+//! Tests the doctor's findings about disks that are slow, hung, full or failed.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A disk that can go wrong, and an operator's way to the servers.
+//! Fixtures for the doctor's tests: a disk that can be made to misbehave, and a network that changes how an
+//! operator reaches the servers.
 
 use std::sync::{Arc, Condvar, Mutex};
 use std::time::Duration;

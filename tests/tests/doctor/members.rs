@@ -1,4 +1,5 @@
-//! Members that are lost, behind or deposed, and the names under which an operator reaches them.
+//! Tests the doctor's findings about lost or lagging members and deposed leaders, and how it handles servers
+//! that are reachable under several names.
 
 use std::sync::Arc;
 

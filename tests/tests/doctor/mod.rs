@@ -1,4 +1,4 @@
-//! Each finding of the doctor, on servers that are in that situation.
+//! Tests each of the doctor's findings by putting servers in the situation that should trigger it.
 
 mod clients;
 mod copies;

@@ -1,4 +1,5 @@
-//! A cluster with disks that a test controls, and the wait for a report.
+//! Fixtures for the doctor's tests: a cluster whose disks the test controls, and helpers that wait for an
+//! expected report.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

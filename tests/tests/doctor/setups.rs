@@ -1,4 +1,4 @@
-//! Versions, settings, certificates and rights.
+//! Tests the doctor's findings about versions, settings, certificates and permissions.
 
 use std::sync::Arc;
 use std::time::Duration;

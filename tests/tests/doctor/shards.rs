@@ -1,4 +1,4 @@
-//! Shards that stay without a working owner.
+//! Tests the doctor's findings about shards that remain without a working owner.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Resources that have stopped, have dead tasks, or are large.
+//! Tests the doctor's findings about resources that are stopped, have failing work or are large.
 
 use std::time::Duration;
 

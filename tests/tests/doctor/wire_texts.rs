@@ -1,5 +1,7 @@
-//! The doctor recognizes some participants by the first words of their details, and it may have another version
-//! than the server that wrote them. If one of these tests fails, restore the text.
+//! Tests the participant details that the doctor recognizes by their first words.
+//!
+//! The doctor may run a different version than the server that wrote the details, so these words are part of
+//! the wire format. If one of these tests fails, restore the original text.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Resources whose code depends on more than their state, so that servers get different copies (M6).
+//! Tests nondeterministic custom resources, whose copies diverge between servers (M6).
 
 use std::collections::HashMap;
 use std::future::Future;

@@ -1,4 +1,4 @@
-//! A program's own resources, storage and transport.
+//! Tests custom resources, storage backends and transports.
 
 #[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
 mod divergence;

@@ -1,4 +1,4 @@
-//! A resource of one's own, hosted by replicas, and what becomes of one that panics.
+//! Tests a custom resource on embedded servers, including what happens when it panics.
 
 use std::sync::Arc;
 

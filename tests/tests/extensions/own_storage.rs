@@ -1,4 +1,5 @@
-//! A storage of one's own: here one that fails or is full when told to, around storage in memory (D5).
+//! Tests a custom storage backend, which wraps the in-memory storage and can be told to fail or to be full
+//! (D5).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU8, AtomicU32, Ordering};

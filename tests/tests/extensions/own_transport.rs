@@ -1,4 +1,4 @@
-//! A transport of one's own: here one that counts, around the in-process network.
+//! Tests a custom transport, which wraps the in-process network and counts its traffic.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

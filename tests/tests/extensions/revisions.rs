@@ -1,4 +1,4 @@
-//! A resource whose code is fixed after it has panicked, while the servers are replaced one by one (M5).
+//! Tests a rolling upgrade that fixes a custom resource's code after the resource panicked (M5).
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Fenced writes ask the lock: for every grantor, and for every guarded resource.
+//! Checks that fenced writes are validated against the resource that issued the token, for every resource
+//! type that issues tokens and every one that accepts them.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The first fenced write of a cluster follows an announcement, which no limit may take out of the log.
+//! Checks that no limit keeps the fencing announcement out of the log. The announcement must precede a
+//! cluster's first fenced write, because it enables the check of tokens against their locks.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A lock over whole clusters: who waits hears of the grant through the loss of leaders, and nobody else
-//! believes that it holds.
+//! Tests locks on whole clusters. A waiter must learn that it acquired the lock even if the leader fails, and
+//! no other client may believe that it holds the lock.
 
 use std::time::Duration;
 

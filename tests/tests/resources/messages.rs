@@ -1,4 +1,5 @@
-//! Messages: what a program is told when something is wrong, and that nothing else is disturbed.
+//! Checks that each problem with topics or the message bus produces the right error, and doesn't disturb
+//! other clients.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The resources of Atomix over real sockets, also while servers and clients are killed.
+//! Tests the built-in resources on whole clusters, including while servers and clients are killed.
 
 #[expect(unreachable_pub, reason = "the handle of a resource is public, and needs a public state")]
 mod fencing;

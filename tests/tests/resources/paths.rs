@@ -1,4 +1,4 @@
-//! What all kinds have in common: each is found under the path that its handle names.
+//! Checks that a resource of any type is listed under the path that its handle reports.
 
 use atomix::{Cluster, Error, QueueSettings};
 

@@ -1,5 +1,5 @@
-//! Five processes find each other through a group, and send requests over a bus while some of them are in
-//! trouble.
+//! Runs five processes that find each other through a group, and send requests over a message bus while some
+//! of them suffer faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::env;

@@ -1,4 +1,4 @@
-//! Watching a map of a whole cluster: each change once and in order, through the loss of leaders.
+//! Checks that a map's watchers receive every change exactly once and in order, even when leaders fail.
 
 use atomix::{Cluster, DistributedMap, MapChange, WatchEnd};
 use atomix_tests::ClusterExt as _;

@@ -1,4 +1,4 @@
-//! Real handles over TLS, in a cluster with rules.
+//! Tests real handles over TLS in a cluster that has ACL rules.
 
 use atomix::coordination::group::Tasks;
 use atomix::resource::prelude::*;

@@ -1,4 +1,4 @@
-//! When a token leaves a process.
+//! Tests when a process sends its access token over the network, and when it must withhold it.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Bugs that the transactions of other systems have had. `docs/internals/known-bugs.md` names their reports.
+//! Checks that Atomix doesn't repeat transaction bugs found in other systems. `docs/internals/known-bugs.md`
+//! lists the original reports.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Transactions on whole clusters. Their rights are tested in `security`.
+//! Tests transactions on whole clusters. Their permissions are tested in `security`.
 
 mod known_bugs;
 #[path = "../../programs/tests/situations/transactions/rival.rs"]

@@ -1,4 +1,4 @@
-//! Servers that refuse transactions: at their quota, and during an upgrade.
+//! Tests that servers reject transactions at their quota and during an upgrade.
 
 use atomix::{Cluster, Limit, NotDone, ResourceError, Transaction, TransactionError};
 use atomix_tests::ClusterExt as _;

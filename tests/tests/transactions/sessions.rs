@@ -1,4 +1,4 @@
-//! Transactions whose client gets a new session, or whose handles have different clients.
+//! Tests transactions whose client gets a new session, or whose handles belong to different clients.
 
 use std::cell::Cell;
 use std::time::Duration;

@@ -1,5 +1,5 @@
-//! A job that numbers invoices under a lock. It knows nothing of the simulator, in which the tests of this
-//! crate run it.
+//! A job that assigns invoice numbers while holding a lock. This crate's tests run the job in the simulator,
+//! but the job itself contains no simulator code.
 
 use std::error::Error;
 

@@ -1,4 +1,4 @@
-//! The job of this crate, with a database that checks fencing tokens.
+//! Tests the invoice job under faults, with a database that checks fencing tokens.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! The logic of the job, without faults.
+//! Tests the invoice job's logic without any faults.
 
 use std::cell::RefCell;
 

@@ -1,5 +1,5 @@
-//! The simulator catches a job without fencing. `cargo test -p example-invoices -- --nocapture` shows the
-//! timeline.
+//! Shows that the simulator catches the bug in a job that doesn't use fencing. To see the timeline, run
+//! `cargo test -p example-invoices -- --nocapture`.
 
 use atomix_sim::{Simulation, tokio::time::sleep, tracing::info};
 use std::{collections::HashSet, time::Duration};

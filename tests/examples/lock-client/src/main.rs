@@ -1,4 +1,5 @@
-//! A lock with one family, a client and a transport alone.
+//! A minimal client that acquires a lock. Instead of the `atomix` crate, it uses only the client, one
+//! transport and the coordination resources.
 //!
 //! ```text
 //! cargo run -p example-lock-client -- 127.0.0.1:8701 127.0.0.1:8702 127.0.0.1:8703

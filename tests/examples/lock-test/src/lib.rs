@@ -1,4 +1,4 @@
-//! Code that takes a lock, and its test without a network, a cluster or waiting.
+//! Shows how to test code that uses a lock without a network, a cluster or any waiting.
 
 use atomix_coordination::{DistributedLock, LockError};
 

@@ -1,5 +1,5 @@
-//! Another storage in place of the file log: three replicas in this process that keep everything in redb.
-//! The replicas restart, and still have their data.
+//! Shows how to replace the default file storage. Three embedded servers store their data in redb, and still
+//! have it after they restart.
 //!
 //! ```text
 //! cargo run -p example-own-storage

@@ -1,4 +1,4 @@
-//! Backup and restore with a kind and a storage of the program's own.
+//! Tests backup and restore with a custom resource type and a custom storage backend.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

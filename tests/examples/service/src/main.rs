@@ -1,4 +1,5 @@
-//! A service whose instances are the servers. It sells numbered tickets: `POST /tickets` with the buyer's name.
+//! A service that embeds an Atomix server in each of its instances. It sells numbered tickets: to buy one,
+//! send the buyer's name to `POST /tickets`.
 
 use atomix::{Atomix, HasEffect, resource::prelude::*};
 use atomix_service::{Service, Settings};

@@ -1,4 +1,5 @@
-//! A hall whose seats are held for two minutes, and then bought or free again.
+//! A custom resource for the seats in a theater hall. A client can hold a seat for two minutes, and the seat
+//! becomes free again unless the client buys it in that time.
 
 use std::{collections::BTreeMap, time::Duration};
 

@@ -1,4 +1,4 @@
-//! Tests of the hall: alone, on real servers, and in the simulator.
+//! Tests the hall on its own, on real servers and in the simulator.
 
 mod hall;
 mod served;

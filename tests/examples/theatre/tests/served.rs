@@ -1,4 +1,4 @@
-//! Three servers host the hall. They are killed, and read it back from their snapshots.
+//! Hosts the hall on three real servers, kills them, and checks that they restore it from their snapshots.
 
 use std::path::Path;
 use std::time::Duration;

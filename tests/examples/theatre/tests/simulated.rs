@@ -1,4 +1,5 @@
-//! Simulated clusters: no fault of a server, disk or network changes what clients see.
+//! Runs the hall on simulated clusters, and checks that no server, disk or network fault changes what clients
+//! see.
 
 use atomix_testkit::sim::check_resource;
 use theatre::DistributedHall;

@@ -1,5 +1,5 @@
-//! An HTTP service that hands out ticket numbers. It knows nothing of the simulator, in which the test of
-//! this crate runs it.
+//! An HTTP service that hands out ticket numbers. This crate's tests run the service in the simulator, but
+//! the service itself contains no simulator code.
 
 use atomix::{Atomix, DistributedLong};
 use axum::Router;

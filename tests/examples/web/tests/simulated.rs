@@ -1,4 +1,4 @@
-//! Two instances of the service beside a cluster, and a customer who calls them over HTTP.
+//! Simulates a cluster, two instances of the service, and a customer who calls them over HTTP.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

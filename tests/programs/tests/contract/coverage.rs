@@ -1,5 +1,5 @@
-//! Compares the tables with the source files: each public method of a handle has a row, or a reason to have
-//! none.
+//! Scans the source files to check that every public method of a handle has a row in the tables, or an
+//! exemption with a reason.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -1,4 +1,5 @@
-//! Work ends with its grant, however it is run. Each test tries the table of ways under one fault.
+//! Checks that application code stops when it loses the lock or other grant that it runs under. Each test
+//! applies one fault to the different ways of running such code.
 
 use std::future::pending;
 use std::pin::Pin;

@@ -1,5 +1,5 @@
-//! The rows that break a line today. A line also fails if one of its entries passes, so the list can only
-//! shrink.
+//! Lists the rows that are known to fail a contract test. A test also fails if one of its listed rows passes,
+//! so that fixed rows get removed from the list.
 
 /// The line, and the name of the row.
 pub(crate) const KNOWN_FAILURES: &[(&str, &str)] = &[];

@@ -1,18 +1,21 @@
-//! The contract of all handles: every public method runs against each line that applies to it.
+//! The contract suite, which checks every public method of every handle against the guarantees that all
+//! handles make.
 //!
-//! `docs/internals/contract-suite.md` states the contract, and shows how a resource joins this suite.
+//! A *row* calls one method, a *table* holds the rows for one type of handle, and a *line* checks one
+//! guarantee by running the rows. `docs/internals/contract-suite.md` lists the guarantees, and explains how
+//! to add a resource.
 //!
-//! | module | content |
+//! | Module | Contents |
 //! |---|---|
-//! | `tables` | for each handle, a table with one row for each method |
-//! | `lines` | for each line of the contract, one test that runs all rows |
-//! | `grants` | the table of all ways to run work under a grant, and the faults that each must withstand |
-//! | `coverage` | the check that each public method has a row |
-//! | `known_failures` | the rows that break a line today |
-//! | `frame` | what tables and lines are made of |
+//! | `tables` | A table for each handle |
+//! | `lines` | The tests for each guarantee |
+//! | `grants` | Every way to run code under a lock or other grant, and the faults that each must handle |
+//! | `coverage` | The check that every public method has a row |
+//! | `known_failures` | The rows that are known to fail |
+//! | `frame` | The building blocks of tables and lines |
 //!
-//! `ROWS=DistributedMap::put cargo test -p atomix-programs contract::` runs only the rows whose names
-//! contain that text. Commas separate several texts.
+//! `ROWS=DistributedMap::put cargo test -p atomix-programs contract::` runs only the rows whose names contain
+//! the given text. Use commas to separate several names.
 
 #[macro_use]
 mod frame;

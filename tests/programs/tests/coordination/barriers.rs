@@ -1,4 +1,4 @@
-//! Barriers and latches.
+//! Checks that barriers and latches never release a waiter early, even under faults.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! The message bus.
+//! Checks that the message bus handles each request at most once, even under faults.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,8 +1,8 @@
-//! The course of a run, and the client that a program gets.
+//! Drives a test application through the phases of a run, and provides its client.
 //!
-//! A program consists of activities, each of which repeats a step. A step may fail during the faults. After
-//! them, each activity must succeed again. Then the programs rest with open sessions, and an auditor checks
-//! what they have left in the cluster.
+//! An application consists of *activities*, each of which repeats one step. Steps may fail while faults
+//! occur, but every activity must succeed again once the faults stop. The applications then go idle with
+//! their sessions still open, and an auditor checks what they left behind in the cluster.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! Leader elections.
+//! Checks that an election has at most one leader at a time, even under faults.
 
 use atomix::coordination::election::Elections;
 use atomix::{Atomix, DistributedLeaderElection, LockError, NotDone, ResourceError, StreamEnd};

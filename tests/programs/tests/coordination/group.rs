@@ -1,4 +1,5 @@
-//! Membership groups, and the tasks that members run for each other.
+//! Checks that group members agree on the membership, and run each remote task at most once, even under
+//! faults.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! The checker for all kinds of guards: valid guards never take more than the capacity of their resource.
+//! The checker for every type of guard. The guards that are valid at the same time must never exceed their
+//! resource's capacity.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

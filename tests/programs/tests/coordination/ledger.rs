@@ -1,4 +1,5 @@
-//! The checker for messages, requests and tasks: one that is *not done* never arrives, and none runs twice.
+//! The checker for messages, requests and remote tasks. One that was reported as *not done* must never
+//! arrive, and no request or task may run twice.
 
 use std::sync::{Arc, Mutex};
 

@@ -1,4 +1,5 @@
-//! Locks, read-write locks, semaphores, and a store behind a fence.
+//! Checks mutual exclusion under faults for locks, read-write locks, semaphores, and an external store that
+//! is protected by fencing.
 
 use std::time::Duration;
 

@@ -1,13 +1,13 @@
-//! Programs that use the resources for coordination and messaging under drawn faults. They check what each
-//! resource's page promises.
+//! Test applications that use the coordination and messaging resources under random faults, and check the
+//! guarantees in their documentation.
 //!
-//! | module | content |
+//! | Module | Contents |
 //! |---|---|
-//! | `client` | the course of a run: faults, progress after them, and an audit of what is left |
-//! | `guards` | the checker for all kinds of guards |
-//! | `ledger` | the checker for messages, requests and tasks |
-//! | `succession` | the checker for streams that have one order |
-//! | the others | one test each |
+//! | `client` | The phases of a run: faults, progress after the faults, and a final audit |
+//! | `guards` | The checker for every type of guard |
+//! | `ledger` | The checker for messages, requests and remote tasks |
+//! | `succession` | The checker for streams that all readers must see in the same order |
+//! | All others | The tests for one resource or scenario |
 
 mod barriers;
 mod bus;

@@ -1,4 +1,4 @@
-//! A semaphore whose number of permits changes while it is in use.
+//! Tests a semaphore whose number of permits changes while they are held.
 
 use std::cell::Cell;
 

@@ -1,4 +1,5 @@
-//! Operators revoke a lock and end sessions. Some holders ignore that.
+//! Checks that lock holders never overlap when operators revoke the lock or end sessions, even though some
+//! holders ignore the revocation.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! Members of shards that join, leave, restart, die and freeze.
+//! Tests shards whose members join, leave, restart, crash and freeze.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,5 +1,5 @@
-//! Threads and handlers of groups learn of a lost lock while its client gets no answers. The contract suite has
-//! the table of all ways to run work under a grant.
+//! Checks that threads and group task handlers find out that a lock was lost, even while its client gets no
+//! responses. The contract suite covers every way of running code under a lock or other grant.
 
 use std::future::pending;
 use std::sync::atomic::{AtomicBool, Ordering};

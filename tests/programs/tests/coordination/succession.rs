@@ -1,4 +1,5 @@
-//! The checker for streams that have one order and no gaps: all readers see the same item after each item.
+//! The checker for streams that have a single order and no gaps. Every reader must see the same successor
+//! after each item.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

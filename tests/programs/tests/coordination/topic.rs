@@ -1,4 +1,4 @@
-//! Topics.
+//! Checks that a topic's subscribers receive all messages in the same order, even under faults.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

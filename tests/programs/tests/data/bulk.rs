@@ -1,5 +1,5 @@
-//! Calls of a map that take several steps. Each round has maps of its own, so the program knows their
-//! content.
+//! Tests the map methods that take several requests. Each round uses new maps, so the application knows
+//! exactly what they contain.
 
 use std::collections::BTreeMap;
 

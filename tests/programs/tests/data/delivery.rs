@@ -1,4 +1,5 @@
-//! Queues that hand items out: no item is lost, none has two holders, and each task is done or dead.
+//! Checks how queues and task queues deliver their items. No item may be lost or have two holders at once,
+//! and every task must end up done or dead.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,5 @@
-//! Entries with a time to live are not gone early, and are gone in the end. A later write ends the deadline.
+//! Checks that entries with a TTL never expire early, but do expire eventually. Overwriting an entry without
+//! a TTL must remove its deadline.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The value that programs store.
+//! The value type that the test applications store.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The life of resources and clients, and ids.
+//! Tests creating and deleting resources, closing clients, and generating IDs.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;

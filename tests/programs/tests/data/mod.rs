@@ -1,14 +1,15 @@
-//! Programs that use the resources for data under drawn faults, and check what each resource's page promises.
+//! Test applications that use the data resources under random faults, and check the guarantees in their
+//! documentation.
 //!
-//! | module | what it checks |
+//! | Module | What it checks |
 //! |---|---|
-//! | [`subjects`] | Concurrent calls and watches of each resource fit one reference model. [`linearizability`] is the checker. |
-//! | [`bulk`] | Calls that take several steps: pages, current entries, copies, removal of ranges. |
-//! | [`expiry`] | Entries with a time to live are not gone early, and are gone in the end. |
-//! | [`delivery`] | Each item of a queue has one holder, and each task is done or dead. |
-//! | [`tasks`] | Through a rolling deployment, each task has one valid owner and one end, and each tick has one task. |
-//! | [`transactions`] | Transactions are strictly serializable, complete each task once, and reach views as a whole. |
-//! | [`management`] | Creating, listing and deleting resources, closing a client, and ids. |
+//! | [`subjects`] | Concurrent calls and watches match a reference model, using [`linearizability`]. |
+//! | [`bulk`] | Calls that take several requests, such as paging, copying and range removal, miss nothing. |
+//! | [`expiry`] | Entries with a TTL never expire early, but do expire eventually. |
+//! | [`delivery`] | A queue item has one holder at a time, and every task ends up done or dead. |
+//! | [`tasks`] | During a rolling deployment, each task has one valid owner and one outcome. |
+//! | [`transactions`] | Transactions are strictly serializable, and atomic for tasks and views. |
+//! | [`management`] | Creating, listing and deleting resources, closing clients, and IDs all work. |
 
 mod bulk;
 mod delivery;

@@ -1,4 +1,5 @@
-//! What all programs share: their pace, the errors that faults excuse, and the check for progress.
+//! Code that the data test applications share. It paces their steps, decides which errors a fault can
+//! explain, and checks that they make progress.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! The tasks of a client that follow its clock and its sessions.
+//! Tests the client's background tasks, which react to clock jumps and recover lost sessions.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;

@@ -1,4 +1,5 @@
-//! Connections under load and faults. A bus shows what they do, because it neither repeats nor sorts frames.
+//! Tests connections under load and faults. The tests observe them through a message bus, because the bus
+//! never resends or reorders frames.
 
 use atomix::BusError;
 use atomix::messaging::bus::Producer;

@@ -1,4 +1,4 @@
-//! The threads of a server that write and read its disk.
+//! Tests the server threads that read and write the disk.
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,4 +1,4 @@
-//! A cluster that loses a server just after it has formed.
+//! Tests a cluster that loses a server just after it forms.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! A replica's first calls wait for as long as its server may still become ready, and no longer.
+//! Checks that the first calls through an embedded server wait for as long as that server can still become
+//! ready, and no longer.
 
 use std::cell::Cell;
 use std::future::pending;

@@ -1,17 +1,18 @@
-//! Short scripted faults for the drivers: the code between the pure cores and the disk, the network and the
-//! clock.
+//! Short, scripted fault tests for the *drivers*, which connect the deterministic cores to the disk, the
+//! network and the clock.
 //!
-//! A few seeds of drawn faults rarely reach these situations. They catch the planted bugs in the drivers.
+//! A few seeds of random faults rarely reach these situations, so these tests are the ones that catch the
+//! bugs planted in the drivers.
 //!
-//! | module | content |
+//! | Module | What it tests |
 //! |---|---|
-//! | `clients` | clock jumps and recovery |
-//! | `connections` | back-pressure, bursts and broken connections, as a bus sees them |
-//! | `disks` | power cuts, full disks and large snapshots |
-//! | `forming` | a server that is lost just after the cluster has formed |
-//! | `late_peers` | the first calls of a replica whose server is not ready |
-//! | `relays` | clients behind a tunnel or a load balancer |
-//! | `upgrades` | releases of a program's own resource side by side |
+//! | `clients` | Clock jumps and session recovery |
+//! | `connections` | Backpressure, bursts and broken connections, as seen through a message bus |
+//! | `disks` | Power cuts, full disks and large snapshots |
+//! | `forming` | Losing a server just after the cluster forms |
+//! | `late_peers` | The first calls through an embedded server that isn't ready yet |
+//! | `relays` | Clients behind a tunnel or a load balancer |
+//! | `upgrades` | Different releases of a custom resource in one cluster |
 
 mod clients;
 mod connections;

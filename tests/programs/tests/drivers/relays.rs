@@ -1,4 +1,5 @@
-//! Clients behind a tunnel or a load balancer. For them, the address of each server is a black hole.
+//! Tests clients behind a tunnel or a load balancer. Anything that these clients send directly to a server's
+//! own address is silently dropped.
 
 use std::cell::Cell;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! A caller that has stopped waiting, or has died, does not keep a grant from the others.
+//! Checks that an HTTP caller that stopped waiting or died doesn't keep other callers from acquiring a lock.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A caller, which follows the manual, and checks each answer against what it was promised.
+//! An HTTP caller that follows the manual, and checks every response against the API's guarantees.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,15 +1,16 @@
-//! Callers hold locks, permits, a leadership and tasks over HTTP, under drawn faults (L31).
+//! Tests callers that hold locks, permits, a leadership and tasks over HTTP, under random faults (L31).
 //!
-//! The gateways are the real router, and each request goes to a drawn one. Callers repeat, duplicate and abandon
-//! requests, and fall silent. A Rust client contends with them, revokes their grants, and ends their sessions.
+//! The gateways run the real HTTP router, and each request goes to a random gateway. Callers retry, duplicate
+//! and abandon requests, and sometimes become unresponsive. A Rust client competes with them, revokes what
+//! they hold, and ends their sessions.
 //!
-//! | module | content |
+//! | Module | Contents |
 //! |---|---|
-//! | `request` | one HTTP request, over the simulated network |
-//! | `caller` | what a caller does, and what it may expect of each answer |
-//! | `rival` | the Rust client |
-//! | `model` | the checker |
-//! | `absence` | scripts in which a caller that has gone must not delay the others |
+//! | `request` | Sending one HTTP request over the simulated network |
+//! | `caller` | What a caller does, and what it can expect from each response |
+//! | `rival` | The Rust client |
+//! | `model` | The checker |
+//! | `absence` | Scripted tests in which a caller that is gone must not delay the others |
 
 mod absence;
 mod caller;

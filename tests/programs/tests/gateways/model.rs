@@ -1,4 +1,5 @@
-//! The checker. It knows when each holder has relied on which grant, in true time.
+//! The checker for the gateway tests. It tracks when each holder relied on each lock or other grant, using
+//! the simulator's true clock.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! One HTTP request on a connection of its own.
+//! Sends one HTTP request over a new connection.
 
 use std::time::Duration;
 

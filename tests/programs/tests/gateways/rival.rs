@@ -1,4 +1,4 @@
-//! A Rust client that contends for the lock, submits the tasks, and intervenes as an operator.
+//! A Rust client that competes for the lock, submits the tasks, and intervenes as an operator.
 
 use std::time::Duration;
 

@@ -1,4 +1,5 @@
-//! Runs each situation with and without measures, and judges the totals.
+//! Runs each situation with and without the automatic reactions to failures, and compares how much work gets
+//! done.
 
 use std::collections::BTreeMap;
 use std::fmt;

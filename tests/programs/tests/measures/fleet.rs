@@ -1,4 +1,4 @@
-//! The instances of a service: their faults, their supervisor, and the count of their work.
+//! Runs the instances of a service, injects their faults, restarts them after crashes, and counts their work.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;

@@ -1,8 +1,11 @@
-//! The automatic measures of task queues and shards must never leave a service much worse off than it is without
-//! them, and must help if one instance is sick.
+//! Tests the *measures* that task queues and shards take automatically: slowing down unhealthy workers and
+//! moving failing shards.
 //!
-//! Each seed draws a situation, which runs twice: on a server at the level of 0.1.2, which neither slows a worker
-//! down nor moves a shard that fails, and on a present one. The test compares how much healthy work gets done.
+//! These measures must never leave a service much worse off than it would be without them, and must help if
+//! one instance is unhealthy.
+//!
+//! Each seed chooses a situation and runs it twice: once with only the features of version 0.1.2, which takes
+//! neither measure, and once with the current features. The test compares how much healthy work gets done.
 
 mod comparison;
 mod fleet;

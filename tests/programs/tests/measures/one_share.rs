@@ -1,7 +1,10 @@
-//! One instance that keeps failing costs at most one member's share of the shards, under whatever names and releases
-//! it returns, once the grace periods of its first names have ended.
+//! Checks that an instance in a crash loop costs the service at most one member's share of the shards.
 //!
-//! The opposites: a sound newcomer still gets its share, and nothing waits in a start, a scale-out or a deployment.
+//! The limit applies once the grace periods of the instance's first names have expired, no matter which
+//! member names and application versions it restarts with.
+//!
+//! The tests also check that this protection does no harm. A healthy new member must still get its share, and
+//! no member may be held back during a normal start, scale-out or deployment.
 
 use std::cell::Cell;
 use std::future::pending;

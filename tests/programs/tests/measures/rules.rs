@@ -1,4 +1,5 @@
-//! Servers that offer only the levels of an earlier release. They apply entries as that release does.
+//! Restricts servers to the feature versions of an older release, so that they apply log entries the way that
+//! release did.
 
 use atomix::resource::{Feature, Registry};
 

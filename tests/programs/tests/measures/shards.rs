@@ -1,4 +1,5 @@
-//! A service of members. Its unit of work is a second in which a healthy shard has made progress.
+//! A simulated service that works on shards. Its unit of work is one second in which a healthy shard made
+//! progress.
 
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,4 +1,4 @@
-//! What a seed draws: the work of a service, and where its fault lies.
+//! Generates the situation for a seed: the service's workload, and the cause and symptom of its fault.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The message bus with stuck consumers, impatient callers, bursts and second handles.
+//! Tests the message bus with stuck consumers, callers that give up, bursts of requests and multiple handles.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex};

@@ -1,4 +1,4 @@
-//! One client under load, between two sessions, and with guards that hold up its recovery.
+//! Tests a client that is under load, is between two sessions, or has guards that delay its session recovery.
 
 use std::cell::RefCell;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! The pace of a candidacy whose leaderships are short.
+//! Tests how quickly a candidate is reelected when its leaderships keep ending early.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Membership groups and remote execution, with real clients and servers.
+//! Tests groups and remote execution with real clients and servers.
 
 use std::future::pending;
 use std::sync::{Arc, Mutex, mpsc};

@@ -1,4 +1,5 @@
-//! Maps, sets, multimaps and variables: hot keys, expiry, times to live, and resources that are only read.
+//! Tests maps, sets, multimaps and variables with hot keys, TTLs and expiry, and resources that are only ever
+//! read.
 
 use std::pin::pin;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! Situations of applications, each with one input: a burst, a large value, a stuck handler, a second handle.
+//! Scripted tests that each put an application in one situation, such as a burst of calls, a large value, a
+//! stuck handler or a second handle.
 //!
-//! The suite in `../contract` runs every method against every line of the contract. These tests go deeper for
-//! single resources.
+//! The suite in `../contract` checks every method against the guarantees that all handles share. These tests
+//! examine individual resources in more depth.
 
 mod bus;
 mod clients;

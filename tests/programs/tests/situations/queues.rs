@@ -1,4 +1,4 @@
-//! Queues and task queues with panics, bursts, large items, full disks and lost sessions.
+//! Tests queues and task queues with panics, bursts, large items, full disks and lost sessions.
 
 use std::cell::RefCell;
 use std::future::pending;

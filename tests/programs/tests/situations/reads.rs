@@ -1,4 +1,4 @@
-//! What reads see of the time, and where their outcomes come among those of writes.
+//! Tests the cluster time that reads observe, and the order in which reads complete relative to writes.
 
 use std::pin::pin;
 use std::task::{Context, Poll, Waker};

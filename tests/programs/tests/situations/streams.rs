@@ -1,4 +1,4 @@
-//! Watches, views and topics under large values, bursts, stuck readers and lost sessions.
+//! Tests watches, views and topics with large values, bursts, stuck readers and lost sessions.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,4 @@
-//! Task queues in the situations for which job queues are known to fail.
+//! Tests task queues in situations in which job queues commonly fail.
 
 use std::cell::{Cell, RefCell};
 use std::future::pending;

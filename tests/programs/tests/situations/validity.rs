@@ -1,4 +1,4 @@
-//! Without a fault, no validity runs out, however busy the holder's client is.
+//! Checks that guards remain valid as long as there is no fault, no matter how busy the holder's client is.
 
 use std::cell::Cell;
 use std::rc::Rc;

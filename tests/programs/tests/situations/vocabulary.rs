@@ -1,4 +1,5 @@
-//! What a Rust programmer writes first. Most of these functions only have to compile.
+//! Checks that the API supports the code that a Rust programmer would naturally write first. Most of these
+//! functions only have to compile.
 
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,8 +1,9 @@
-//! `soak BINARY MINUTES`: checks that a service with every kind of handle, and a real server, keep their
-//! memory flat. `BINARY` is the server's binary.
+//! `soak BINARY MINUTES`: checks for memory leaks in a real server, and in a service that uses every type of
+//! handle. `BINARY` is the path to the server's binary.
 //!
-//! The service makes bursts of calls, and cancels calls at any moment. Every half minute, the leader is
-//! killed. A restart would hide a leak, so one server is never killed: it leads in turn, and hands over.
+//! The service makes bursts of calls and cancels calls at arbitrary points. The leader changes every 30
+//! seconds, either because it is killed or through a leadership transfer. Restarting a server would hide a
+//! leak, so one server is never killed. It regularly becomes the leader, and then transfers leadership away.
 
 #![forbid(unsafe_code)]
 

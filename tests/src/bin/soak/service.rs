@@ -1,5 +1,5 @@
-//! The service: two clients, and a job for each kind of handle. Each job runs again and again, and every
-//! second run is cancelled.
+//! The service that the soak test runs. It has two clients and one job for each type of handle. Each job runs
+//! repeatedly, and every second run is canceled partway through.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;

@@ -1,5 +1,7 @@
-//! The binary `atomix` with another storage and a resource of its own: its servers keep their data in redb, and host
-//! halls. It has all commands of `atomix`, such as the demo.
+//! A version of the `atomix` binary with a custom storage backend and a custom resource.
+//!
+//! Its servers store their data in redb, and host the `Hall` resource from the theater example. It supports
+//! every `atomix` command, including the demo:
 //!
 //! ```text
 //! cargo run -p example-own-storage --bin atomix-redb -- demo

@@ -1,4 +1,4 @@
-//! The processes of the service, with what an orchestrator and a load balancer do.
+//! Runs the service's processes, and plays the roles of the orchestrator and the load balancer.
 
 use std::fs::File;
 use std::path::Path;

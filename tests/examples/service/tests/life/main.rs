@@ -1,4 +1,5 @@
-//! The example as real processes, through the life of a service. No step uses a command of an operator.
+//! Runs the example as real processes while its instances are added, replaced, killed and restarted. No step
+//! needs an operator's command.
 
 #![allow(clippy::unwrap_used, reason = "a test that can't go on fails")]
 

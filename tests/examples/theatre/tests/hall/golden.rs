@@ -1,4 +1,4 @@
-//! Bytes of the hall on the wire and on disk. They never change.
+//! Checks the exact bytes that the hall sends over the network and stores on disk. These must never change.
 
 use std::sync::Arc;
 

@@ -1,4 +1,4 @@
-//! The hall over a loop-back session: no network, no servers, no waiting.
+//! Tests the hall over a loopback session, which needs no network, no servers and no waiting.
 
 mod golden;
 

@@ -1,4 +1,4 @@
-//! A call that a line can stop at each of its await points.
+//! Wraps a call so that a test can stop it at any of its await points.
 
 use std::cell::Cell;
 use std::fmt;

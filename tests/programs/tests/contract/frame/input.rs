@@ -1,4 +1,5 @@
-//! The arguments of a row. Each line chooses its own: very large ones, or ones that panic.
+//! Supplies the arguments for a row. Each test chooses the arguments that it needs, such as very large values
+//! or values that panic.
 
 use std::cell::{Cell, RefCell};
 use std::fmt;

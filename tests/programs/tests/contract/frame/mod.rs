@@ -1,4 +1,4 @@
-//! What tables and lines are made of.
+//! The building blocks of the contract suite's tables and tests.
 
 #[macro_use]
 mod table;

@@ -1,4 +1,5 @@
-//! The simulation in which a line runs: one server, one machine for all clients, and the findings.
+//! The simulation in which a contract test runs. It has one server and one machine for all clients, and
+//! collects the failures of the rows.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The table of a handle: how to open and observe it, and one row for each method.
+//! Defines a handle's *table*, which says how to open and observe the handle, and has one row for each
+//! method.
 
 use std::any::Any;
 use std::cell::Cell;

@@ -1,4 +1,4 @@
-//! Tasks of the program.
+//! Helpers for spawning background tasks and bursts of calls in the test application.
 
 use std::rc::Rc;
 

@@ -1,4 +1,4 @@
-//! One row, on a resource of its own.
+//! Runs one row against its own resource.
 
 use std::any::Any;
 use std::rc::Rc;

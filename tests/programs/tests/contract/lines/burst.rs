@@ -1,4 +1,5 @@
-//! Load makes calls wait. No call fails for lack of room, and writes take effect in the order of the calls.
+//! Checks that calls wait under heavy load instead of failing for lack of capacity, and that writes take
+//! effect in the order of the calls.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Cancelling leaves nothing: no claim or state at the server, and no task or memory at the client.
+//! Checks that a canceled call leaves nothing behind: no grant, request, subscription or state on the server,
+//! and no task or memory on the client.
 
 use tokio::runtime::Handle;
 

@@ -1,5 +1,5 @@
-//! What was accepted can be delivered. The largest input ends no watch and no session, and one byte more is
-//! *not done*.
+//! Checks that any accepted input can also be delivered. The largest allowed input must not end a watch or a
+//! session, and a larger one must be rejected as *not done*.
 
 use crate::contract::frame::{Argument, Background, Outcome, Stage, Trial, Verdict, run_costly_line};
 

@@ -1,4 +1,5 @@
-//! Every duration may be `Duration::MAX`. It means what a long one means.
+//! Checks that any duration argument can be `Duration::MAX`, and that it behaves like any other long
+//! duration.
 
 use std::time::Duration;
 

@@ -1,8 +1,8 @@
-//! When the session is lost, each call ends, and its error tells the truth. After a recovery, the handle
-//! works again.
+//! Checks that every call finishes when its session is lost, and that its error correctly reports whether it
+//! took effect. The handle must work again after session recovery.
 //!
-//! One outage hits all rows at once. Each row runs many times: stopped at each of its await points, and in
-//! each kind of client.
+//! A single outage hits all rows at the same time. Each row runs many times, so that it is stopped at each of
+//! its await points and under each of the client's recovery modes.
 
 use std::rc::Rc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The lines of the contract. Each is one test, which runs all rows of all tables.
+//! The *lines* of the contract. Each module checks one guarantee by running the rows that it applies to.
 
 mod burst;
 mod cancelled;

@@ -1,5 +1,5 @@
-//! The program's code harms only its own call. Each closure, future, `Serialize` and `Deserialize` of a row
-//! panics in turn.
+//! Checks that a panic in the application's code affects only its own call. Each closure, future, `Serialize`
+//! and `Deserialize` that a row uses is made to panic in turn.
 
 use crate::contract::frame::{Kind, Outcome, Trap, Trial, Verdict, run_line};
 

@@ -1,4 +1,5 @@
-//! Two handles of one resource in one client agree, and dropping one does not harm the other.
+//! Checks that two handles to the same resource in one client agree, and that dropping one doesn't affect the
+//! other.
 
 use crate::contract::frame::{Trial, Verdict, run_costly_line};
 

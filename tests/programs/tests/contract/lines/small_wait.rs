@@ -1,6 +1,6 @@
-//! A waiting call takes little memory, so that a service can have thousands of them.
+//! Checks that a waiting call uses little memory, so that a service can have thousands of them.
 //!
-//! Clippy's `large_futures` can't replace this line, because it does not see into a boxed future.
+//! Clippy's `large_futures` lint can't replace this test, because it doesn't look inside boxed futures.
 
 use crate::contract::frame::{Kind, Row, Trial, run_line_on};
 

@@ -1,4 +1,4 @@
-//! The message bus.
+//! Contract rows for the message bus.
 
 use atomix::DistributedMessageBus;
 use atomix::messaging::{Consumer, Producer, Request};

@@ -1,4 +1,4 @@
-//! The calls of the client itself: they open, list and delete resources.
+//! Contract rows for the client's own methods, which open, list and delete resources.
 
 use atomix::collections::queue::QueueSettings;
 use atomix::resource::Sharing;

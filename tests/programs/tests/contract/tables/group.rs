@@ -1,4 +1,4 @@
-//! The membership group, with its members and remote execution.
+//! Contract rows for groups, group members and remote execution.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Locks, the semaphore, the barrier, the latch and the election.
+//! Contract rows for locks, semaphores, barriers, latches and elections.
 
 use std::cell::Cell;
 use std::future::pending;

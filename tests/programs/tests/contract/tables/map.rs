@@ -1,4 +1,4 @@
-//! The map, with its ranges, streams and views.
+//! Contract rows for maps, including their ranges, streams and views.
 
 use atomix::collections::map::{MapView, Prefix};
 use atomix::{Consistency, DistributedMap, Version};

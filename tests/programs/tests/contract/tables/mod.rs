@@ -1,6 +1,7 @@
-//! The tables of all handles.
+//! The contract tables for all handles.
 //!
-//! In a row, `x` is the [`Input`](crate::contract::frame::Input). Before each call, the table's `reset` has run.
+//! In a row, `x` is the [`Input`](crate::contract::frame::Input) that supplies the arguments. The table's
+//! `reset` function runs before each call.
 
 mod bus;
 mod client;

@@ -1,4 +1,5 @@
-//! The rules and tokens of the cluster. All rows share this resource, so each has a client name of its own.
+//! Contract rows for the cluster's ACL rules and access tokens. All rows share this one resource, so each row
+//! uses a different client name.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

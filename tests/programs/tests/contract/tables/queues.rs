@@ -1,4 +1,4 @@
-//! The queue and the task queue.
+//! Contract rows for queues and task queues.
 
 use std::cell::RefCell;
 use std::future::pending;

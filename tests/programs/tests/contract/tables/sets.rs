@@ -1,4 +1,5 @@
-//! The set and the multimap. Their values are keys of a map, and have the limit of a key.
+//! Contract rows for sets and multimaps. Their values are stored as map keys, so the size limit for keys
+//! applies to them.
 
 use atomix::{Consistency, DistributedMultiMap, DistributedSet};
 

@@ -1,4 +1,4 @@
-//! Shards, and candidates with data.
+//! Contract rows for shards, and for elections whose candidates carry data.
 
 use std::cell::Cell;
 use std::future::pending;

@@ -1,4 +1,4 @@
-//! Workers, options and schedules of the task queue.
+//! Contract rows for a task queue's workers, options and schedules.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,4 @@
-//! The topic.
+//! Contract rows for topics.
 
 use atomix::{Delivery, DistributedTopic};
 

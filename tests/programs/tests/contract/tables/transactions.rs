@@ -1,4 +1,4 @@
-//! Transactions, and each handle as a part of one.
+//! Contract rows for transactions, and for using each handle within a transaction.
 
 use atomix::queue::TaskOptions;
 use atomix::{

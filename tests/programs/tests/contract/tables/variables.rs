@@ -1,4 +1,4 @@
-//! The value, the long and the id generator.
+//! Contract rows for values, counters and ID generators.
 
 use atomix::{Consistency, DistributedIdGenerator, DistributedLong, DistributedValue, Version};
 

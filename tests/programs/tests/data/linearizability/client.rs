@@ -1,4 +1,4 @@
-//! The program that calls a resource at random, and records its calls.
+//! The test application that makes random calls to a resource and records them.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::fmt::Debug;

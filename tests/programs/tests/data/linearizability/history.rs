@@ -1,4 +1,4 @@
-//! The record of all calls.
+//! The record of all calls in a run, which the linearizability search checks.
 
 use std::ops::Range;
 

@@ -1,14 +1,15 @@
-//! Checks that the calls of concurrent clients fit one reference model.
+//! Checks that the calls of concurrent clients are consistent with a sequential reference model.
 //!
-//! A [`Client`] records each call with what it does to a [`Table`]. After the run, a search looks for one
-//! order of all calls in which the table gives the recorded replies and causes the recorded events:
+//! A [`Client`] records each call, along with its effect on a [`Table`]. After the run, a search looks for a
+//! single order of all calls in which the table produces the recorded responses and events. The order must
+//! follow these rules:
 //!
-//! - A call that has succeeded is in the order once, between its beginning and its end.
-//! - A call that was *not done* is not in it. A call with an *unknown* effect is in it at most once.
-//! - The calls of one client keep their order, also if they were in progress together.
-//! - A sequential or causal read may lie before its beginning, but not before its client's previous call.
-//! - A watch gets each change in order. It has a change when a later write of its client returns, or has
-//!   ended.
+//! - A successful call appears exactly once, at some point between its start and its end.
+//! - A call that was *not done* doesn't appear. A call whose effect is *unknown* appears at most once.
+//! - Each client's calls keep their order, even if they were in flight at the same time.
+//! - A sequential or causal read may be placed before its start, but not before its client's previous call.
+//! - A watch receives every change in order. Unless the watch has ended, it must have received a change by
+//!   the time a later write from its client returns.
 
 mod client;
 mod history;

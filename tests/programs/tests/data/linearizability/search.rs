@@ -1,4 +1,4 @@
-//! The search for an order of calls that explains a history.
+//! Searches for an order of calls that explains a recorded history.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, HashSet};

@@ -1,4 +1,4 @@
-//! The reference model of all resources.
+//! The reference model that the linearizability checker uses for every resource type.
 
 use std::collections::BTreeMap;
 use std::ops::{Range, RangeBounds};

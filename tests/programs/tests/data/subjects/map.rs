@@ -1,4 +1,4 @@
-//! A map, with its watches and a view.
+//! Connects maps, including their watches and views, to the linearizability checker.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A state machine of the user's own, with events and timers.
+//! Connects a custom resource that has events and timers to the linearizability checker.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! The rules and tokens of the cluster. Whenever there are rules, one lets the programs do everything.
+//! Connects the cluster's ACL rules and access tokens to the linearizability checker. Whenever any rules
+//! exist, one of them gives the test applications full access.
 
 use atomix::permissions::{ANONYMOUS, PermissionRefusal, Rule};
 use atomix::resource::CallError;

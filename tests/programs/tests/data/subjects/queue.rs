@@ -1,4 +1,5 @@
-//! A queue whose items are popped. [`delivery`](crate::data::delivery) checks items that are taken.
+//! Connects queues to the linearizability checker. Items are only popped here, and
+//! [`delivery`](crate::data::delivery) checks items that are taken and acknowledged.
 
 use atomix::collections::queue::{QueueChange, QueueStream};
 use atomix::{Atomix, DistributedQueue, LockGuard};

@@ -1,4 +1,4 @@
-//! A set and a multimap.
+//! Connects sets and multimaps to the linearizability checker.
 
 use atomix::collections::{SetChange, SetStream};
 use atomix::{Atomix, Consistency, DistributedMultiMap, DistributedSet, LockGuard, MapError};

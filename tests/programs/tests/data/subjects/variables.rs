@@ -1,4 +1,5 @@
-//! A value and a number. In the reference model, each is the item of the key zero.
+//! Connects values and counters to the linearizability checker. The reference model stores each of them under
+//! key zero.
 
 use atomix::resource::{CallError, ValueWatch};
 use atomix::variables::long::Overflow;

@@ -1,4 +1,4 @@
-//! One run of a task. The seed decides what it does.
+//! The handler for one attempt at a task. The seed decides how it behaves.
 
 use std::future::pending;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
-//! What the programs know of each task, and the rules that this must obey.
+//! Records what the applications know about each task, and checks that record against the queue's guarantees.
 //!
-//! A paused process learns of things late, and a reply can be lost. So each rule compares the time of a
-//! request with that of a reply, or uses the order of the fencing tokens. All times are true times.
+//! A paused process learns about events late, and responses can be lost. Each check therefore either compares
+//! the time of a request with the time of a response, or relies on the order of fencing tokens. All times
+//! come from the simulator's true clock rather than a machine's own clock.
 
 use std::cell::{Cell, RefCell, RefMut};
 use std::collections::BTreeMap;

@@ -1,13 +1,13 @@
-//! A service with a task queue, whose machines get a new release one by one, under faults.
+//! Tests a service that uses a task queue while a new release is rolled out to its machines under faults.
 //!
-//! | module | content |
+//! | Module | Contents |
 //! |---|---|
-//! | [`release`] | The two releases: their tasks, their settings, and the change from one to the other. |
-//! | [`submitter`] | Submits, cancels and lists tasks. |
-//! | [`workers`] | The three kinds of workers, and their graceful stops. |
-//! | [`handler`] | One run of a task. It succeeds, fails, panics, hangs, is slow, or extends its time. |
-//! | [`ledger`] | What the programs know of each task, and the rules that this must obey. |
-//! | [`ticks`] | Schedules that all machines run, with wall clocks that differ. |
+//! | [`release`] | The tasks and settings of the two releases, and the switch between them |
+//! | [`submitter`] | Submitting, canceling and listing tasks |
+//! | [`workers`] | The three kinds of workers, and their graceful shutdown |
+//! | [`handler`] | One attempt, which succeeds, fails, panics, hangs, runs slowly or extends its time |
+//! | [`ledger`] | The record of each task, and the checks on that record |
+//! | [`ticks`] | Schedules that run on every machine, with wall clocks that disagree |
 
 mod handler;
 mod ledger;

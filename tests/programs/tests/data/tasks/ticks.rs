@@ -1,4 +1,5 @@
-//! Schedules that all machines run, with wall clocks that differ. Each tick has exactly one task.
+//! Runs the same schedules on machines whose wall clocks disagree. Each scheduled time (*tick*) must produce
+//! exactly one task.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

@@ -1,4 +1,5 @@
-//! The workers of a process: a pool that restarts now and then, and a single one from `work` or `take`.
+//! The workers in each process: a pool that restarts occasionally, and a single worker that uses `work` or
+//! `take`.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

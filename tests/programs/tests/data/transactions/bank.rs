@@ -1,4 +1,4 @@
-//! The resources of the bank, and transactions on them that record what they do.
+//! The bank's resources, and wrappers for transactions that record everything they read and write.
 
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;

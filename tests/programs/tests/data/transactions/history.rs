@@ -1,13 +1,15 @@
-//! The record of all transactions and reads, and the check that it is strictly serializable.
+//! Records all transactions and reads, and checks that they are strictly serializable.
 //!
-//! Each transaction that writes also appends its number to a *journal*. The checker takes the journal only as
-//! a claim of an order, and replays the transactions in that order on a reference model. It demands:
+//! Every transaction that writes also appends its number to a *journal*. The checker treats the journal only
+//! as a claim about the commit order, and replays the transactions in that order on a reference model. It
+//! checks that:
 //!
-//! - The journal has a transaction once if it was done, never if it was *not done*, and else at most once.
-//! - The reads and conditions of each transaction fit the state before it.
-//! - The reads of each other call fit one state. That includes attempts that were dropped.
-//! - A call that begins after another has ended does not come before that one.
-//! - A watch has the changes of consecutive transactions, with one version for each.
+//! - A transaction appears in the journal once if it was done, never if it was *not done*, and at most once
+//!   otherwise.
+//! - Each transaction's reads and conditions match the state just before it.
+//! - The reads of every other call all match a single state. This includes attempts that were dropped.
+//! - A call that starts after another one finished isn't ordered before it.
+//! - A watch receives the changes of consecutive transactions, with one version per transaction.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,13 +1,13 @@
-//! Transactions under faults.
+//! Tests transactions under faults, mainly with a simulated bank.
 //!
-//! | module | content |
+//! | Module | Contents |
 //! |---|---|
-//! | [`bank`] | Accounts in two maps, and transactions that record what they do. |
-//! | [`teller`] | Transfers in all forms, refused transactions, audits, a view and a watch. |
-//! | [`history`] | The checker of strict serializability. |
-//! | [`workers`] | Tasks that raise a counter in the transaction that completes them. |
-//! | [`views`] | A view in the middle of a transaction's events. |
-//! | [`storm`] | The faults. |
+//! | [`bank`] | Accounts in two maps, and transactions that record what they do |
+//! | [`teller`] | Every form of transfer, rejected transactions, audits, a view and a watch |
+//! | [`history`] | The checker for strict serializability |
+//! | [`workers`] | Tasks that increment a counter in the transaction that completes them |
+//! | [`views`] | What a view shows while a transaction's events are still arriving |
+//! | [`storm`] | Fault injection |
 
 mod bank;
 mod history;

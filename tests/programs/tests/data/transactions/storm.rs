@@ -1,4 +1,5 @@
-//! A short run with many faults. Each begins just after a beat, when transactions are in progress.
+//! Injects many faults into a short run. The applications all act at regular times, called *beats*, and each
+//! fault starts just after a beat, while transactions are in progress.
 
 use std::time::Duration;
 

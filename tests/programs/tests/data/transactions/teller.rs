@@ -1,4 +1,4 @@
-//! What the programs do with the bank.
+//! The transfers, audits and other operations that the test applications perform on the bank.
 
 use std::cell::Cell;
 use std::time::Duration;

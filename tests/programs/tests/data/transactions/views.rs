@@ -1,4 +1,5 @@
-//! A view shows a whole transaction or none of it, also in the middle of its events.
+//! Checks that a view shows either all of a transaction or none of it, even while the transaction's events
+//! are still arriving.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex};

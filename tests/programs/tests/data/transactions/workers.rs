@@ -1,4 +1,5 @@
-//! Each task raises a counter in the transaction that completes it. So it counts once, however often it runs.
+//! Checks exactly-once task processing. Each task increments a counter in the transaction that completes it,
+//! so it must be counted once no matter how often it runs.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

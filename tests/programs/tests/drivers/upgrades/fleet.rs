@@ -1,4 +1,4 @@
-//! Three servers whose release a script replaces.
+//! Runs three servers that a test can restart with a different release.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

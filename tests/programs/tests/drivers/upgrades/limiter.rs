@@ -1,4 +1,4 @@
-//! Releases of a rate limiter. The later ones count refusals and windows.
+//! Several releases of a custom rate limiter resource. The newer ones also count rejections and time windows.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;

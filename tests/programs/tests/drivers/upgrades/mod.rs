@@ -1,4 +1,4 @@
-//! A program's own resource changes its behaviour, while its servers are replaced one by one (M10).
+//! Tests a custom resource whose behavior changes while its servers are upgraded one at a time (M10).
 
 mod fleet;
 mod limiter;

@@ -1,4 +1,5 @@
-//! Refused transactions and a panic under faults. Each server undoes them from a journal of its own (M9).
+//! Checks that rejected transactions and a panic leave a custom resource unchanged, even under faults. Each
+//! server undoes them using its own journal (M9).
 
 use std::cell::Cell;
 use std::rc::Rc;

@@ -1,5 +1,8 @@
-//! While a healthy worker takes or runs tasks, a broken one uses up the attempts of two tasks at most, plus one task
-//! every five minutes. Waiting for the healthy worker holds up nothing else.
+//! Checks that a queue saves last attempts for healthy workers.
+//!
+//! As long as a healthy worker is taking or running tasks, a broken worker may use up all the attempts of at
+//! most two tasks, plus one more every five minutes. A task that waits for the healthy worker must not hold
+//! up other work.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

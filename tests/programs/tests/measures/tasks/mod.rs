@@ -1,4 +1,5 @@
-//! A service of workers. Its unit of work is a healthy task whose handler has succeeded at least once.
+//! A simulated service that works on tasks. Its unit of work is a healthy task whose handler succeeded at
+//! least once.
 
 mod last_attempts;
 

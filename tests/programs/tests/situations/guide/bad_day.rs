@@ -1,5 +1,5 @@
-//! A service runs the programs of the guide with a full quota, a full queue, a sick instance and a rolling
-//! deployment. Half of the seeds add drawn faults. All work must get done.
+//! Runs the guide's example programs with a full quota, a full queue, an unhealthy instance and a rolling
+//! deployment. Half of the seeds also add random faults. All work must still get done.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;

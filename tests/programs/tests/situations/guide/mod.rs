@@ -1,4 +1,4 @@
-//! The programs of the guide, as the guide has them.
+//! Tests the guide's example programs, and checks that the tested code matches the guide exactly.
 
 mod add_up;
 mod bad_day;

@@ -1,4 +1,4 @@
-//! Thousands of tasks of one client each make one call.
+//! Tests bursts in which thousands of tasks that share one client each make one call.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! A program asks for the next guard while it keeps a lost one.
+//! Tests applications that ask for a new guard while they still keep one that was lost.
 
 use std::cell::Cell;
 use std::future::poll_fn;

@@ -1,4 +1,4 @@
-//! Locks, semaphores, elections, barriers and latches.
+//! Scripted tests for locks, semaphores, elections, barriers and latches.
 
 mod bursts;
 mod kept_guards;

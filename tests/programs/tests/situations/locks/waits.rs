@@ -1,4 +1,4 @@
-//! Waits that are cancelled, that have extreme limits, or that go through a second handle.
+//! Tests waits that are canceled, have extreme timeouts, or go through a second handle.
 
 use std::future::poll_fn;
 use std::pin::pin;

@@ -1,4 +1,4 @@
-//! Conditions and effects, all or none.
+//! Checks that a transaction built from conditions and effects applies either all of its effects or none.
 
 use std::time::Duration;
 

@@ -1,4 +1,4 @@
-//! Closures that read, decide and write.
+//! Tests transactions that run a closure, which reads data and then decides what to write.
 
 use std::cell::{Cell, RefCell};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! Long and slow closures beside writers.
+//! Tests long and slow transaction closures that compete with concurrent writers.
 
 use std::cell::Cell;
 use std::convert::Infallible;

@@ -1,4 +1,5 @@
-//! Each limit refuses the transaction, names a part, and harms no session.
+//! Checks that a transaction that exceeds a limit is rejected, that the error identifies the responsible
+//! part, and that no session is affected.
 
 use atomix::transaction::MOST_PARTS;
 use atomix::{QueueSettings, Transaction};

@@ -1,4 +1,4 @@
-//! Transactions: builders, closures, and what other clients see of them.
+//! Scripted tests for transaction builders and closures, and for what other clients see of a transaction.
 
 mod builders;
 mod closures;

@@ -1,4 +1,4 @@
-//! Reads of a transaction see its own effects, as those of a plain map would.
+//! Checks that a transaction's reads see its own writes, by comparing them with a plain map.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! Closures that write outside their transaction: by plain calls, or by nested transactions.
+//! Tests closures that write outside their own transaction, through plain calls or nested transactions.
 
 use std::cell::Cell;
 use std::fmt::Debug;

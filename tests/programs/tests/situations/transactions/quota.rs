@@ -1,4 +1,4 @@
-//! Transactions and overwrites while the state is at its quota.
+//! Tests transactions and overwrites while the state is at its quota.
 
 use atomix::{Limit, NotDone, ResourceError, Transaction, TransactionError};
 use atomix_sim::Result;

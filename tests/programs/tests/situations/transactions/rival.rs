@@ -1,4 +1,4 @@
-//! Real conflicts at a chosen point of a closure.
+//! A test helper that causes a real conflict at a chosen point in a transaction's closure.
 
 use std::fmt::Debug;
 

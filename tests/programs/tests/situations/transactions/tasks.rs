@@ -1,4 +1,4 @@
-//! Completing the task in hand together with its result.
+//! Tests transactions that complete a task and store its result atomically.
 
 use std::time::Duration;
 
