@@ -13,7 +13,7 @@ use tokio::sync::Notify;
 use crate::client::call::own_reply;
 use crate::client::deferred::state_of;
 use crate::client::handle::delivered;
-use crate::client::opening::{LEVEL_PAUSE, LEVEL_TIMEOUT};
+use crate::client::opening::{KIND_SUPPORT_PAUSE, KIND_SUPPORT_TIMEOUT};
 use crate::error::ResourceError;
 use crate::state::operation::Operation;
 use crate::state::resource::Resource;
@@ -34,12 +34,12 @@ pub async fn is_available<R: Resource>(session: &dyn Session) -> Result<bool, Re
         Err(SessionError::NotDone(NotDone::Forbidden)) => Ok(None),
         state => state,
     };
-    let give_up = session.now() + LEVEL_TIMEOUT;
+    let give_up = session.now() + KIND_SUPPORT_TIMEOUT;
     while state(R::KIND).await? == Some(KindState::Pending) {
         if give_up <= session.now() {
             return Err(ResourceError::UnknownKind(R::KIND));
         }
-        session.sleep_until(session.now() + LEVEL_PAUSE).await;
+        session.sleep_until(session.now() + KIND_SUPPORT_PAUSE).await;
     }
     Ok(state(Feature::Delegation.name()).await? == Some(KindState::On))
 }

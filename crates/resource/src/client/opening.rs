@@ -24,9 +24,9 @@ use crate::wire::path::{full_path, is_valid_path};
 
 /// How long a client retries to open a resource whose kind has no level yet. After a cluster has formed
 /// or was upgraded, it takes a moment to commit the levels of its kinds.
-pub(crate) const LEVEL_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const KIND_SUPPORT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Interval at which the client asks meanwhile. It does not grow, because a new cluster's first calls wait for it.
-pub(crate) const LEVEL_PAUSE: Duration = Duration::from_millis(20);
+pub(crate) const KIND_SUPPORT_PAUSE: Duration = Duration::from_millis(20);
 
 type PendingHandle = Pin<Box<dyn Future<Output = Result<UntypedHandle, ResourceError>> + Send>>;
 
@@ -106,7 +106,7 @@ impl UntypedOpening {
             let request = OpenRequest { kind: name, path: path.clone(), open, close };
             let instance = loop {
                 let retry_at = match reply.of(client.clone()).await {
-                    Err(SessionError::NotDone(NotDone::UnknownKind)) => session.now() + LEVEL_PAUSE,
+                    Err(SessionError::NotDone(NotDone::UnknownKind)) => session.now() + KIND_SUPPORT_PAUSE,
                     outcome => break request.instance_in(&session, &outcome?.body)?,
                 };
                 if retry_at >= give_up {

@@ -57,7 +57,7 @@ fn share_of(time: Duration, session: &dyn Session, salt: u64) -> Duration {
 }
 
 /// Returns whether a later attempt may succeed, in this session or in a later one.
-pub(crate) fn may_pass(error: &ResourceError) -> bool {
+pub(crate) fn is_retryable(error: &ResourceError) -> bool {
     error.is_transient() || is_between_sessions(error)
 }
 
@@ -67,7 +67,7 @@ impl<R: Resource> Handle<R> {
     /// Returns `false` if retrying can't help.
     #[doc(hidden)]
     pub async fn wait_to_retry(&self, error: &ResourceError, backoff: &mut Backoff) -> bool {
-        if !may_pass(error) {
+        if !is_retryable(error) {
             return false;
         }
         if !is_between_sessions(error) {

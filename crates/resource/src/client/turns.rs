@@ -204,7 +204,7 @@ impl Update<'_> {
                     return Ok(held);
                 }
                 Ok(_) => {}
-                Err(ResourceError::NotUnderstood { .. }) => self.note_lack_of_turns(),
+                Err(ResourceError::NotUnderstood { .. }) => self.note_turns_unsupported(),
                 Err(error) => return Err(error),
             }
         }
@@ -288,7 +288,7 @@ impl Update<'_> {
         self.updates.queues().turn_support.is_possible(now)
     }
 
-    fn note_lack_of_turns(&self) {
+    fn note_turns_unsupported(&self) {
         let now = self.session.now();
         self.updates.queues().turn_support.note_refusal(now);
     }
@@ -322,7 +322,7 @@ impl Update<'_> {
             Ok((_, Turn::Now)) => true,
             Ok((_, Turn::Later)) => await_turn(&**self.session, begun).await,
             Err(ResourceError::NotUnderstood { .. }) => {
-                self.note_lack_of_turns();
+                self.note_turns_unsupported();
                 false
             }
             Ok((_, Turn::Refused)) | Err(_) => false,

@@ -11,17 +11,17 @@ const RECHECK_AFTER: Duration = Duration::from_secs(10);
 #[derive(Debug, Default)]
 pub(crate) struct TurnSupport {
     /// Until this time, the servers count as having no turns.
-    lacking_until: LocalTime,
+    unsupported_until: LocalTime,
 }
 
 impl TurnSupport {
     /// Returns whether a request for a turn can succeed.
     pub(crate) fn is_possible(&self, now: LocalTime) -> bool {
-        self.lacking_until <= now
+        self.unsupported_until <= now
     }
 
     /// Notes that the servers have not understood an operation of turns.
     pub(crate) fn note_refusal(&mut self, now: LocalTime) {
-        self.lacking_until = now + RECHECK_AFTER;
+        self.unsupported_until = now + RECHECK_AFTER;
     }
 }

@@ -104,7 +104,7 @@ impl State {
             }
             Ok(Order::End(_)) | Err(_) => return OrderReply::Malformed.encode(),
         };
-        cx.intervene(audit_log::record(operator, act, object, reply.in_words()));
+        cx.intervene(audit_log::record(operator, act, object, reply.describe()));
         reply.encode()
     }
 

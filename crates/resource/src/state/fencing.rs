@@ -99,7 +99,7 @@ impl Fences {
                 return Err(FenceRefusal::OutOfDate { token, greatest });
             }
             Some(_) => {}
-            None => self.make_room(cx)?,
+            None => self.ensure_capacity(cx)?,
         }
         self.greatest.insert(lock, token);
         Ok(())
@@ -115,13 +115,13 @@ impl Fences {
         match self.greatest.get(&lock) {
             Some(greatest) if token <= *greatest => return Ok(()),
             Some(_) => {}
-            None => self.make_room(cx)?,
+            None => self.ensure_capacity(cx)?,
         }
         self.greatest.insert(lock, token);
         Ok(())
     }
 
-    fn make_room(&mut self, cx: &Context<'_>) -> Result<(), FenceRefusal> {
+    fn ensure_capacity(&mut self, cx: &Context<'_>) -> Result<(), FenceRefusal> {
         if self.greatest.len() >= MAX_LOCKS {
             self.greatest =
                 self.greatest.iter().filter(|(lock, _)| cx.exists(**lock)).map(|(l, t)| (*l, *t)).collect();

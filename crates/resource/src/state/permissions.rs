@@ -166,14 +166,14 @@ fn audit(
     cx.context.entry.intervene(record(cx.caller.session, act, object, result));
 }
 
-fn in_words(rules: &[Rule]) -> String {
+fn describe(rules: &[Rule]) -> String {
     let rules = rules.iter().map(|Rule { client, prefix, right }| format!("{client} {right} {prefix}"));
     Vec::from_iter(rules).join(", ")
 }
 
 impl Apply<Add> for Permissions {
     fn apply(&mut self, cx: &mut CommandContext<'_>, Add { rules }: Add) -> Result<bool, PermissionRefusal> {
-        let object = in_words(&rules);
+        let object = describe(&rules);
         let outcome = self.add(cx.index(), rules);
         audit(cx, "permit-add", object, outcome);
         outcome
@@ -189,14 +189,14 @@ impl Apply<Remove> for Permissions {
         rules.sort();
         let kept = self.rules.iter().filter(|rule| rules.binary_search(rule).is_err()).cloned().collect();
         let outcome = self.replace(cx.index(), kept);
-        audit(cx, "permit-remove", in_words(&rules), outcome);
+        audit(cx, "permit-remove", describe(&rules), outcome);
         outcome
     }
 }
 
 impl Apply<Clear> for Permissions {
     fn apply(&mut self, cx: &mut CommandContext<'_>, _: Clear) {
-        audit(cx, "permit-clear", in_words(&self.rules), Ok(self.has_rules()));
+        audit(cx, "permit-clear", describe(&self.rules), Ok(self.has_rules()));
         self.rules = Vec::new();
         self.changed = cx.index();
     }

@@ -12,7 +12,7 @@ use crate::wire::delegation::{self, Ask, Command, Key, Name, Origin, Poll, Terms
 use crate::wire::permissions::Add;
 use crate::wire::receipts::Keyed;
 use crate::wire::transaction::support::SupportQuery;
-use crate::wire::transaction::{Call, Commit, Condition, Effect, Expectation, Reading};
+use crate::wire::transaction::{Commit, Condition, Effect, EncodedOperation, Expectation, Reading};
 
 /// A kind that needs the right `own`. As in a task queue, a reader may complete what it has taken.
 #[derive(Clone, Serialize, Deserialize)]
@@ -117,8 +117,8 @@ impl Scene {
     }
 }
 
-fn call(instance: InstanceId, number: u16) -> Call {
-    Call { operation: envelope::Operation { instance, number }, body: Bytes::new() }
+fn call(instance: InstanceId, number: u16) -> EncodedOperation {
+    EncodedOperation { operation: envelope::Operation { instance, number }, body: Bytes::new() }
 }
 
 fn opening(kind: &str, path: &str) -> Bytes {
@@ -131,7 +131,7 @@ fn opening(kind: &str, path: &str) -> Bytes {
     Envelope::Open(open).encode()
 }
 
-fn condition(call: &Call) -> Condition {
+fn condition(call: &EncodedOperation) -> Condition {
     Condition::Query(call.clone(), Expectation::done(&[]))
 }
 

@@ -91,7 +91,7 @@ impl Order {
 
 impl OrderReply {
     /// Returns the result for the audit log.
-    pub(crate) fn in_words(&self) -> &'static str {
+    pub(crate) fn describe(&self) -> &'static str {
         match self {
             OrderReply::Revoked { .. } | OrderReply::Ending { .. } => crate::state::audit_log::DONE,
             OrderReply::NotHeld | OrderReply::NotOpen => crate::state::audit_log::UNCHANGED,

@@ -321,7 +321,7 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        self.passage(command, deadline, Repetition::AsWrite)
+        self.submit_and_wait(command, deadline, Repetition::AsWrite)
     }
 
     /// Immediately submits a command whose only purpose is to wait, for example for a latch to reach zero.
@@ -340,10 +340,10 @@ impl<S: Granting> Requests<S> {
         S: Apply<O>,
         O: Operation<Reply: Into<Verdict<S::Grant>> + Send> + 'static,
     {
-        self.passage(command, deadline, Repetition::Always)
+        self.submit_and_wait(command, deadline, Repetition::Always)
     }
 
-    fn passage<O>(
+    fn submit_and_wait<O>(
         self: &Arc<Self>,
         command: &O,
         deadline: Option<LocalTime>,

@@ -25,7 +25,7 @@ use self::untyped::Submission;
 pub(crate) use self::untyped::UntypedHandle;
 use super::call::Call;
 use super::instance::{CheckFuture, InstanceRef, OpenInstance};
-use super::opening::{LEVEL_TIMEOUT, Opening};
+use super::opening::{KIND_SUPPORT_TIMEOUT, Opening};
 use crate::client::fencing::Fencing;
 use crate::client::receipts::{Keyable, KeyedRequest};
 use crate::encoding::Encoder;
@@ -129,7 +129,7 @@ impl<R: Resource> Handle<R> {
         configuration: &R::Configuration,
         sharing: Sharing,
     ) -> Opening<R> {
-        Opening::new(session, path, configuration, sharing, LEVEL_TIMEOUT)
+        Opening::new(session, path, configuration, sharing, KIND_SUPPORT_TIMEOUT)
     }
 
     /// Returns a copy of this handle that is bound to the client's current session.

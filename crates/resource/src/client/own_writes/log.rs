@@ -168,7 +168,7 @@ struct Entries {
     has_earlier_writes: bool,
     /// Whether the closure has caused a conflict through another client. Tests stage a conflict that way, so
     /// the first one counts as that client's.
-    has_played_rival: bool,
+    has_staged_conflict: bool,
 }
 
 impl ClosureLog {
@@ -221,7 +221,7 @@ impl ClosureLog {
     }
 
     /// Calls `found` with each read of the running attempt that a write could change.
-    pub(crate) fn find_threatened(
+    pub(crate) fn find_affected_reads(
         &self,
         place: &ResourceInSession,
         keys: &KeysWritten,
@@ -229,7 +229,7 @@ impl ClosureLog {
     ) {
         let entries = self.entries();
         let is_protected =
-            |read: &&SeenRead| entries.has_played_rival || !place.has_other_client(&read.place);
+            |read: &&SeenRead| entries.has_staged_conflict || !place.has_other_client(&read.place);
         for read in entries.reads.iter().filter(|_| !entries.is_attempt_over).filter(is_protected) {
             match read.influence_of(place, keys) {
                 Influence::None | Influence::Unknown => {}
@@ -245,7 +245,7 @@ impl ClosureLog {
     /// If a write of the closure has caused a conflict, or may have.
     pub(crate) fn allow_retry(&self, changed: Option<&Part>) -> Result<(), ResourceError> {
         let entries = &mut *self.entries();
-        let may_play_rival = !entries.has_played_rival;
+        let may_play_rival = !entries.has_staged_conflict;
         let mut suspect = None;
         for read in &entries.reads {
             let is_named = read.part.as_ref() == changed;
@@ -257,9 +257,9 @@ impl ClosureLog {
                 match write.influence_on(read) {
                     Influence::None => {}
                     Influence::Certain if !is_rival => return Err(own_conflict(read, "has")),
-                    Influence::Certain => entries.has_played_rival = true,
+                    Influence::Certain => entries.has_staged_conflict = true,
                     _ if !is_named => {}
-                    _ if is_rival => entries.has_played_rival = true,
+                    _ if is_rival => entries.has_staged_conflict = true,
                     Influence::Unless { .. } if write.is_checked.load(Ordering::SeqCst) => {}
                     _ => suspect = Some(read),
                 }

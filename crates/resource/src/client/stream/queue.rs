@@ -74,13 +74,13 @@ pub fn stream<T>(capacity: usize) -> (Feed<T>, EventStream<T>) {
 
 impl<T> Queue<T> {
     /// An empty queue has room for an event of any size.
-    fn has_room(&self, bytes: usize) -> bool {
+    fn has_capacity(&self, bytes: usize) -> bool {
         let fits = self.bytes.saturating_add(bytes) <= limits::STREAM_BYTES;
         self.events.is_empty() || fits && self.events.len() < self.capacity
     }
 
     fn push(&mut self, event: T, bytes: usize) {
-        while self.end.is_none() && !self.has_room(bytes) {
+        while self.end.is_none() && !self.has_capacity(bytes) {
             match self.overflow {
                 Overflow::Lags => self.end = Some(StreamEnd::Lagged),
                 Overflow::DropsOldest(_) => self.overflow = Overflow::DropsOldest(self.pop()),

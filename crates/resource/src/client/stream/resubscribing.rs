@@ -9,7 +9,7 @@ use std::task::{Context, Poll, ready};
 use futures_core::Stream;
 
 use crate::client::handle::Handle;
-use crate::client::retry::may_pass;
+use crate::client::retry::is_retryable;
 use crate::error::ResourceError;
 use crate::state::resource::Resource;
 
@@ -184,7 +184,7 @@ where
     }
     match handle.retry(|| subscribe(handle.present())).await {
         Ok(stream) => Ok((stream, subscribe)),
-        Err(error) if may_pass(&error) => Err(ended()),
+        Err(error) if is_retryable(&error) => Err(ended()),
         Err(error) => Err(error.into()),
     }
 }

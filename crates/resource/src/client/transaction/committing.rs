@@ -14,7 +14,7 @@ use crate::client::receipts::Attempt;
 use crate::error::ResourceError;
 use crate::state::resource::is_user_defined;
 use crate::wire::transaction::{
-    Call, Cause, Commit, Condition, Effect, Expectation, Failure, Reading, entry_in,
+    Cause, Commit, Condition, Effect, EncodedOperation, Expectation, Failure, Reading, entry_in,
 };
 
 /// Maximum number of requests of one commit that follow a value which has other bytes, but is equal for the program.
@@ -136,7 +136,7 @@ impl Draft {
         reads.chain(conditions).chain(self.effects.iter().map(|effect| &effect.part))
     }
 
-    fn own_reply(&self, call: &Call, reply: &Bytes) -> Result<Bytes, ResourceError> {
+    fn own_reply(&self, call: &EncodedOperation, reply: &Bytes) -> Result<Bytes, ResourceError> {
         own_reply(reply, self.targets.of(call).kind, call.operation.number)
     }
 

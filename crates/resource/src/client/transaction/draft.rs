@@ -20,7 +20,7 @@ use crate::client::own_writes::ClosureLog;
 use crate::encoding::{Encoding, EncodingError};
 use crate::error::ResourceError;
 use crate::wire::fencing::FencingToken;
-use crate::wire::transaction::{Call, Condition, Expectation, MOST_PARTS};
+use crate::wire::transaction::{Condition, EncodedOperation, Expectation, MOST_PARTS};
 
 /// Fewest bytes that a part needs beside its arguments.
 const PART_BYTES: usize = 8;
@@ -43,7 +43,7 @@ pub(super) struct DraftCondition {
 
 pub(super) struct DraftEffect {
     pub(super) part: Part,
-    pub(super) call: Call,
+    pub(super) call: EncodedOperation,
     pub(super) expectation: Expectation,
     pub(super) encoding: Encoding,
     pub(super) explain: Explain,
@@ -131,13 +131,13 @@ impl Draft {
         part: &Part,
         target: &Target,
         (number, body): (u16, Result<Bytes, EncodingError>),
-    ) -> Result<Call, TransactionError> {
+    ) -> Result<EncodedOperation, TransactionError> {
         let body = body.map_err(|error| TransactionError::Failed(part.clone(), error.of_operation()))?;
         let Some(instance) = self.targets.add(target) else {
             let reason = "its handle belongs to another client than those of the earlier parts";
             return Err(TransactionError::declined(part.clone(), reason));
         };
-        Ok(Call { operation: Operation { instance, number }, body })
+        Ok(EncodedOperation { operation: Operation { instance, number }, body })
     }
 
     /// Counts a new part of this many bytes. `max` is the client's limit for a command.

@@ -12,7 +12,7 @@ use crate::error::ResourceError;
 use crate::wire::transaction::{Cause, Decision, READ_BYTES, RESULT_BYTES, decode_decision};
 
 /// The reason why a cluster refuses all transactions.
-const EARLIER_SERVERS: &str = "not done: the cluster doesn't support transactions yet; upgrade all servers, \
+const TRANSACTIONS_UNSUPPORTED: &str = "not done: the cluster doesn't support transactions yet; upgrade all servers, \
                                or finish the upgrade if it is on hold (see `atomix upgrade status`)";
 
 /// Returns the index and the decision in the outcome of a request. `parts` include the `effects`.
@@ -23,7 +23,7 @@ pub(super) fn decision_in<'a>(
     effects: &'a [DraftEffect],
 ) -> Result<(Index, Decision), TransactionError> {
     let mut at = |path: &str| parts.find(|part| part.path() == Some(path));
-    let earlier_servers = || ResourceError::Declined(EARLIER_SERVERS.into());
+    let earlier_servers = || ResourceError::Declined(TRANSACTIONS_UNSUPPORTED.into());
     let (part, error) = match outcome {
         Ok(Outcome { index, body }) if let Some(decision) = decode_decision(&body) => {
             return Ok((index, decision));

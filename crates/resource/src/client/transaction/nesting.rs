@@ -14,7 +14,7 @@ use super::error::{Part, TransactionError};
 use crate::client::own_writes::{Enclosing, OwnWrite, ResourceInSession};
 use crate::error::ResourceError;
 use crate::state::footprint::{Influence, KeysWritten};
-use crate::wire::transaction::{Call, Condition, Expectation, MOST_PARTS};
+use crate::wire::transaction::{Condition, EncodedOperation, Expectation, MOST_PARTS};
 
 /// What a draft has to do with the closures around it.
 #[derive(Default)]
@@ -29,7 +29,7 @@ pub(super) struct Nesting {
 }
 
 /// A read of an enclosing closure that an effect could change.
-struct Threat {
+struct ReadAtRisk {
     /// Names the read.
     read: String,
     /// The condition under which the effect is harmless, if the servers can check one.
@@ -50,7 +50,7 @@ impl Draft {
             let target = self.targets.of(&effect.call);
             let keys = (target.keys_written)(effect.call.operation.number, &effect.call.body);
             let place = target.place();
-            for Threat { read, unless } in threats(&enclosing, effect, &place, &keys) {
+            for ReadAtRisk { read, unless } in reads_at_risk(&enclosing, effect, &place, &keys) {
                 let refusal = refusal(&effect.part, &read, has_written);
                 let parts = self.reads.len() + self.conditions.len() + self.effects.len();
                 let Some(condition) = unless.filter(|_| parts < MOST_PARTS) else { return Err(refusal) };
@@ -66,29 +66,29 @@ impl Draft {
 }
 
 /// Returns one threat for each condition, and one for all reads without a condition.
-fn threats(
+fn reads_at_risk(
     enclosing: &Enclosing,
     effect: &DraftEffect,
     place: &ResourceInSession,
     keys: &KeysWritten,
-) -> Vec<Threat> {
-    let mut threats: Vec<Threat> = Vec::new();
+) -> Vec<ReadAtRisk> {
+    let mut reads_at_risk: Vec<ReadAtRisk> = Vec::new();
     for log in enclosing.logs() {
-        log.find_threatened(place, keys, |read, influence| {
+        log.find_affected_reads(place, keys, |read, influence| {
             let unless = match (influence, read.keys.as_ref().and_then(|keys| keys.presence_query)) {
                 (Influence::Unless { key, is_present }, Some(number)) => {
                     let operation = Operation { number, ..effect.call.operation };
-                    let query = Call { operation, body: codec::to_bytes(&key) };
+                    let query = EncodedOperation { operation, body: codec::to_bytes(&key) };
                     Some(Condition::Query(query, Expectation::done(&[is_present.into()])))
                 }
                 _ => None,
             };
-            if threats.iter().all(|threat| threat.unless != unless) {
-                threats.push(Threat { read: read.to_string(), unless });
+            if reads_at_risk.iter().all(|threat| threat.unless != unless) {
+                reads_at_risk.push(ReadAtRisk { read: read.to_string(), unless });
             }
         });
     }
-    threats
+    reads_at_risk
 }
 
 /// The closure usually returns this error as its own. So it is *not done* only if the closure has written

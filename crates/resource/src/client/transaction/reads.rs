@@ -26,7 +26,9 @@ use crate::client::own_writes::{Moment, SeenRead};
 use crate::error::ResourceError;
 use crate::state::resource::is_user_defined;
 use crate::wire::transaction::support::{Answer, Note, SupportQuery};
-use crate::wire::transaction::{Call, Expectation, Failure, READ_BYTES, Reading, decode_decision};
+use crate::wire::transaction::{
+    EncodedOperation, Expectation, Failure, READ_BYTES, Reading, decode_decision,
+};
 
 /// Requests of one attempt after which it asks for a snapshot.
 const REQUESTS_BEFORE_SNAPSHOT: u32 = 3;
@@ -37,7 +39,7 @@ pub(super) type Key = (Arc<str>, u16, Bytes);
 /// A read that the program has asked for, in this attempt or in the last one.
 pub(super) struct Known {
     pub(super) part: Part,
-    pub(super) call: Call,
+    pub(super) call: EncodedOperation,
     /// The reply, with the expectation that it stays the same.
     reply: Option<(Bytes, Expectation)>,
     /// Whether this attempt has asked for the read.
@@ -68,7 +70,7 @@ pub(super) struct Reads {
     pub(super) note: Option<Note>,
     /// The server's snapshot of that state.
     pub(super) snapshot: Option<Lease>,
-    snapshot_wish: SnapshotPolicy,
+    snapshot_policy: SnapshotPolicy,
     request: Option<(Completion, PendingRead)>,
     /// The tasks that wait for it. Any of them takes the answer, so a read that is not polled delays no
     /// other.
@@ -125,7 +127,7 @@ impl Reads {
     }
 
     /// Notes that the program asks for a read. The next request has it.
-    pub(super) fn want(&mut self, key: Key, part: Part, call: Call) {
+    pub(super) fn want(&mut self, key: Key, part: Part, call: EncodedOperation) {
         let new = || Known {
             part: part.clone(),
             call,
@@ -150,7 +152,7 @@ impl Reads {
     }
 
     /// Returns the calls of all reads.
-    pub(super) fn calls(&self) -> impl Iterator<Item = &Call> {
+    pub(super) fn calls(&self) -> impl Iterator<Item = &EncodedOperation> {
         self.known.values().map(|known| &known.call)
     }
 
@@ -252,7 +254,7 @@ impl Draft {
         let read = |known: &Known| (known.call.clone(), known.reply.as_ref().map(|(_, same)| same.clone()));
         let reading = Reading { conditions: Vec::new(), reads: reads.known.values().map(read).collect() };
         let takes_snapshot = reads.note.is_some()
-            && match reads.snapshot_wish {
+            && match reads.snapshot_policy {
                 SnapshotPolicy::AfterSomeRequests => reads.requests > REQUESTS_BEFORE_SNAPSHOT,
                 SnapshotPolicy::AtOnce => true,
                 SnapshotPolicy::Never => false,
@@ -299,7 +301,7 @@ impl Draft {
             reads.snapshot = None;
             reads.note.take_if(|_| Answer::decode(body).is_none());
             if self.runner.is_none() {
-                reads.snapshot_wish = SnapshotPolicy::Never;
+                reads.snapshot_policy = SnapshotPolicy::Never;
             }
             return Ok(());
         }
@@ -338,7 +340,7 @@ impl Draft {
             reads.snapshot = snapshot.map(|(id, session)| Lease { id, session });
         }
         let Some(part) = conflict else { return Ok(()) };
-        reads.snapshot_wish = SnapshotPolicy::AtOnce;
+        reads.snapshot_policy = SnapshotPolicy::AtOnce;
         Err(TransactionError::Conflict(part))
     }
 }

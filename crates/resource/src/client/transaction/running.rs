@@ -121,7 +121,7 @@ impl<'a> Attempts<'a> {
     async fn commit(&mut self) -> Result<(), TransactionError> {
         // No later attempt can use the snapshot, and the wait for one may be long.
         self.draft.reads.snapshot = None;
-        self.turn.give_way(&mut self.draft).await;
+        self.turn.wait_for_reservations(&mut self.draft).await;
         let submitted = self.draft.submit()?;
         self.log.end_attempt();
         self.draft.finish(submitted).await.map(drop)

@@ -15,7 +15,7 @@ use crate::error::ResourceError;
 use crate::state::footprint::KeysWritten;
 use crate::state::hooks::KeysReadBy;
 use crate::wire::transaction::support::{Id, SupportQuery};
-use crate::wire::transaction::{Call, Commit, Condition, Reading};
+use crate::wire::transaction::{Commit, Condition, EncodedOperation, Reading};
 
 /// What a transaction keeps of a handle.
 #[derive(Clone)]
@@ -69,7 +69,7 @@ impl Targets {
         Some(InstanceId(known.unwrap_or(self.0.len() - 1) as u64))
     }
 
-    pub(super) fn of(&self, call: &Call) -> &Target {
+    pub(super) fn of(&self, call: &EncodedOperation) -> &Target {
         &self.0[call.operation.instance.0 as usize]
     }
 
@@ -183,7 +183,7 @@ impl Request {
         }
     }
 
-    fn for_each_call(&mut self, mut change: impl FnMut(&mut Call)) {
+    fn for_each_call(&mut self, mut change: impl FnMut(&mut EncodedOperation)) {
         let conditions = match self {
             Request::Commit(Commit { conditions, effects }) => {
                 effects.iter_mut().for_each(|effect| change(&mut effect.call));

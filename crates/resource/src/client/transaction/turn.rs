@@ -8,7 +8,7 @@ use super::draft::Draft;
 use super::error::Part;
 use super::targets::{Lease, Request};
 use crate::client::retry::pause_after_conflict;
-use crate::wire::transaction::Call;
+use crate::wire::transaction::EncodedOperation;
 use crate::wire::transaction::support::{Answer, MAX_TURN, SupportQuery};
 
 /// A closure makes this many attempts without a turn, as many with one, and so on. So a closure that plain
@@ -51,7 +51,7 @@ impl Turn {
             self.end();
             return false;
         }
-        let is_needed = |read: &&Call| self.paths.contains(&draft.targets.of(read).path);
+        let is_needed = |read: &&EncodedOperation| self.paths.contains(&draft.targets.of(read).path);
         let query = SupportQuery::TakeTurn {
             renews: self.held.as_ref().map(|held| held.id),
             reads: draft.reads.calls().filter(is_needed).cloned().collect(),
@@ -68,7 +68,7 @@ impl Turn {
     }
 
     /// Waits until the effects of a draft disturb no closure that has a turn. A holder never waits.
-    pub(super) async fn give_way(&self, draft: &mut Draft) {
+    pub(super) async fn wait_for_reservations(&self, draft: &mut Draft) {
         let may_disturb = draft.reads.note.is_some_and(|note| note.has_turns) && !draft.effects.is_empty();
         if may_disturb && self.held.is_none() && draft.error.is_none() {
             let commands = draft.effects.iter().map(|effect| effect.call.clone()).collect();

@@ -34,7 +34,7 @@ pub struct ViewChanges<R: Content> {
     /// The rest of the last batch.
     batch: vec::IntoIter<ViewChange<R::Key, R::Value>>,
     /// Work of the view that no background task does. The mutex is never locked. It makes the stream `Sync`.
-    stand_in: Mutex<Option<Task>>,
+    inline_update: Mutex<Option<Task>>,
     /// Whether the [`Stream`] has returned its last item.
     is_over: bool,
 }
@@ -48,7 +48,7 @@ impl<R: Content> ViewChanges<R> {
             number,
             batches,
             batch: vec::IntoIter::default(),
-            stand_in: Mutex::default(),
+            inline_update: Mutex::default(),
             is_over: false,
         }
     }
@@ -67,8 +67,8 @@ impl<R: Content> ViewChanges<R> {
     /// Polls for the next change. This is the poll-based version of [`ViewChanges::next`].
     pub fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Result<Change<R>, StreamEnd>> {
         if self.view.updater.has_no_task() {
-            let slot = self.stand_in.get_mut().unwrap_or_else(PoisonError::into_inner);
-            let work = slot.get_or_insert_with(|| Box::pin(self.view.updater.clone().stand_in()));
+            let slot = self.inline_update.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let work = slot.get_or_insert_with(|| Box::pin(self.view.updater.clone().inline_update()));
             if work.as_mut().poll(cx).is_ready() {
                 *slot = None;
             }

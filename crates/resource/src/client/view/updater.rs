@@ -32,7 +32,7 @@ pub(super) struct Updater<R: Content> {
     /// Alive while the background task exists.
     task: Weak<()>,
     /// Keeps the background task and a renewal from reading the same content twice.
-    turn: tokio::sync::Mutex<()>,
+    read_lock: tokio::sync::Mutex<()>,
 }
 
 impl<R: Content> Updater<R> {
@@ -46,7 +46,7 @@ impl<R: Content> Updater<R> {
             watch: Mutex::default(),
             status,
             task: Arc::downgrade(&alive),
-            turn: tokio::sync::Mutex::default(),
+            read_lock: tokio::sync::Mutex::default(),
         });
         let reader = &*updater;
         reader.handle.in_open_session(|present| async move { reader.read(&present).await }).await?;
@@ -78,7 +78,7 @@ impl<R: Content> Updater<R> {
 
     /// Does the work of the background task if there is none, because the session has no runtime. Resolves
     /// when there is nothing more to do.
-    pub(super) async fn stand_in(self: Arc<Self>) {
+    pub(super) async fn inline_update(self: Arc<Self>) {
         let mut status = self.status.clone();
         while self.has_no_task()
             && status
@@ -96,14 +96,14 @@ impl<R: Content> Updater<R> {
     }
 
     /// Tries to read until the copy is exact or has ended.
-    async fn catch_up(&self, takes_turn: bool) {
+    async fn catch_up(&self, takes_lock: bool) {
         let mut backoff = Backoff::default();
         while self.handle.recovered().await {
-            let turn = if takes_turn { Some(self.turn.lock().await) } else { None };
+            let read_lock = if takes_lock { Some(self.read_lock.lock().await) } else { None };
             if self.attempt().await {
                 return;
             }
-            drop(turn);
+            drop(read_lock);
             backoff.pause(&**self.handle.session()).await;
         }
         self.copy().end(CLIENT_ENDED);
@@ -174,10 +174,10 @@ impl<R: Content> Updater<R> {
                 |status: &Status| status.version > seen || matches!(status.freshness, Freshness::Ended(_));
             status.wait_for(has_news).await.map_or(seen, |status| status.version)
         });
-        let mut stand_in = pin!(Some(self.clone().stand_in()));
+        let mut inline_update = pin!(Some(self.clone().inline_update()));
         poll_fn(|cx| {
-            if stand_in.as_mut().as_pin_mut().is_some_and(|work| work.poll(cx).is_ready()) {
-                stand_in.set(None);
+            if inline_update.as_mut().as_pin_mut().is_some_and(|work| work.poll(cx).is_ready()) {
+                inline_update.set(None);
             }
             let version = std::task::ready!(version.as_mut().poll(cx));
             Poll::Ready(if version > seen { Ok(version) } else { Err(StreamEnd::Ended) })
@@ -219,7 +219,7 @@ impl<R: Content> Renewal for Updater<R> {
             if !updater.handle.recovered().await {
                 return false;
             }
-            let _turn = updater.turn.lock().await;
+            let _read_lock = updater.read_lock.lock().await;
             updater.copy().forget_denial();
             updater.attempt().await
         })

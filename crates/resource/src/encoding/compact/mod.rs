@@ -23,7 +23,7 @@ use super::stack::{MAX_STACK_BYTES, StackBudget};
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Bounds {
     /// Maximum number of levels of options, lists, maps and variants with content.
-    levels: usize,
+    depth: usize,
     /// Maximum number of items of lists and maps that have no bytes, such as `()`.
     empty_items: u64,
     /// Maximum bytes of stack.
@@ -33,7 +33,7 @@ pub(crate) struct Bounds {
 impl Bounds {
     /// For what a client sends, and a leader logs.
     pub(crate) const REQUEST: Bounds =
-        Bounds { levels: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MAX_STACK_BYTES };
+        Bounds { depth: limits::NESTING, empty_items: limits::EMPTY_ITEMS, stack: MAX_STACK_BYTES };
 
     /// For what a client reads. The program drops the value on the stack of its own thread. That takes a
     /// small part of the stack that decoding takes.
@@ -42,7 +42,7 @@ impl Bounds {
     /// For what is in the log or in a snapshot. Earlier releases had no limits, and an entry keeps its
     /// result. So only a number of empty items is refused at which those servers stood still.
     pub(crate) const STORED: Bounds =
-        Bounds { levels: usize::MAX, empty_items: 1 << 32, stack: MAX_STACK_BYTES };
+        Bounds { depth: usize::MAX, empty_items: 1 << 32, stack: MAX_STACK_BYTES };
 }
 
 /// What one attempt has left of its [`Bounds`].
@@ -55,7 +55,7 @@ struct Budget<'a> {
 
 #[derive(Clone, Copy)]
 enum Limit {
-    Levels,
+    Depth,
     EmptyItems,
     Stack,
 }
@@ -78,14 +78,14 @@ impl<'a> Budget<'a> {
 
     #[inline]
     fn enter(&mut self) -> postcard::Result<()> {
-        let Some(left) = self.left.levels.checked_sub(1) else { return self.exceed(Limit::Levels) };
-        self.left.levels = left;
+        let Some(left) = self.left.depth.checked_sub(1) else { return self.exceed(Limit::Depth) };
+        self.left.depth = left;
         self.check_stack()
     }
 
     #[inline]
     fn leave(&mut self) {
-        self.left.levels += 1;
+        self.left.depth += 1;
     }
 
     /// Counts an item without bytes. `following` more are announced, and all of them must fit.
@@ -98,9 +98,9 @@ impl<'a> Budget<'a> {
     }
 
     fn failure(&self, bounds: Bounds) -> Option<EncodingError> {
-        let Bounds { levels, empty_items, .. } = bounds;
+        let Bounds { depth, empty_items, .. } = bounds;
         Some(match self.exceeded? {
-            Limit::Levels => EncodingError::beyond_limit(format!("it is more than {levels} levels deep")),
+            Limit::Depth => EncodingError::beyond_limit(format!("it is more than {depth} levels deep")),
             Limit::EmptyItems => {
                 EncodingError::beyond_limit(format!("it has more than {empty_items} items without content"))
             }

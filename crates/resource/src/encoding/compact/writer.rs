@@ -83,14 +83,14 @@ impl<'a> Writer<'a> {
 
     fn fields(&mut self) -> Result<Items<'_, 'a>> {
         self.budget.check_stack()?;
-        Ok(Items { writer: self, is_level: false, before: 0 })
+        Ok(Items { writer: self, is_nested: false, before: 0 })
     }
 
     /// Begins a level with the number of its variant, or of its items.
-    fn level(&mut self, number: Option<usize>) -> Result<Items<'_, 'a>> {
+    fn nested(&mut self, number: Option<usize>) -> Result<Items<'_, 'a>> {
         self.postcard.serialize_u64(number.ok_or(Error::SerializeSeqLengthUnknown)? as u64)?;
         self.budget.enter()?;
-        Ok(Items { writer: self, is_level: true, before: 0 })
+        Ok(Items { writer: self, is_nested: true, before: 0 })
     }
 }
 
@@ -157,11 +157,11 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
     }
 
     fn serialize_seq(self, length: Option<usize>) -> Result<Items<'w, 'a>> {
-        self.level(length)
+        self.nested(length)
     }
 
     fn serialize_map(self, length: Option<usize>) -> Result<Items<'w, 'a>> {
-        self.level(length)
+        self.nested(length)
     }
 
     fn serialize_tuple(self, _: usize) -> Result<Items<'w, 'a>> {
@@ -183,7 +183,7 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
         _: &'static str,
         _: usize,
     ) -> Result<Items<'w, 'a>> {
-        self.level(Some(number as usize))
+        self.nested(Some(number as usize))
     }
 
     fn serialize_struct_variant(
@@ -193,7 +193,7 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
         _: &'static str,
         _: usize,
     ) -> Result<Items<'w, 'a>> {
-        self.level(Some(number as usize))
+        self.nested(Some(number as usize))
     }
 
     fn is_human_readable(&self) -> bool {
@@ -204,7 +204,7 @@ impl<'w, 'a> Serializer for &'w mut Writer<'a> {
 /// Writes fields, elements or entries.
 pub(super) struct Items<'w, 'a> {
     writer: &'w mut Writer<'a>,
-    is_level: bool,
+    is_nested: bool,
     /// Number of bytes before the current element or entry.
     before: usize,
 }
@@ -216,7 +216,7 @@ impl Items<'_, '_> {
     }
 
     fn finish(self) -> Result<()> {
-        if self.is_level {
+        if self.is_nested {
             self.writer.budget.leave();
         }
         Ok(())

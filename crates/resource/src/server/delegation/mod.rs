@@ -145,7 +145,7 @@ impl Registry {
             }
             let sweep = |agent: &mut Agent<'_, '_>| {
                 agent.sweep();
-                agent.has_room_for_events()
+                agent.has_event_capacity()
             };
             if self.with_agent(cx, id, sweep) != Some(true) {
                 break;
@@ -164,7 +164,7 @@ impl Registry {
     /// Removes a session that has ended, if it was delegated. The ordinary clean-up follows.
     pub(crate) fn end_delegation(&mut self, cx: &mut EntryContext<'_>, id: SessionId) {
         if let Some(mut session) = self.state.delegations.take(id) {
-            Agent { registry: self, cx, id, session: &mut session }.dissolve();
+            Agent { registry: self, cx, id, session: &mut session }.end_holdings_before_cleanup();
             self.state.delegations.note_absences(id, &session);
             self.state.delegations.set_timer(cx);
         }

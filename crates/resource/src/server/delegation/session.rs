@@ -168,20 +168,20 @@ impl Delegate {
     }
 
     /// Returns the end of the promises that the last request has made.
-    pub(super) fn horizon(&self) -> ClusterTime {
+    pub(super) fn promised_until(&self) -> ClusterTime {
         self.last_request.plus(Duration::from_millis(self.promise_ms))
     }
 
     /// Returns when the session ends without a further request. A poll counts as a request in progress.
     pub(super) fn end(&self) -> ClusterTime {
         if self.is_cut_off {
-            return self.horizon();
+            return self.promised_until();
         }
-        self.silent_from().plus(self.ttl()).max(self.kept_until)
+        self.idle_since().plus(self.ttl()).max(self.kept_until)
     }
 
     /// Returns the time of the last request, or the end of the last poll.
-    fn silent_from(&self) -> ClusterTime {
+    fn idle_since(&self) -> ClusterTime {
         let polls = self.holdings.values().filter_map(|holding| holding.asked()?.polled_until());
         polls.fold(self.last_request, Ord::max)
     }
@@ -193,7 +193,7 @@ impl Delegate {
         let postponed = |own_deadline: ClusterTime| now.min(own_deadline).plus(LEADER_CHANGE_GRACE);
         let is_protected = now < self.kept_until;
         if now < self.end() {
-            self.kept_until = self.kept_until.max(postponed(self.silent_from().plus(self.ttl())));
+            self.kept_until = self.kept_until.max(postponed(self.idle_since().plus(self.ttl())));
         }
         for holding in self.holdings.values_mut() {
             if let Stage::Asked(asked) = &mut holding.stage

@@ -20,7 +20,7 @@ use crate::state::size::Measure;
 use crate::wire::fencing::{innermost, refusal_in};
 use crate::wire::receipts::{Hash, Keyed, LEVEL, Verdict, hash};
 use crate::wire::request::Request;
-use crate::wire::transaction::{Call, decode_decision};
+use crate::wire::transaction::{EncodedOperation, decode_decision};
 
 /// Maximum size of a note that counts as no data, for the quota and for full disks.
 const SHORT_NOTE: usize = 4 << 10;
@@ -195,7 +195,7 @@ impl Registry {
                 }
                 commit
                     .commands()
-                    .map(|call: &Call| (call.operation.instance, call.operation.number))
+                    .map(|call: &EncodedOperation| (call.operation.instance, call.operation.number))
                     .collect()
             }
             _ => Vec::new(),

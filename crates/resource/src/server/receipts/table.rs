@@ -15,9 +15,9 @@ use crate::wire::receipts::{Hash, KEPT_FOR, MOST_BYTES};
 /// Bytes that a receipt counts beside its note and its reply. That is about its share of the memory.
 const RECEIPT_BYTES: usize = 224;
 /// Memory of a receipt beyond [`Receipt::bytes`], which can't change because replicas decide by it.
-const FURTHER_MEMORY: usize = 128;
+const OVERHEAD_MEMORY: usize = 128;
 /// Memory of a receipt without its note and its reply.
-pub(super) const RECEIPT_MEMORY: usize = RECEIPT_BYTES + FURTHER_MEMORY;
+pub(super) const RECEIPT_MEMORY: usize = RECEIPT_BYTES + OVERHEAD_MEMORY;
 /// Maximum number of receipts that one command removes.
 const EXPIRED_PER_COMMAND: usize = 64;
 
@@ -44,7 +44,7 @@ impl Receipt {
         RECEIPT_BYTES + self.note.len() + self.reply.as_ref().map_or(0, Bytes::len)
     }
 
-    fn has_passed(&self, now: ClusterTime) -> bool {
+    fn has_expired(&self, now: ClusterTime) -> bool {
         Duration::from_millis(now.0.saturating_sub(self.time.0)) >= KEPT_FOR
     }
 }
@@ -76,7 +76,7 @@ impl Receipts {
             return 0;
         }
         let order = |(receipt, ..): &(Arc<Receipt>, Owner, u64)| {
-            if receipt.has_passed(now) { Ordering::Less } else { Ordering::Greater }
+            if receipt.has_expired(now) { Ordering::Less } else { Ordering::Greater }
         };
         let oldest = self.by_age.front().filter(|oldest| order(oldest).is_gt());
         let first = oldest.or_else(|| self.by_age.get(self.by_age.binary_search_by(order).err()?));
@@ -113,14 +113,14 @@ impl Receipts {
         self.bytes += receipt.bytes();
         self.by_key.insert(receipt.key, receipt.clone());
         let added_before = self.added_memory;
-        self.added_memory += (receipt.bytes() + FURTHER_MEMORY) as u64;
+        self.added_memory += (receipt.bytes() + OVERHEAD_MEMORY) as u64;
         self.by_age.push_back((receipt, owner, added_before));
     }
 
     /// Removes some receipts whose time has passed. The others stay valid until a later command removes them (M11).
     pub(crate) fn expire(&mut self, now: ClusterTime) {
         for _ in 0..EXPIRED_PER_COMMAND {
-            if self.is_empty() || !self.by_age.front().is_some_and(|(oldest, ..)| oldest.has_passed(now)) {
+            if self.is_empty() || !self.by_age.front().is_some_and(|(oldest, ..)| oldest.has_expired(now)) {
                 return;
             }
             if let Some((oldest, owner, _)) = self.by_age.pop_front() {

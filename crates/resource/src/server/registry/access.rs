@@ -20,7 +20,7 @@ use crate::wire::path::counted_prefixes;
 use crate::wire::receipts::Keyed;
 use crate::wire::request::{Query, Request};
 use crate::wire::transaction::support::SupportQuery;
-use crate::wire::transaction::{Call, Commit};
+use crate::wire::transaction::{Commit, EncodedOperation};
 
 /// A configuration that does not decode. An opening with it finds a resource that exists, and creates none.
 /// Servers of all releases apply it alike, because they read a configuration only to create a resource.
@@ -148,9 +148,10 @@ impl Registry {
             Request::Resume(resume) => may(Right::Manage, &resume.path),
             Request::Order(open) => may(Right::Manage, &open.path),
             Request::Commit(open) => Commit::decode(&open.configuration).is_some_and(|commit| {
-                let allows =
-                    |call: &Call, is_query| self.allows_operation(&may, session, call.operation, is_query);
-                let may_change = |call: &Call| {
+                let allows = |call: &EncodedOperation, is_query| {
+                    self.allows_operation(&may, session, call.operation, is_query)
+                };
+                let may_change = |call: &EncodedOperation| {
                     self.slot_of(session, call).is_none_or(|slot| {
                         self.kinds.get(slot.kind).is_some_and(|kind| may(kind.right, &slot.path))
                     })
@@ -208,7 +209,7 @@ impl Access for Registry {
         self.permissions()?.client_of(token)
     }
 
-    // Implements A1 of protocol.md.
+    // Implements A1 of protocol/access.md.
     fn allows(&self, client: &str, action: Action<'_>) -> bool {
         let Some(permissions) = self.permissions() else { return false };
         let may = |right, path: &str| self.may(client, right, path);
@@ -291,7 +292,7 @@ impl Access for Registry {
         codec::from_bytes(reply) == Ok(OpenReply::BadConfiguration)
     }
 
-    // Implements A5 of protocol.md.
+    // Implements A5 of protocol/access.md.
     fn only_reads(&self, client: &str, scope: Scope<'_>) -> bool {
         match scope {
             Scope::Cluster => self.permissions().is_some_and(|permissions| {

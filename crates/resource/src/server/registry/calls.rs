@@ -5,7 +5,7 @@ use atomix_protocol::{Index, ResourceId, SessionId};
 use atomix_session::Context as EntryContext;
 
 use super::digest::has_digests;
-use super::journal::{Call, Command, Journal, Record};
+use super::journal::{Command, Journal, Record, RecordedCall};
 use super::machine::{Machine, unshared};
 use super::state::State;
 use super::stopped::{CallOutcome, NOT_REPEATABLE, guarded, reason};
@@ -37,7 +37,7 @@ impl State {
         resource: ResourceId,
         command: &Command,
     ) -> CallOutcome<Reply> {
-        let record = |reply: &Reply| Some(Call::of_command(command, reply));
+        let record = |reply: &Reply| Some(RecordedCall::of_command(command, reply));
         self.change_recorded(entry, resource, |machine, context| command.apply(machine, context), record)
     }
 
@@ -60,7 +60,7 @@ impl State {
         entry: &mut EntryContext<'_>,
         resource: ResourceId,
         change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
-        record: impl FnOnce(&T) -> Option<Call>,
+        record: impl FnOnce(&T) -> Option<RecordedCall>,
     ) -> CallOutcome<T> {
         let Some(slot) = self.resources.get(&resource) else { return CallOutcome::Missing };
         if has_digests(entry, slot.kind) {
@@ -133,7 +133,7 @@ impl State {
         entry: &mut EntryContext<'_>,
         resource: ResourceId,
         change: impl FnOnce(&mut dyn Machine, Context<'_>) -> T,
-        record: impl FnOnce(&T) -> Option<Call>,
+        record: impl FnOnce(&T) -> Option<RecordedCall>,
     ) -> Result<Returned<T>, String> {
         let index = entry.index();
         let time = entry.time();

@@ -59,33 +59,35 @@ impl Command {
 }
 
 /// A call that can be repeated, with its result.
-pub(super) enum Call {
+pub(super) enum RecordedCall {
     /// A command, and the hash of its reply.
     Command(Command, u32),
     Notification(Notification, Slice),
 }
 
-impl Call {
+impl RecordedCall {
     pub(super) fn of_command(command: &Command, reply: &Reply) -> Self {
         // The body is a part of a larger buffer, which must not stay for its sake.
         let body = Bytes::copy_from_slice(&command.body);
-        Call::Command(Command { body, ..*command }, crc32c::crc32c(reply.as_bytes()))
+        RecordedCall::Command(Command { body, ..*command }, crc32c::crc32c(reply.as_bytes()))
     }
 
     /// Makes the call again. Returns whether it has the same result.
     fn repeat(&self, machine: &mut dyn Machine, mut context: Context<'_>) -> bool {
         match self {
-            Call::Command(command, hash) => {
+            RecordedCall::Command(command, hash) => {
                 crc32c::crc32c(command.apply(machine, context).as_bytes()) == *hash
             }
-            Call::Notification(notification, slice) => machine.notify(&mut context, *notification) == *slice,
+            RecordedCall::Notification(notification, slice) => {
+                machine.notify(&mut context, *notification) == *slice
+            }
         }
     }
 }
 
 /// A call, and all that it has learned from its context.
 pub(super) struct Record {
-    pub(super) call: Call,
+    pub(super) call: RecordedCall,
     pub(super) index: Index,
     pub(super) time: ClusterTime,
     pub(super) revision: u16,
@@ -96,8 +98,8 @@ pub(super) struct Record {
 impl Record {
     fn bytes(&self) -> u64 {
         let body = match &self.call {
-            Call::Command(command, _) => command.body.len(),
-            Call::Notification(..) => 0,
+            RecordedCall::Command(command, _) => command.body.len(),
+            RecordedCall::Notification(..) => 0,
         };
         (size_of::<Record>() + body + self.answers.heap_bytes()) as u64
     }
@@ -320,7 +322,7 @@ mod tests {
         for index in (1..=calls).map(Index) {
             let journal = journals.take(RESOURCE, &machine, &mut Garbage::default());
             let took = if journal.records.is_empty() { call + clone } else { call };
-            let call = Call::Notification(Notification::End(SessionId(1)), Slice::Done);
+            let call = RecordedCall::Notification(Notification::End(SessionId(1)), Slice::Done);
             let (time, answers) = (ClusterTime(5_000), Answers::default());
             let record = Record { call, index, time, revision: 1, allows_oversize: true, answers };
             journals.extend(RESOURCE, journal, state_bytes, || Some(record));

@@ -12,7 +12,7 @@ use super::machine::Kind;
 use crate::wire::fencing::innermost;
 use crate::wire::receipts::Keyed;
 use crate::wire::request::{Query, Request};
-use crate::wire::transaction::{Call, Commit};
+use crate::wire::transaction::{Commit, EncodedOperation};
 
 impl Registry {
     /// Makes the registry behave like an older binary, in which `level` is the highest operation number of
@@ -64,7 +64,7 @@ impl Registry {
 
     /// Returns the kinds and features of a request, each with the operation that it uses.
     pub(super) fn levels_of(&self, session: SessionId, request: &Request) -> Vec<KindLevel> {
-        let of_call = |call: &Call| self.level_of(session, call.operation, &call.body);
+        let of_call = |call: &EncodedOperation| self.level_of(session, call.operation, &call.body);
         let existence = |kind: &str| KindLevel { kind: kind.into(), level: 1 };
         match request {
             Request::Operation { operation, body, .. } => {
@@ -101,7 +101,7 @@ impl Registry {
     }
 
     /// Returns whether a query has an operation that its kind's level allows, and that this binary lacks.
-    pub(super) fn lacks_query(&self, cx: &EntryQueryContext<'_>, operation: Operation) -> bool {
+    pub(super) fn is_query_unsupported(&self, cx: &EntryQueryContext<'_>, operation: Operation) -> bool {
         let resource = self.state.instance_of(cx.session, operation.instance);
         let Some(slot) = resource.and_then(|resource| self.state.resources.get(&resource)) else {
             return false;

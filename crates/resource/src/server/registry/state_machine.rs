@@ -134,12 +134,14 @@ impl StateMachine for Registry {
                 codec::to_bytes(&slot.map(|slot| kind_name(slot.kind)))
             }
             Query::Reading(reading)
-                if reading.queries().any(|query| self.lacks_query(cx, query.operation)) =>
+                if reading.queries().any(|query| self.is_query_unsupported(cx, query.operation)) =>
             {
                 unknown().into_bytes()
             }
             Query::Reading(reading) => self.answer_reading(cx, &reading, false),
-            Query::Support(query) if query.calls().any(|call| self.lacks_query(cx, call.operation)) => {
+            Query::Support(query)
+                if query.calls().any(|call| self.is_query_unsupported(cx, call.operation)) =>
+            {
                 unknown().into_bytes()
             }
             Query::Support(query) => self.answer_support(cx, &query),

@@ -13,7 +13,7 @@ use atomix_protocol::{Index, ResourceId, SessionId};
 use atomix_session::{Context as EntryContext, Slice, TimerId};
 use serde::{Deserialize, Serialize};
 
-use super::journal::Call;
+use super::journal::RecordedCall;
 use super::state::State;
 use crate::wire::MAX_REASON_CHARS;
 
@@ -89,7 +89,7 @@ impl State {
             entry,
             resource,
             |machine, mut context| machine.notify(&mut context, notification),
-            |slice| Some(Call::Notification(notification, *slice)),
+            |slice| Some(RecordedCall::Notification(notification, *slice)),
         );
         match outcome {
             CallOutcome::Done(slice) => {

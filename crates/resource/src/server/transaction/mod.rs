@@ -23,8 +23,8 @@ use crate::state::fencing::TokenCheck;
 use crate::state::operation::Reply;
 use crate::wire::fencing::{FencingToken, token_in};
 use crate::wire::transaction::{
-    CHANGED_BYTES, Call, Cause, Commit, Condition, Decision, Effect, Expectation, Failure, LEVEL, READ_BYTES,
-    RESULT_BYTES, Reading, encode_decision,
+    CHANGED_BYTES, Cause, Commit, Condition, Decision, Effect, EncodedOperation, Expectation, Failure, LEVEL,
+    READ_BYTES, RESULT_BYTES, Reading, encode_decision,
 };
 
 /// Bytes that a transaction may still use.
@@ -116,7 +116,7 @@ impl Registry {
 
     /// Returns whether a leader may log an encoded [`Commit`].
     pub(crate) fn admits_transaction(&self, session: SessionId, commit: &[u8]) -> bool {
-        let admits = |command: &Call| {
+        let admits = |command: &EncodedOperation| {
             let kind = self.slot_of(session, command).and_then(|slot| self.kinds.get(slot.kind));
             kind.is_none_or(|kind| (kind.admits)(Some(command.operation.number), &command.body))
         };
@@ -125,25 +125,30 @@ impl Registry {
 
     /// Returns the request that an effect completes, if the transaction depends on that.
     pub(crate) fn completion_by(&self, session: SessionId, effect: &Effect) -> Option<Caller> {
-        let Call { operation, body } = &effect.call;
+        let EncodedOperation { operation, body } = &effect.call;
         let kind = self.kinds.get(self.slot_of(session, &effect.call)?.kind)?;
         let sequence = (kind.completed_request)(operation.number, body)?;
         let is_required = effect.expectation == Expectation::done(&[true.into()]);
         is_required.then_some(Caller { session, instance: operation.instance, sequence })
     }
 
-    pub(crate) fn slot_of(&self, session: SessionId, call: &Call) -> Option<&Slot> {
+    pub(crate) fn slot_of(&self, session: SessionId, call: &EncodedOperation) -> Option<&Slot> {
         self.state.resources.get(&self.state.instance_of(session, call.operation.instance)?)
     }
 
     /// Refuses an operation that no transaction may have. One that finds no resource gets its usual reply.
-    fn allow(&self, session: SessionId, call: &Call) -> Result<(), Cause> {
+    fn allow(&self, session: SessionId, call: &EncodedOperation) -> Result<(), Cause> {
         let kind = self.slot_of(session, call).and_then(|slot| self.kinds.get(slot.kind));
         let is_allowed = kind.is_none_or(|kind| kind.is_for_transactions(call.operation.number));
         if is_allowed { Ok(()) } else { Err(Cause::NotAllowed) }
     }
 
-    fn evaluate(&self, cx: &EntryQueryContext<'_>, query: &Call, reads: &mut Budget) -> Result<Bytes, Cause> {
+    fn evaluate(
+        &self,
+        cx: &EntryQueryContext<'_>,
+        query: &EncodedOperation,
+        reads: &mut Budget,
+    ) -> Result<Bytes, Cause> {
         self.allow(cx.session, query)?;
         reads.spend(self.answer(cx, query.operation, &query.body).into_bytes())
     }
@@ -276,7 +281,7 @@ impl Registry {
     }
 
     /// Returns whether a command has refused its transaction, and has declared that it then changes nothing.
-    fn has_only_checked(&self, session: SessionId, call: &Call, cause: &Cause) -> bool {
+    fn has_only_checked(&self, session: SessionId, call: &EncodedOperation, cause: &Cause) -> bool {
         let (Cause::Reply(reply), Some(slot)) = (cause, self.slot_of(session, call)) else { return false };
         let error: &[u8] = match slot.machine.encoding() {
             Encoding::Postcard => &[1],

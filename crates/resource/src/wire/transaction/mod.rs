@@ -37,7 +37,7 @@ const SHORT_REPLY: usize = 48;
 
 /// An operation with its arguments.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Call {
+pub(crate) struct EncodedOperation {
     pub(crate) operation: Operation,
     pub(crate) body: Bytes,
 }
@@ -94,7 +94,7 @@ pub(crate) fn entry_in(reply: &[u8]) -> Option<(&[u8], Index)> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Condition {
     /// A query has the expected reply.
-    Query(Call, Expectation),
+    Query(EncodedOperation, Expectation),
     /// A token is held.
     Held(FencingToken),
     /// The request of a session has a grant with this token. Other grants may have the same token.
@@ -107,7 +107,7 @@ pub(crate) enum Condition {
 /// A command of a transaction. Another reply than the expected one refuses the transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Effect {
-    pub(crate) call: Call,
+    pub(crate) call: EncodedOperation,
     pub(crate) expectation: Expectation,
     /// Whether the client gets the reply.
     pub(crate) wants_reply: bool,
@@ -135,11 +135,11 @@ impl Commit {
         (commit.conditions.len() + commit.effects.len() <= MOST_PARTS).then_some(commit)
     }
 
-    pub(crate) fn queries(&self) -> impl Iterator<Item = &Call> {
+    pub(crate) fn queries(&self) -> impl Iterator<Item = &EncodedOperation> {
         queries_of(&self.conditions)
     }
 
-    pub(crate) fn commands(&self) -> impl Iterator<Item = &Call> {
+    pub(crate) fn commands(&self) -> impl Iterator<Item = &EncodedOperation> {
         self.effects.iter().map(|effect| &effect.call)
     }
 
@@ -165,7 +165,7 @@ impl Commit {
 pub(crate) struct Reading {
     pub(crate) conditions: Vec<Condition>,
     /// Queries, each with the reply that the client knows.
-    pub(crate) reads: Vec<(Call, Option<Expectation>)>,
+    pub(crate) reads: Vec<(EncodedOperation, Option<Expectation>)>,
 }
 
 impl Reading {
@@ -182,12 +182,12 @@ impl Reading {
         self.conditions.len() + self.reads.len() <= MOST_PARTS
     }
 
-    pub(crate) fn queries(&self) -> impl Iterator<Item = &Call> {
+    pub(crate) fn queries(&self) -> impl Iterator<Item = &EncodedOperation> {
         queries_of(&self.conditions).chain(self.reads.iter().map(|(query, _)| query))
     }
 }
 
-fn queries_of(conditions: &[Condition]) -> impl Iterator<Item = &Call> {
+fn queries_of(conditions: &[Condition]) -> impl Iterator<Item = &EncodedOperation> {
     conditions.iter().filter_map(|condition| match condition {
         Condition::Query(query, _) => Some(query),
         Condition::Held(_) | Condition::Granted(..) | Condition::Delegated(_) => None,
@@ -237,8 +237,11 @@ mod tests {
 
     use super::*;
 
-    fn call() -> Call {
-        Call { operation: Operation { instance: InstanceId(5), number: 6 }, body: Bytes::from_static(b"k") }
+    fn call() -> EncodedOperation {
+        EncodedOperation {
+            operation: Operation { instance: InstanceId(5), number: 6 },
+            body: Bytes::from_static(b"k"),
+        }
     }
 
     #[test]

@@ -8,7 +8,7 @@ use atomix_protocol::{Index, codec};
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::wire::transaction::{Call, MOST_PARTS, Reading};
+use crate::wire::transaction::{EncodedOperation, MOST_PARTS, Reading};
 
 /// Maximum duration of a turn, and maximum wait of another closure.
 pub(crate) const MAX_TURN: Duration = Duration::from_secs(4);
@@ -30,14 +30,14 @@ pub(crate) enum SupportQuery {
     /// [`Answer::No`] if the snapshot is lost.
     ReadSnapshot {
         snapshot: Id,
-        reads: Vec<Call>,
+        reads: Vec<EncodedOperation>,
         /// Whether the snapshot counts as lost once a resource has changed that was read from it.
         must_be_current: bool,
     },
     /// Takes a turn for what these queries read, or renews one. [`Answer::No`] if another turn overlaps.
-    TakeTurn { renews: Option<Id>, reads: Vec<Call>, hold_ms: u32 },
+    TakeTurn { renews: Option<Id>, reads: Vec<EncodedOperation>, hold_ms: u32 },
     /// Asks whether these commands would leave all turns undisturbed.
-    MayWrite(Vec<Call>),
+    MayWrite(Vec<EncodedOperation>),
     /// Ends a snapshot or a turn.
     End(Id),
 }
@@ -73,7 +73,7 @@ impl SupportQuery {
         is_within_limits.then_some(query)
     }
 
-    pub(crate) fn calls(&self) -> impl Iterator<Item = &Call> {
+    pub(crate) fn calls(&self) -> impl Iterator<Item = &EncodedOperation> {
         let (reading, calls) = match self {
             SupportQuery::TakeSnapshot(reading) => (Some(reading), &[][..]),
             SupportQuery::ReadSnapshot { reads: calls, .. }
@@ -115,8 +115,12 @@ mod tests {
     #[test]
     fn golden_bytes() {
         let id = Id { index: Index(9), number: 2 };
-        let calls =
-            || vec![Call { operation: Operation { instance: InstanceId(5), number: 6 }, body: "k".into() }];
+        let calls = || {
+            vec![EncodedOperation {
+                operation: Operation { instance: InstanceId(5), number: 6 },
+                body: "k".into(),
+            }]
+        };
         let queries: [(_, &[u8]); 5] = [
             (
                 SupportQuery::TakeSnapshot(Reading { conditions: Vec::new(), reads: Vec::new() }),

@@ -43,7 +43,7 @@ impl Agent<'_, '_> {
         if self.session.has_used(&ask.name) {
             return Answer::KeyUsed;
         }
-        if !self.has_room(ask.max_holdings) {
+        if !self.has_capacity(ask.max_holdings) {
             return Answer::Full(Shortage::Holdings);
         }
         let instance = match self.open(&ask.opening()) {
@@ -147,17 +147,17 @@ impl Agent<'_, '_> {
         self.session.find(name)
     }
 
-    fn has_room(&mut self, max_holdings: u64) -> bool {
-        let has_room = |agent: &Self| {
+    fn has_capacity(&mut self, max_holdings: u64) -> bool {
+        let has_capacity = |agent: &Self| {
             let is_kept = |holding: &&Holding| holding.loss().is_none_or(|loss| !loss.is_given_back);
             (agent.session.holdings.values().filter(is_kept).count() as u64) < max_holdings
         };
-        if !has_room(self) {
+        if !has_capacity(self) {
             // A caller that never renews has not made the session notice its losses.
             Vec::from_iter(self.session.holdings.keys().copied()).into_iter().for_each(|it| self.check(it));
             self.sweep();
         }
-        has_room(self)
+        has_capacity(self)
     }
 
     fn open(&mut self, open: &OpenResource) -> OpenReply {

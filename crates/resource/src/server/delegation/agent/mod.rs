@@ -68,7 +68,7 @@ impl Agent<'_, '_> {
         let mut held =
             Vec::from_iter(self.session.grants().map(|(instance, _, grant)| (grant.number, instance)));
         held.sort_unstable();
-        let valid_ms = validity(self.cx.time(), self.session.horizon());
+        let valid_ms = validity(self.cx.time(), self.session.promised_until());
         let mut renewal = Renewal { valid_ms, grants: Vec::new(), lost: Vec::new() };
         for (number, instance) in held {
             renewal
@@ -83,7 +83,7 @@ impl Agent<'_, '_> {
 
     /// Promises a grant, unless it is lost (L31).
     fn promise(&mut self, instance: InstanceId) -> Option<Promise> {
-        let (now, horizon) = (self.cx.time(), self.session.horizon());
+        let (now, promised_until) = (self.cx.time(), self.session.promised_until());
         let resource = self.registry.state.instance_of(self.id, instance);
         let standing = self.standing(instance);
         let holding = self.session.holdings.get_mut(&instance)?;
@@ -93,7 +93,7 @@ impl Agent<'_, '_> {
             holding.lose(now, false);
             return None;
         };
-        let until = held.until.map_or(horizon, |until| until.min(horizon));
+        let until = held.until.map_or(promised_until, |until| until.min(promised_until));
         promised.until = promised.until.max(until);
         promised.only_poll = None;
         Some(Promise {
@@ -123,7 +123,7 @@ impl Agent<'_, '_> {
         let (now, ttl) = (self.cx.time(), self.session.ttl());
         let due = self.session.holdings.iter().filter(|(_, it)| it.due(ttl).is_some_and(|due| due <= now));
         for instance in Vec::from_iter(due.map(|(instance, _)| *instance)) {
-            if !self.has_room_for_events() {
+            if !self.has_event_capacity() {
                 return;
             }
             let Some(holding) = self.session.holdings.get_mut(&instance) else { continue };
@@ -144,7 +144,7 @@ impl Agent<'_, '_> {
     }
 
     /// Ends the holdings for which the ordinary clean-up after a session would count a failed attempt.
-    pub(super) fn dissolve(&mut self) {
+    pub(super) fn end_holdings_before_cleanup(&mut self) {
         for (instance, holding) in std::mem::take(&mut self.session.holdings) {
             holding.wake(self.cx);
             let call = match holding.stage {
@@ -152,13 +152,13 @@ impl Agent<'_, '_> {
                 Stage::Promised(_) if holding.is_released_at_close && self.cx.is_closing() => holding.release,
                 Stage::Promised(_) => continue,
             };
-            if self.has_room_for_events() {
+            if self.has_event_capacity() {
                 self.call(instance, ENDING, &call);
             }
         }
     }
 
-    pub(super) fn has_room_for_events(&mut self) -> bool {
+    pub(super) fn has_event_capacity(&mut self) -> bool {
         self.cx.published_bytes() < EVENT_BYTES
     }
 

@@ -14,7 +14,7 @@ use crate::server::transaction::Budget;
 use crate::state::context::QueryContext;
 use crate::state::garbage::Garbage;
 use crate::wire::transaction::support::Id;
-use crate::wire::transaction::{Call, Decision, Failure, Reading};
+use crate::wire::transaction::{Decision, EncodedOperation, Failure, Reading};
 
 const MAX_AGE: Duration = Duration::from_secs(30);
 const MAX_SNAPSHOTS: usize = 64;
@@ -88,14 +88,14 @@ impl Snapshots {
         registry: &Registry,
         cx: &EntryQueryContext<'_>,
         id: Id,
-        reads: &[Call],
+        reads: &[EncodedOperation],
         must_be_current: bool,
     ) -> Option<Decision> {
         let snapshot =
             self.all.iter_mut().find(|snapshot| (snapshot.session, snapshot.id) == (cx.session, id))?;
         let mut results = Budget::of_results();
         let mut replies = Vec::new();
-        for (position, Call { operation, body }) in reads.iter().enumerate() {
+        for (position, EncodedOperation { operation, body }) in reads.iter().enumerate() {
             let (resource, slot) = snapshot.resources.get(&operation.instance)?;
             // The rights at a deleted resource can't be checked.
             registry.state.resources.get(resource)?;

@@ -9,7 +9,7 @@ use atomix_session::QueryContext;
 use crate::server::registry::Registry;
 use crate::server::registry::machine::Kind;
 use crate::state::footprint::{Keys, KeysWritten};
-use crate::wire::transaction::Call;
+use crate::wire::transaction::EncodedOperation;
 use crate::wire::transaction::support::{Id, MAX_TURN};
 
 const MAX_TURNS: usize = 64;
@@ -42,11 +42,11 @@ impl Turns {
         registry: &Registry,
         cx: &QueryContext<'_>,
         id: Id,
-        reads: &[Call],
+        reads: &[EncodedOperation],
         hold_ms: u32,
     ) -> bool {
         self.end(cx.session, id);
-        let reads = footprint(registry, cx.session, reads, |kind, Call { operation, body }| {
+        let reads = footprint(registry, cx.session, reads, |kind, EncodedOperation { operation, body }| {
             Some((kind.keys_read)(operation.number, body, None).map_or(Keys::ALL, |read| read.keys))
         });
         if self.0.len() >= MAX_TURNS || self.overlap(&reads) {
@@ -58,14 +58,22 @@ impl Turns {
     }
 
     /// Returns whether these commands change nothing that the holder of a turn reads.
-    pub(super) fn allow(&self, registry: &Registry, session: SessionId, commands: &[Call]) -> bool {
-        let writes = footprint(registry, session, commands, |kind, Call { operation, body }| {
-            match (kind.keys_written)(operation.number, body) {
+    pub(super) fn allow(
+        &self,
+        registry: &Registry,
+        session: SessionId,
+        commands: &[EncodedOperation],
+    ) -> bool {
+        let writes =
+            footprint(registry, session, commands, |kind, EncodedOperation { operation, body }| match (kind
+                .keys_written)(
+                operation.number,
+                body,
+            ) {
                 KeysWritten::Nothing => None,
                 KeysWritten::Sets(keys, _) | KeysWritten::Removes(keys, _) => Some(keys),
                 KeysWritten::Stores(_) | KeysWritten::Unknown => Some(Keys::ALL),
-            }
-        });
+            });
         !self.overlap(&writes)
     }
 
@@ -87,8 +95,8 @@ impl Turns {
 fn footprint(
     registry: &Registry,
     session: SessionId,
-    calls: &[Call],
-    keys_of: impl Fn(&Kind, &Call) -> Option<Keys>,
+    calls: &[EncodedOperation],
+    keys_of: impl Fn(&Kind, &EncodedOperation) -> Option<Keys>,
 ) -> Footprint {
     let mut footprint = Footprint::new();
     for call in calls {
