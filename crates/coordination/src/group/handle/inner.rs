@@ -266,7 +266,7 @@ impl GroupClient {
         let recovers = self.handle().session().client().is_some();
         self.ends.of(handle, || {
             let end = MembershipEnd { membership, recovers };
-            handle.events(move |index, event| end.hear(index, &event))
+            handle.events(move |index, event| end.on_event(index, &event))
         });
     }
 
@@ -373,7 +373,7 @@ struct MembershipEnd {
 }
 
 impl MembershipEnd {
-    fn hear(&self, index: Index, event: &Result<GroupEvent, ResourceError>) {
+    fn on_event(&self, index: Index, event: &Result<GroupEvent, ResourceError>) {
         if matches!(event, Ok(GroupEvent::Dismissed | GroupEvent::Deleted)) {
             self.end(index);
         }

@@ -93,7 +93,7 @@ struct Sink {
 }
 
 impl Sink {
-    fn hear(&self, event: Result<GroupEvent, ResourceError>) {
+    fn on_event(&self, event: Result<GroupEvent, ResourceError>) {
         match event {
             Ok(GroupEvent::Task { serve, task, name, body }) if self.serve.get() == Some(&serve) => {
                 self.pool.update(|state| state.schedule.add(Assignment { task, name, body }));
@@ -129,7 +129,7 @@ impl Server {
         let pool = Pool::new(Schedule::new(tasks.0.len()));
         let serve = Arc::new(OnceLock::new());
         let sink = Sink { pool: pool.clone(), serve: serve.clone() };
-        let events = handle.events(move |_, event| sink.hear(event));
+        let events = handle.events(move |_, event| sink.on_event(event));
         let names = tasks.0.keys().map(|name| (*name).to_owned()).collect();
         let begun = handle.command_numbered(&Serve { names }, |sequence| {
             serve.get_or_init(|| sequence);

@@ -264,7 +264,7 @@ impl Resource for Group {
         while let Some(id) = self.forget.next_due(cx, timer) {
             self.remove(cx, &id);
         }
-        self.fall_due(cx, timer);
+        self.send_due(cx, timer);
     }
 
     fn deletion_asked(&mut self, cx: &mut Context<'_>, _: bool) -> Deletion {
@@ -373,7 +373,7 @@ impl Apply<Join> for Group {
         }
         self.forget.clear(cx, &id);
         self.update(instance_of(client), |client| client.member = Some(id.clone()));
-        self.hand_out(cx, &id);
+        self.deliver_waiting(cx, &id);
         cx.confirm_delivery();
         Ok(id)
     }

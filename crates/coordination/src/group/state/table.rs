@@ -155,7 +155,7 @@ pub(super) struct Load {
 }
 
 impl Load {
-    pub(super) fn has_room_for(self, size: usize) -> bool {
+    pub(super) fn has_capacity_for(self, size: usize) -> bool {
         self.tasks < MAX_IN_PROGRESS && (self.bytes == 0 || self.bytes + size <= MAX_IN_PROGRESS_BYTES)
     }
 
@@ -209,7 +209,7 @@ impl Tasks {
     }
 
     /// Returns whether a further task fits into the group. Removes orphaned tasks until it does.
-    pub(super) fn make_room(&mut self, size: usize) -> bool {
+    pub(super) fn ensure_capacity(&mut self, size: usize) -> bool {
         while self.all.len() >= MAX_TASKS || self.bytes + size > TASK_BYTES {
             let Some(orphan) = self.indexes.orphans.get_max().copied() else { return false };
             self.take(orphan);

@@ -26,7 +26,7 @@ const HELD_PAUSE: Duration = Duration::from_millis(50);
 const HELD_CHECK: Index = Index::ZERO;
 
 /// Returns whether the caller of a task can take a large output now.
-fn has_room(cx: &Context<'_>, task: &Task) -> bool {
+fn can_receive_output(cx: &Context<'_>, task: &Task) -> bool {
     cx.backlog_bytes(task.call.session) < FULL_OUTBOX_BYTES
 }
 
@@ -76,7 +76,7 @@ impl Group {
     }
 
     /// Sends the scheduled tasks whose time has come, and held outputs.
-    pub(super) fn fall_due(&mut self, cx: &mut Context<'_>, timer: TimerId) {
+    pub(super) fn send_due(&mut self, cx: &mut Context<'_>, timer: TimerId) {
         while let Some(task) = self.tasks.due.next_due(cx, timer) {
             if task == HELD_CHECK {
                 self.release_held(cx);
@@ -84,14 +84,14 @@ impl Group {
             }
             self.tasks.set_stage(task, TaskStage::Waiting);
             if let Some(to) = self.tasks.all.get(&task).map(|task| task.to.clone()) {
-                self.hand_out(cx, &to);
+                self.deliver_waiting(cx, &to);
             }
         }
     }
 
     /// Sends a member its waiting tasks, each once, up to the limit of unfinished tasks. While the member
     /// serves no task at all, they go on waiting (L8).
-    pub(super) fn hand_out(&mut self, cx: &mut Context<'_>, id: &str) {
+    pub(super) fn deliver_waiting(&mut self, cx: &mut Context<'_>, id: &str) {
         let alive = self.members.get(id).filter(|member| member.status == Status::Alive);
         let Some(client) = alive.map(|member| member.client) else { return };
         let mut whole = self.tasks.load(id, None);
@@ -106,7 +106,7 @@ impl Group {
             // The room that stalls leave is only for tasks that a caller waits for.
             let is_orphan = waiting.stage == TaskStage::Orphaned;
             let load = if is_orphan { whole } else { moving };
-            if !load.has_room_for(waiting.size()) {
+            if !load.has_capacity_for(waiting.size()) {
                 return;
             }
             whole = whole.with(waiting.size());
@@ -148,7 +148,7 @@ impl Group {
     }
 
     /// Makes a task give way, because its caller waits no more. A scheduled task needs no caller.
-    fn give_way(&mut self, cx: &mut Context<'_>, index: Index) {
+    fn on_caller_gone(&mut self, cx: &mut Context<'_>, index: Index) {
         let Some(task) = self.tasks.all.get(&index) else { return };
         if task.stage == TaskStage::Held {
             self.tasks.take(index);
@@ -168,14 +168,14 @@ impl Group {
     /// Makes the tasks of an ended session give way.
     pub(super) fn caller_ended(&mut self, cx: &mut Context<'_>, session: SessionId) {
         for task in self.tasks.called_by(session) {
-            self.give_way(cx, task);
+            self.on_caller_gone(cx, task);
         }
     }
 
     /// Ends a task with a large output. While the caller's outbox is full, the output waits: it could end the
     /// caller's session.
     fn end_or_hold(&mut self, cx: &mut Context<'_>, index: Index, output: Bytes) {
-        if self.tasks.all.get(&index).is_some_and(|task| has_room(cx, task)) {
+        if self.tasks.all.get(&index).is_some_and(|task| can_receive_output(cx, task)) {
             return self.end_task(cx, index, &TaskEnd::Done(output));
         }
         if self.tasks.held_bytes() + output.len() > HELD_BYTES {
@@ -196,7 +196,7 @@ impl Group {
             if bytes >= RELEASED_BYTES {
                 break;
             }
-            if let Some(task) = self.tasks.all.get(&index).filter(|task| has_room(cx, task)) {
+            if let Some(task) = self.tasks.all.get(&index).filter(|task| can_receive_output(cx, task)) {
                 released.push((index, task.body.clone()));
                 bytes += size;
             }
@@ -231,7 +231,7 @@ impl Apply<Serve> for Group {
         let serving = Serving { serve: client.sequence, names: names.into_iter().collect() };
         self.update(instance_of(client), |client| client.serves = Serves::Legacy(serving));
         if let Some(id) = self.member_of(instance_of(client)) {
-            self.hand_out(cx, &id);
+            self.deliver_waiting(cx, &id);
         }
         true
     }
@@ -245,7 +245,7 @@ impl Apply<Report> for Group {
         };
         self.update(instance_of(client), |client| client.serves = Serves::Reporting(serving, stalls));
         if let Some(id) = self.member_of(instance_of(client)) {
-            self.hand_out(cx, &id);
+            self.deliver_waiting(cx, &id);
         }
     }
 }
@@ -280,7 +280,7 @@ impl Apply<Execute> for Group {
         if let Some(refusal) = refusal {
             return Verdict::Granted(TaskEnd::Refused(refusal));
         }
-        if !self.tasks.make_room(name.len() + body.len()) {
+        if !self.tasks.ensure_capacity(name.len() + body.len()) {
             return Verdict::Granted(TaskEnd::Refused(TaskRefusal::Busy));
         }
         let index = cx.index();
@@ -290,7 +290,7 @@ impl Apply<Execute> for Group {
         if is_scheduled {
             self.tasks.due.set(cx, index, Duration::from_millis(after_ms));
         } else {
-            self.hand_out(cx, &to);
+            self.deliver_waiting(cx, &to);
         }
         Verdict::Waiting
     }
@@ -312,7 +312,7 @@ impl Apply<Finish> for Group {
             }
             end => self.end_task(cx, task, &end),
         }
-        self.hand_out(cx, &id);
+        self.deliver_waiting(cx, &id);
         true
     }
 }
@@ -326,7 +326,7 @@ impl Apply<Cancel> for Group {
             self.tasks.take(index);
             self.tasks.due.clear(cx, &index);
         } else {
-            self.give_way(cx, index);
+            self.on_caller_gone(cx, index);
         }
         is_free
     }

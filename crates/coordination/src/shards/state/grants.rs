@@ -22,7 +22,7 @@ impl Grant {
 
 impl Shards {
     /// Returns the member and the process that should hold a shard now (L23).
-    pub(super) fn rightful_holder(&self, shard: &ShardId) -> Option<(MemberId, Caller)> {
+    pub(super) fn intended_holder(&self, shard: &ShardId) -> Option<(MemberId, Caller)> {
         let member = self.assignee(shard)?;
         let process = self.members.get(&member)?.process?;
         (!self.is_resizing() && !self.is_deleting).then_some((member, process))
@@ -37,7 +37,7 @@ impl Shards {
         }
         let mut recalls = BTreeMap::<Caller, Vec<_>>::new();
         for (shard, grant) in &self.grants.clone() {
-            if !grant.is_recalled && self.rightful_holder(shard) != Some((grant.member, grant.process)) {
+            if !grant.is_recalled && self.intended_holder(shard) != Some((grant.member, grant.process)) {
                 self.grants.insert(shard.clone(), Grant { is_recalled: true, ..*grant });
                 recalls.entry(grant.process).or_default().push((shard.clone(), grant.token));
             }
@@ -93,7 +93,7 @@ impl Shards {
     fn offer<'a>(&self, cx: &mut Context<'_>, shards: impl IntoIterator<Item = &'a ShardId>) {
         let mut offers = BTreeMap::<Caller, Vec<_>>::new();
         for shard in shards {
-            if let Some((_, process)) = self.rightful_holder(shard) {
+            if let Some((_, process)) = self.intended_holder(shard) {
                 offers.entry(process).or_default().push(shard.clone());
             }
         }
@@ -153,7 +153,7 @@ impl Apply<Claim> for Shards {
     ) -> Verdict<Option<u32>> {
         let claim = cx.caller();
         let process = Caller { sequence: process, ..claim };
-        let rightful = self.rightful_holder(&shard).filter(|(_, rightful)| *rightful == process);
+        let rightful = self.intended_holder(&shard).filter(|(_, rightful)| *rightful == process);
         let is_free = !self.grants.contains_key(&shard);
         // An expelled session would keep the shard unused until its timeout has passed.
         let Some((member, _)) = rightful.filter(|_| is_free && !cx.is_expelled(claim.session)) else {

@@ -20,12 +20,12 @@ use crate::shards::op::Fail;
 const FAILURE_THRESHOLD: u32 = 3;
 /// A shard must have failed for this long, so that a brief fault moves nothing.
 const MIN_FAILING: Duration = Duration::from_secs(5);
-const MIN_TRIAL: Duration = Duration::from_secs(10);
+const MIN_TEST_MOVE: Duration = Duration::from_secs(10);
 /// Time for which a failure or the end of a process counts, and the shortest loan.
-const MEMORY: Duration = Duration::from_secs(60);
+const FAILURE_WINDOW: Duration = Duration::from_secs(60);
 const MAX_LOAN: Duration = Duration::from_secs(300);
 /// Number of trials over which the shards of a crashing member are divided.
-const CRASH_TRIALS: usize = 8;
+const CRASH_TEST_MOVES: usize = 8;
 /// Time from a handler's failure until the review, which visits all shards.
 const REVIEW_DELAY: Duration = Duration::from_secs(1);
 /// Maximum bytes of a handler's error.
@@ -75,29 +75,33 @@ pub(super) enum Stage {
 }
 
 impl Case {
-    fn heir(&self) -> Option<MemberId> {
-        if let Stage::OnTrial(heir) | Stage::Lent(heir) = self.stage { Some(heir) } else { None }
+    fn substitute(&self) -> Option<MemberId> {
+        if let Stage::OnTrial(substitute) | Stage::Lent(substitute) = self.stage {
+            Some(substitute)
+        } else {
+            None
+        }
     }
 
     fn enter(&mut self, stage: Stage, now: ClusterTime) {
         self.stage = stage;
         self.since = now;
-        if self.heir().is_none() {
+        if self.substitute().is_none() {
             self.last = now;
         }
     }
 
     /// Returns the time without a failure after which the shard counts as running.
-    fn proof(&self) -> Duration {
-        MIN_TRIAL.max(self.interval.saturating_mul(2))
+    fn healthy_after(&self) -> Duration {
+        MIN_TEST_MOVE.max(self.interval.saturating_mul(2))
     }
 
     /// Returns the end of the stage. A loan lasts as long as the trouble has, so each is about twice the last.
     fn deadline(&self) -> ClusterTime {
         match self.stage {
-            Stage::AtHome | Stage::Faulty => self.last.plus(MEMORY),
-            Stage::OnTrial(_) => self.since.plus(self.proof()),
-            Stage::Lent(_) => self.since.plus(self.last.since(self.first).clamp(MEMORY, MAX_LOAN)),
+            Stage::AtHome | Stage::Faulty => self.last.plus(FAILURE_WINDOW),
+            Stage::OnTrial(_) => self.since.plus(self.healthy_after()),
+            Stage::Lent(_) => self.since.plus(self.last.since(self.first).clamp(FAILURE_WINDOW, MAX_LOAN)),
         }
     }
 
@@ -106,12 +110,12 @@ impl Case {
         self.stage == Stage::AtHome && self.failures >= FAILURE_THRESHOLD && has_lasted
     }
 
-    fn needs_trial(&self) -> bool {
+    fn needs_test_move(&self) -> bool {
         self.is_fresh && self.persists()
     }
 
     /// Returns the time of the last failure, if the shard keeps failing at its home and has got no trial.
-    pub(super) fn untried_failure(&self) -> Option<ClusterTime> {
+    pub(super) fn untested_failure(&self) -> Option<ClusterTime> {
         (self.persists() && self.last > self.since).then_some(self.last)
     }
 }
@@ -120,7 +124,7 @@ impl Shards {
     /// Returns the member that should work on a shard: its heir, or else its home.
     pub(super) fn assignee(&self, shard: &ShardId) -> Option<MemberId> {
         let home = self.slots.get(shard)?.member;
-        self.supervision.health.cases.get(shard).and_then(Case::heir).or(home)
+        self.supervision.health.cases.get(shard).and_then(Case::substitute).or(home)
     }
 
     pub(super) fn stage_of(&self, shard: &ShardId) -> Stage {
@@ -160,19 +164,20 @@ impl Shards {
     pub(super) fn review_health(&mut self, cx: &mut Context<'_>) {
         let now = cx.time();
         let ends = std::mem::take(&mut self.supervision.health.ends).into_iter();
-        let ends = ends.filter(|(id, (end, _))| self.members.contains_key(id) && now.since(*end) < MEMORY);
+        let ends =
+            ends.filter(|(id, (end, _))| self.members.contains_key(id) && now.since(*end) < FAILURE_WINDOW);
         self.supervision.health.ends = ends.collect();
         let cases = std::mem::take(&mut self.supervision.health.cases).into_iter();
         let cases =
             cases.filter_map(|(shard, case)| self.advance(now, &shard, case).map(|case| (shard, case)));
         let mut cases = Vec::from_iter(cases);
-        if cases.iter().any(|(_, case)| case.needs_trial()) {
-            self.begin_trials(now, &mut cases);
+        if cases.iter().any(|(_, case)| case.needs_test_move()) {
+            self.start_test_moves(now, &mut cases);
         }
         let health = &mut self.supervision.health;
         health.cases =
             cases.into_iter().map(|(shard, case)| (shard, Case { is_fresh: false, ..case })).collect();
-        let ends = health.ends.values().map(|(end, _)| end.plus(MEMORY));
+        let ends = health.ends.values().map(|(end, _)| end.plus(FAILURE_WINDOW));
         match health.cases.values().map(Case::deadline).chain(ends).min() {
             Some(next) => health.review.set(cx, (), next.since(now).max(REVIEW_DELAY)),
             None => health.review.clear_all(cx),
@@ -189,12 +194,12 @@ impl Shards {
         if may_be_fixed || self.slots.get(shard)?.member != Some(case.home) {
             return None;
         }
-        if case.heir().is_some_and(|heir| !self.members.contains_key(&heir)) {
+        if case.substitute().is_some_and(|substitute| !self.members.contains_key(&substitute)) {
             case.enter(Stage::AtHome, now);
         } else if now >= case.deadline() {
             let next = match case.stage {
                 Stage::AtHome | Stage::Faulty => return None,
-                Stage::OnTrial(heir) if self.is_served_by(shard, heir) => Stage::Lent(heir),
+                Stage::OnTrial(substitute) if self.is_served_by(shard, substitute) => Stage::Lent(substitute),
                 Stage::Lent(_) if end.is_some() => case.stage,
                 Stage::OnTrial(_) | Stage::Lent(_) => Stage::AtHome,
             };
@@ -205,12 +210,13 @@ impl Shards {
 
     /// Returns the members at which a trial can show something, each after its number of shards. If there is none,
     /// the fault is probably shared.
-    fn heirs(&self, now: ClusterTime, cases: &[(ShardId, Case)]) -> BTreeSet<(usize, MemberId)> {
-        let is_failing = |case: &&Case| case.heir().is_some() || now.since(case.last) < case.proof();
+    fn substitutes(&self, now: ClusterTime, cases: &[(ShardId, Case)]) -> BTreeSet<(usize, MemberId)> {
+        let is_failing =
+            |case: &&Case| case.substitute().is_some() || now.since(case.last) < case.healthy_after();
         let cases = || cases.iter().map(|(_, case)| case);
         let own = tally(self.slots.values().filter_map(|slot| slot.member));
         let failing = tally(cases().filter(is_failing).map(|case| case.home));
-        let borrowed = tally(cases().filter_map(Case::heir));
+        let borrowed = tally(cases().filter_map(Case::substitute));
         let sound = self.members.iter().filter(|(id, member)| {
             // A process without terms reports no failures.
             let reports = member.process.is_some_and(|process| self.terms_of(process).is_some());
@@ -223,23 +229,28 @@ impl Shards {
     }
 
     /// A trial after a crash can end the heir's process. So there is one at a time, with few shards and one heir.
-    fn begin_trials(&self, now: ClusterTime, cases: &mut [(ShardId, Case)]) {
-        let mut heirs = self.heirs(now, cases);
+    fn start_test_moves(&self, now: ClusterTime, cases: &mut [(ShardId, Case)]) {
+        let mut substitutes = self.substitutes(now, cases);
         let is_risky = |case: &Case| case.error.is_none() && matches!(case.stage, Stage::OnTrial(_));
         let is_heir_at_risk = cases.iter().any(|(_, case)| is_risky(case));
-        let due = cases.iter_mut().map(|(_, case)| case).filter(|case| case.needs_trial());
+        let due = cases.iter_mut().map(|(_, case)| case).filter(|case| case.needs_test_move());
         let (crashed, failed): (Vec<_>, Vec<_>) = due.partition(|case| case.error.is_none());
-        if !is_heir_at_risk && let Some((_, heir)) = heirs.first() {
-            for case in crashed.into_iter().take(self.slots.len().div_ceil(CRASH_TRIALS * self.members.len()))
+        if !is_heir_at_risk && let Some((_, substitute)) = substitutes.first() {
+            for case in
+                crashed.into_iter().take(self.slots.len().div_ceil(CRASH_TEST_MOVES * self.members.len()))
             {
-                case.enter(Stage::OnTrial(*heir), now);
+                case.enter(Stage::OnTrial(*substitute), now);
             }
         }
         for case in failed {
-            let Some(&(load, heir)) = heirs.iter().find(|(_, heir)| *heir != case.home) else { continue };
-            heirs.remove(&(load, heir));
-            heirs.insert((load + 1, heir));
-            case.enter(Stage::OnTrial(heir), now);
+            let Some(&(load, substitute)) =
+                substitutes.iter().find(|(_, substitute)| *substitute != case.home)
+            else {
+                continue;
+            };
+            substitutes.remove(&(load, substitute));
+            substitutes.insert((load + 1, substitute));
+            case.enter(Stage::OnTrial(substitute), now);
         }
     }
 }

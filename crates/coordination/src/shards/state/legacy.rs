@@ -35,7 +35,7 @@ const FIRST_SUSPENSION: Duration = Duration::from_secs(30);
 const MAX_SUSPENSION: Duration = Duration::from_secs(300);
 const PROBATION: Duration = Duration::from_secs(60);
 /// Time without trouble after which a record is removed.
-const RECORD_MEMORY: Duration = Duration::from_secs(600);
+const RECORD_RETENTION: Duration = Duration::from_secs(600);
 /// Minimum time between two examinations of a member, each of which visits all shards.
 const HEALTH_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_RECORDS: usize = 2 * MOST_MEMBERS;
@@ -137,7 +137,7 @@ impl Health {
         let record = self.records.entry(name.into()).or_default();
         record.release = release;
         if record.standing == HealthStatus::Trusted {
-            self.reviews.set(cx, name.into(), RECORD_MEMORY);
+            self.reviews.set(cx, name.into(), RECORD_RETENTION);
         }
         Some(record)
     }
@@ -158,7 +158,7 @@ impl Health {
 impl Shards {
     /// Returns whether a member could take the shards of an unhealthy one. If none can, the fault is probably
     /// shared.
-    fn has_sound_member(&self, now: ClusterTime, beside: &str, quiet: Duration) -> bool {
+    fn has_healthy_member(&self, now: ClusterTime, beside: &str, quiet: Duration) -> bool {
         let share = self.slots.len().div_ceil(self.members.len().max(1));
         let is_sound = |member: &Member| {
             let Some(process) = member.process.filter(|_| member.name != beside) else { return false };
@@ -193,7 +193,7 @@ impl Shards {
         let lives = record.short_lives;
         if lives >= FAILURE_THRESHOLD
             && health.suspension_of(name).is_none()
-            && self.has_sound_member(cx.time(), name, MIN_QUIET)
+            && self.has_healthy_member(cx.time(), name, MIN_QUIET)
         {
             let reason = format!("its last {lives} processes or sessions have each ended within a minute");
             self.supervision.legacy.suspend(cx, name, reason);
@@ -225,7 +225,7 @@ impl Shards {
         let count = gone.len();
         if count >= FAILURE_THRESHOLD as usize
             && !records.contains_key(name)
-            && self.has_sound_member(now, name, MIN_QUIET)
+            && self.has_healthy_member(now, name, MIN_QUIET)
         {
             let reason = format!("{count} members of its release have each ended within a minute");
             self.supervision.legacy.record(cx, name, release);
@@ -240,7 +240,7 @@ impl Shards {
             let Some(mut record) = records.remove(&name) else { continue };
             let (standing, time) = match record.standing {
                 HealthStatus::Suspended { .. } => (HealthStatus::OnProbation, PROBATION),
-                HealthStatus::OnProbation => (HealthStatus::Trusted, RECORD_MEMORY),
+                HealthStatus::OnProbation => (HealthStatus::Trusted, RECORD_RETENTION),
                 HealthStatus::Trusted => continue,
             };
             record.standing = standing;
@@ -289,7 +289,7 @@ impl Shards {
         record.strikes.insert(shard, RecentFailures { count, first, last: now });
         record.last_failure = now;
         let is_due = count >= FAILURE_THRESHOLD && now >= record.next_examination;
-        if is_due && self.has_sound_member(now, &name, quiet) && self.examine(now, grant.member, &name) {
+        if is_due && self.has_healthy_member(now, &name, quiet) && self.examine(now, grant.member, &name) {
             let error = &error[..error.floor_char_boundary(ERROR_BYTES)];
             self.supervision.legacy.suspend(cx, &name, format!("most of its handlers keep failing: {error}"));
             self.rebalance(cx, None);

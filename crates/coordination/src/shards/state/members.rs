@@ -47,7 +47,7 @@ impl Shards {
                 && active == Some(*process)
             {
                 let release = terms.as_ref().and_then(|(terms, _)| terms.release.as_deref());
-                self.end_life(cx, member, release, departure, has_lost_session);
+                self.note_process_exit(cx, member, release, departure, has_lost_session);
                 let has_grace = departure == Departure::Restart
                     && !self.newcomers().is_waiting(member)
                     && !self.is_replaced(cx, member);
@@ -92,7 +92,7 @@ impl Shards {
         match process {
             Some(process) => {
                 self.note_return(cx, &name, process);
-                self.begin_life(cx, member, process);
+                self.note_process_start(cx, member, process);
             }
             None => self.absences.set(cx, member, grace),
         }
@@ -148,7 +148,7 @@ impl Shards {
         }
         self.absences.clear(cx, &member);
         self.note_return(cx, &name, caller);
-        self.begin_life(cx, member, caller);
+        self.note_process_start(cx, member, caller);
         self.members.insert(member, Member { name: name.clone(), process: Some(caller) });
         if known.is_none() {
             self.note_newcomer(cx, &name, caller);

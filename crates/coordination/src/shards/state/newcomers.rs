@@ -89,7 +89,7 @@ impl Newcomers {
     }
 
     /// Returns whether new members keep ending early, with or without a hand-over.
-    pub(super) fn keep_ending(&self, now: ClusterTime) -> bool {
+    pub(super) fn keep_exiting_early(&self, now: ClusterTime) -> bool {
         self.has_crash_loop(now) || self.turnover.is_looping(now)
     }
 
@@ -143,7 +143,7 @@ impl Shards {
     }
 
     /// Notes that a process has become the active one of its member.
-    pub(super) fn begin_life(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
+    pub(super) fn note_process_start(&mut self, cx: &mut Context<'_>, member: MemberId, process: Caller) {
         if !cx.is_on(Feature::OneShare) {
             return;
         }
@@ -232,7 +232,7 @@ impl Shards {
     }
 
     /// Notes that the active process of a member has ended.
-    pub(super) fn end_life(
+    pub(super) fn note_process_exit(
         &mut self,
         cx: &mut Context<'_>,
         member: MemberId,

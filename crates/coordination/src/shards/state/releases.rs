@@ -95,7 +95,7 @@ impl Shards {
         // does. Names that joined after the rollout's newest member belong to the loop.
         let is_clean_rollout = || changed <= newest && self.clean_peers(newest, process).next().is_some();
         if self.supervision.deployment.is_empty()
-            || !self.newcomers().keep_ending(cx.time())
+            || !self.newcomers().keep_exiting_early(cx.time())
             || is_clean_rollout()
         {
             self.supervision.deployment.set(cx, (), DEPLOYMENT_PAUSE);

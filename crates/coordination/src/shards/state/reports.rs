@@ -76,7 +76,7 @@ impl Shards {
             self.supervision.health.cases.iter().filter(|(_, case)| case.stage == Stage::Faulty)
         {
             // An entry needs a session, and the shard may just have ended that of its member.
-            let holder = self.rightful_holder(shard).map(|(_, process)| process);
+            let holder = self.intended_holder(shard).map(|(_, process)| process);
             let Some(process) = holder.or_else(|| self.processes.keys().next().copied()) else { continue };
             let error = case.error.as_deref().unwrap_or(CRASH);
             // Other versions match on "shard ", so never reword it.
@@ -86,9 +86,9 @@ impl Shards {
     }
 
     /// Returns why a shard stays without a working owner, and the time of its last failure.
-    fn idleness(&self, shard: &ShardId) -> Option<(&'static str, Option<ClusterTime>)> {
+    fn idle_reason(&self, shard: &ShardId) -> Option<(&'static str, Option<ClusterTime>)> {
         let health = &self.supervision.health;
-        if let Some(last) = health.cases.get(shard).and_then(Case::untried_failure) {
+        if let Some(last) = health.cases.get(shard).and_then(Case::untested_failure) {
             return Some(("handlers or processes keep failing", Some(last)));
         }
         let member = self.assignee(shard)?;
@@ -111,7 +111,7 @@ impl Shards {
         let Some(process) = self.processes.keys().next() else { return };
         let mut causes = BTreeMap::<_, (Vec<_>, _)>::new();
         for shard in self.slots.keys() {
-            let Some((cause, failure)) = self.idleness(shard) else { continue };
+            let Some((cause, failure)) = self.idle_reason(shard) else { continue };
             let (shards, last) = causes.entry(cause).or_default();
             shards.push(shard);
             *last = failure.max(*last);

@@ -248,7 +248,7 @@ impl Fleet {
         }
         let shards = self.server.shards();
         for shard in shards.slots.keys().filter(|shard| !shards.grants.contains_key(*shard)) {
-            let Some((_, join)) = shards.rightful_holder(shard) else { continue };
+            let Some((_, join)) = shards.intended_holder(shard) else { continue };
             if let Some(process) = self.processes.iter_mut().find(|it| it.join == join && it.expiry.is_none())
             {
                 let claim = Claim { process: join.sequence, shard: shard.clone() };

@@ -145,11 +145,11 @@ impl Fleet {
                 None => counts.is_empty(),
             });
         let is_still =
-            rested.server.next_timer().is_none() && !end.newcomers().keep_ending(rested.server.now);
+            rested.server.next_timer().is_none() && !end.newcomers().keep_exiting_early(rested.server.now);
         self.require(Promise::ComesToRest, is_even && is_served && is_still, || format!("{:?}", *end));
 
         let is_calm = self.processes.len() == self.live().count() && shards.newcomers().waits.is_empty();
-        if shards.newcomers().keep_ending(self.server.now)
+        if shards.newcomers().keep_exiting_early(self.server.now)
             && self.knows_releases
             && is_calm
             && loads(&shards) == counts
