@@ -137,7 +137,7 @@ impl MapError {
 
     /// Sets the effect of an error from decoding an entry. Only the call that decodes the entry knows whether
     /// it has written.
-    pub(super) fn of_call_that_is(self, effect: Effect) -> Self {
+    pub(super) fn with_effect(self, effect: Effect) -> Self {
         match (self, effect) {
             (MapError::Unreadable(entry), _) => {
                 Unreadable { reason: entry.reason.with_effect(effect), ..entry }.into()
@@ -155,7 +155,7 @@ impl MapError {
     /// describes these steps.
     pub(super) fn after_steps(self, progress: &str) -> Self {
         match self {
-            MapError::Unreadable(_) => self.of_call_that_is(Effect::Unknown),
+            MapError::Unreadable(_) => self.with_effect(Effect::Unknown),
             error => ResourceError::PartlyDone(format!("{progress}; the next step: {error}")).into(),
         }
     }

@@ -46,7 +46,7 @@ impl PendingWrite {
         let (_, written) = self.reply.await?;
         let effect = if written.done { Effect::Done } else { Effect::NotDone };
         let before = written.before.map(|entry| read_entry(self.encoding, &self.key, &entry));
-        before.transpose().map_err(|error| error.of_call_that_is(effect))
+        before.transpose().map_err(|error| error.with_effect(effect))
     }
 }
 

@@ -274,7 +274,7 @@ where
         loop {
             let held = self.backend.get_to_update(&mut update, key.clone()).await?;
             let next = update.decide(|| decide(&key, held.as_ref()));
-            let next = next.map_err(|error| error.of_call_that_is(Effect::NotDone))?;
+            let next = next.map_err(|error| error.with_effect(Effect::NotDone))?;
             let (value, result) = match next {
                 Next::Write(value, result) => (value, result),
                 Next::Keep(result) => return Ok(result),

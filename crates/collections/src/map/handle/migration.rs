@@ -111,7 +111,7 @@ where
         for change in self.copied.iter().flat_map(|copied| copied.diff(&held)).collect::<Vec<_>>() {
             match self.submit(change) {
                 Ok(write) => writes.outstanding.push_back(write),
-                Err(error) => writes.failure = Some(error.of_call_that_is(Effect::NotDone)),
+                Err(error) => writes.failure = Some(error.with_effect(Effect::NotDone)),
             }
             number += 1;
             writes.wait_until(MAX_OUTSTANDING - 1).await;

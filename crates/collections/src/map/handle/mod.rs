@@ -220,7 +220,7 @@ where
         let encoding = self.backend.encoding();
         async move {
             let removed = removed.await?.into_iter().map(|(key, entry)| read(encoding, &key, &entry));
-            removed.collect::<Result<_, _>>().map_err(|error| error.of_call_that_is(Effect::Done))
+            removed.collect::<Result<_, _>>().map_err(|error| error.with_effect(Effect::Done))
         }
     }
 

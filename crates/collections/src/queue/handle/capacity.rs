@@ -48,7 +48,7 @@ impl Demand {
         self.completes_task = true;
     }
 
-    pub(super) fn places(&self) -> u64 {
+    pub(super) fn task_count(&self) -> u64 {
         self.without_key + self.keys.len() as u64
     }
 
@@ -62,20 +62,20 @@ impl Demand {
 /// A batch that the queue would reject even if workers had finished all other tasks.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Oversized {
-    places: u64,
+    task_count: u64,
     capacity: u64,
 }
 
 impl Oversized {
     /// Finds out why `queue` rejected a batch as full, and notes the result for workers. Returns `None` if the
     /// batch may fit later, or if the capacity can't be read.
-    pub(super) async fn check(queue: &Handle<Queue>, places: u64, competes: bool) -> Option<Oversized> {
+    pub(super) async fn check(queue: &Handle<Queue>, task_count: u64, competes: bool) -> Option<Oversized> {
         // A single task is never too many. A queue with a capacity of zero simply counts as full.
-        let found = if places > 1 { status(queue).await.ok() } else { None };
+        let found = if task_count > 1 { status(queue).await.ok() } else { None };
         let capacity = found.and_then(|found| QueueSettings::from(found.settings).get_capacity());
         let oversized = capacity
-            .filter(|capacity| places + u64::from(competes) > *capacity)
-            .map(|capacity| Oversized { places, capacity });
+            .filter(|capacity| task_count + u64::from(competes) > *capacity)
+            .map(|capacity| Oversized { task_count, capacity });
         rejections::note(oversized);
         oversized
     }
@@ -83,9 +83,9 @@ impl Oversized {
 
 impl fmt::Display for Oversized {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Oversized { places, capacity } = self;
-        write!(f, "a batch of {places} can never fit, because the queue's capacity is {capacity}")?;
-        if places <= capacity {
+        let Oversized { task_count, capacity } = self;
+        write!(f, "a batch of {task_count} can never fit, because the queue's capacity is {capacity}")?;
+        if task_count <= capacity {
             f.write_str(" and the running task counts toward it")?;
         }
         f.write_str("; submit fewer at a time, or raise the capacity")

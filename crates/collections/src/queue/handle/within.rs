@@ -98,7 +98,7 @@ impl<T: Serialize + DeserializeOwned> QueueWithin<'_, T> {
 fn change_demand(scope: &Scope<'_, Queue>, queue: &Handle<Queue>, change: impl FnOnce(&mut Demand)) {
     let (places, competes) = scope.local(|demand: &mut Demand| {
         change(demand);
-        (demand.places(), demand.competes_with_handler(queue))
+        (demand.task_count(), demand.competes_with_handler(queue))
     });
     let queue = queue.clone();
     scope.diagnose_with(move |refusal| {

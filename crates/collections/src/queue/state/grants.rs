@@ -86,11 +86,11 @@ impl Queue {
             || (self.has_task(cx) && !cx.is_congested(taker.session) && self.next_taker(cx).is_none());
         let asks_once = matches!(wait, Wait::No | Wait::Milliseconds(0));
         if is_first
-            && (asks_once || !self.is_resting(taker.session, cx.time()))
-            && (asks_once || !self.awaits_legacy_trial(cx, taker.session))
+            && (asks_once || !self.is_throttled(taker.session, cx.time()))
+            && (asks_once || !self.awaits_legacy_peer_attempt(cx, taker.session))
             && self.is_open(cx.time())
             && !cx.is_expelled(taker.session)
-            && let Some(item) = self.hand_out(cx, taker, claim)
+            && let Some(item) = self.deliver(cx, taker, claim)
         {
             return Verdict::Granted(Given::Item(item));
         }
@@ -120,8 +120,8 @@ impl Queue {
         self.takers.commands().find(|taker| {
             let claim = self.extension.claims.get(taker).copied();
             is_reachable(cx, taker)
-                && !self.is_resting(taker.session, cx.time())
-                && !self.awaits_legacy_trial(cx, taker.session)
+                && !self.is_throttled(taker.session, cx.time())
+                && !self.awaits_legacy_peer_attempt(cx, taker.session)
                 && self.next_for(cx, *taker, claim).is_some()
         })
     }
@@ -134,7 +134,7 @@ impl Queue {
             let Some(taker) = self.next_taker(cx) else {
                 // An expelled session stays out of reach, so a later check would find the same.
                 let may_return = |taker: Caller| {
-                    (!is_reachable(cx, &taker) || self.awaits_legacy_trial(cx, taker.session))
+                    (!is_reachable(cx, &taker) || self.awaits_legacy_peer_attempt(cx, taker.session))
                         && !cx.is_expelled(taker.session)
                 };
                 let needs_check = self.takers.commands().any(may_return);
@@ -152,7 +152,7 @@ impl Queue {
             }
             self.takers.leave(cx, taker);
             let claim = self.extension.claims.remove(&taker);
-            if let Some(item) = self.hand_out(cx, taker, claim) {
+            if let Some(item) = self.deliver(cx, taker, claim) {
                 bytes += item.value.len() + ITEM_BYTES;
                 decide(cx, taker, Verdict::Granted(Given::Item(item)));
             }
@@ -173,11 +173,11 @@ impl Queue {
     }
 
     /// Gives the next task to a request. A late owner of the task loses it (L15).
-    fn hand_out(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
+    fn deliver(&mut self, cx: &mut Context<'_>, taker: Caller, claim: Option<Reader>) -> Option<Item> {
         let now = cx.time();
         let id = self.next_for(cx, taker, claim)?;
         if let Some(reader) = claim {
-            self.note_hand_out(cx, taker.session, reader, id);
+            self.note_delivery(cx, taker.session, reader, id);
         }
         let mut task = self.waiting.remove(id)?;
         self.revoke(cx, id);
@@ -302,7 +302,7 @@ impl Queue {
     }
 
     /// Handles the end of a grant's patience, or its time limit (L17).
-    pub(super) fn time_is_up(&mut self, cx: &mut Context<'_>, owner: Caller) {
+    pub(super) fn on_timeout(&mut self, cx: &mut Context<'_>, owner: Caller) {
         let Some(Grant { task: id, lease: Some(lease), .. }) = self.grants.get(&owner).copied() else {
             self.take_back(cx, owner, Returned::TooSlow);
             return;

@@ -10,7 +10,7 @@ use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
 /// Proofs after which a further failure makes a worker sick. Flaky tasks give fewer by chance.
-const MIN_PROOFS: u32 = 3;
+const UNHEALTHY_THRESHOLD: u32 = 3;
 /// A proof adds this multiple of the time that the other worker has needed.
 const PENALTY_FACTOR: u32 = 4;
 /// Each pause takes half of the penalty, so a repaired worker waits for half of this at most.
@@ -42,7 +42,7 @@ pub(super) struct Streak {
 }
 
 impl Health {
-    pub(super) fn is_resting(&self, worker: SessionId, now: ClusterTime) -> bool {
+    pub(super) fn is_throttled(&self, worker: SessionId, now: ClusterTime) -> bool {
         self.streaks.get(&worker).is_some_and(|streak| now < streak.resumes_at)
     }
 
@@ -55,7 +55,7 @@ impl Health {
     }
 
     /// Returns whether another worker's success at the task would be a proof for which 0.1.4 waits.
-    pub(super) fn needs_trial(&self, worker: SessionId, task: Index) -> bool {
+    pub(super) fn needs_peer_attempt(&self, worker: SessionId, task: Index) -> bool {
         let Some(&(other, entry)) = self.failures.get(&task) else { return false };
         other == worker
             && self.streaks.get(&worker).is_some_and(|streak| streak.since <= entry && !streak.has_killed)
@@ -65,7 +65,7 @@ impl Health {
         self.streaks.values().map(|streak| streak.resumes_at)
     }
 
-    pub(super) fn sick_workers(&self) -> impl Iterator<Item = (&SessionId, &Streak)> {
+    pub(super) fn confirmed_unhealthy_workers(&self) -> impl Iterator<Item = (&SessionId, &Streak)> {
         self.streaks.iter().filter(|(_, streak)| streak.is_sick)
     }
 
@@ -79,7 +79,7 @@ impl Health {
     pub(super) fn note_failure(&mut self, worker: SessionId, task: Index, entry: Index, is_last: bool) {
         self.failures.insert(task, (worker, entry));
         let streak = self.streaks.entry(worker).or_insert(Streak { since: entry, ..Streak::default() });
-        streak.is_sick = streak.proofs >= MIN_PROOFS;
+        streak.is_sick = streak.proofs >= UNHEALTHY_THRESHOLD;
         streak.has_killed |= is_last;
         if self.streaks.len() > MAX_STREAKS
             && let Some((&oldest, _)) = self.streaks.iter().min_by_key(|(_, streak)| streak.since)

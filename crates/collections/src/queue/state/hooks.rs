@@ -29,7 +29,7 @@ impl Queue {
     }
 
     /// Returns whether the queue stays when no session has it open.
-    pub(super) fn outlasts_sessions(&self) -> bool {
+    pub(super) fn survives_sessions(&self) -> bool {
         let has_own_settings = self.is_extended() && self.settings != QueueSettings::default();
         let keeps_settings = self.extension.is_configured || has_own_settings || self.pacing.is_paused;
         let keeps_records = !self.extension.schedules.is_empty() || self.has_imported();
@@ -115,7 +115,7 @@ impl Queue {
         command: u16,
         body: &Bytes,
     ) -> Option<SizeChange> {
-        if measure == Measure::Memory && !self.outlasts_sessions() && self.gets_settings(command, body) {
+        if measure == Measure::Memory && !self.survives_sessions() && self.gets_settings(command, body) {
             return Some(SizeChange::adding(NODES_MEMORY));
         }
         let id = match command {

@@ -21,7 +21,7 @@ use crate::queue::op::{
 impl Queue {
     /// Adds an item at the end, and returns its id.
     fn push(&mut self, cx: &mut Context<'_>, value: Bytes) -> Result<Index, Full> {
-        if !self.has_room() {
+        if !self.has_capacity() {
             return Err(Full);
         }
         let task = Task::plain(value, self.is_extended().then(|| cx.time()));
@@ -102,7 +102,7 @@ impl Apply<Done> for Queue {
         let lease = self.grants.get(&owner).and_then(|grant| grant.lease);
         let Some((id, task)) = self.take_from(cx, owner) else { return false };
         let now = cx.time();
-        let ends_pause = self.is_resting(owner.session, now);
+        let ends_pause = self.is_throttled(owner.session, now);
         let run_time = lease.map(|lease| now.since(lease.since)).unwrap_or_default();
         self.health.note_success(owner.session, id, run_time);
         self.pacing.legacy.note_success(owner.session, now);
@@ -198,8 +198,8 @@ pub(super) fn page(tasks: &OrdMap<Index, Task>, after: Index) -> impl Iterator<I
     let mut bytes = 0;
     let behind = tasks.range((Excluded(after), Unbounded)).map(|(id, task)| (*id, task));
     behind.take_while(move |(_, task)| {
-        let has_room = bytes < BYTES_PER_ENTRY;
+        let has_capacity = bytes < BYTES_PER_ENTRY;
         bytes += task.bytes();
-        has_room
+        has_capacity
     })
 }

@@ -46,7 +46,7 @@ impl Queue {
 
     /// Notes that a worker receives a task, which must still be waiting. A release restarts the wait, unless
     /// the worker will probably return the task because it can't decode it.
-    pub(super) fn note_hand_out(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader, id: Index) {
+    pub(super) fn note_delivery(&mut self, cx: &Context<'_>, worker: SessionId, reader: Reader, id: Index) {
         if cx.is_on(Feature::BoundedWaits)
             && self.released_to(cx, worker) == Some(id)
             && self.waiting.tasks().get(&id).is_some_and(|task| task.decliners().may_be_read_by(reader))
@@ -143,7 +143,7 @@ impl Queue {
     }
 
     fn can_receive(&self, cx: &Context<'_>, taker: &Caller) -> bool {
-        is_reachable(cx, taker) && !self.is_resting(taker.session, cx.time())
+        is_reachable(cx, taker) && !self.is_throttled(taker.session, cx.time())
     }
 }
 

@@ -207,7 +207,7 @@ impl Resource for Queue {
             decide(cx, taker, Verdict::Refused(Refusal::TimedOut));
         }
         while let Some(owner) = self.late.next_due(cx, timer) {
-            self.time_is_up(cx, owner);
+            self.on_timeout(cx, owner);
         }
         self.outcomes.expire(cx, timer);
         // The alarm only has to be cleared: `serve` hands out what has become due.
@@ -231,7 +231,7 @@ impl Resource for Queue {
     }
 
     fn is_idle(&self) -> bool {
-        self.takers.is_empty() && !self.outlasts_sessions()
+        self.takers.is_empty() && !self.survives_sessions()
     }
 
     fn participants(&self, list: &mut Participants) {
@@ -284,7 +284,7 @@ impl Queue {
         self.waiting.len() + self.in_hand.len() + self.dead.len()
     }
 
-    fn has_room(&self) -> bool {
+    fn has_capacity(&self) -> bool {
         self.settings.limits.capacity.is_none_or(|capacity| (self.len() as u64) < capacity)
     }
 

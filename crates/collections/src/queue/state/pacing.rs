@@ -66,8 +66,8 @@ impl Queue {
             .min()
     }
 
-    pub(super) fn is_resting(&self, worker: SessionId, now: ClusterTime) -> bool {
-        self.health.is_resting(worker, now) || self.pacing.legacy.is_resting(worker, now)
+    pub(super) fn is_throttled(&self, worker: SessionId, now: ClusterTime) -> bool {
+        self.health.is_throttled(worker, now) || self.pacing.legacy.is_throttled(worker, now)
     }
 
     pub(super) fn attempts_left(&self, task: &Task) -> Option<u32> {

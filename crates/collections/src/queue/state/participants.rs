@@ -28,7 +28,7 @@ impl Queue {
                 None => waiter.since_entry(*id),
             };
         }
-        for (worker, streak) in self.health.sick_workers() {
+        for (worker, streak) in self.health.confirmed_unhealthy_workers() {
             // A worker that has stopped may keep its session.
             if of_session(&self.extension.claims, *worker).is_empty()
                 && of_session(&self.grants, *worker).is_empty()

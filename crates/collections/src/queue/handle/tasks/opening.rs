@@ -27,7 +27,7 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
     let found = declare(handle, own).await?;
     let Some(wanted) = wanted.filter(|wanted| *wanted != found) else { return Ok(()) };
     // Of all settings, only a capacity concerns a producer. Released programs rely on that refusal.
-    if own.is_none() && (found.get_capacity().is_none() || !are_insisted_on(handle).await?) {
+    if own.is_none() && (found.get_capacity().is_none() || !are_declared(handle).await?) {
         return Ok(());
     }
     let path = handle.path().to_owned();
@@ -52,7 +52,7 @@ async fn agree(handle: &Handle<Queue>, wanted: Option<QueueSettings>) -> Result<
 
 /// Returns whether a client has declared the settings since the queue was last empty and unused. Servers up to
 /// 0.1.2 can't tell.
-async fn are_insisted_on(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
+async fn are_declared(handle: &Handle<Queue>) -> Result<bool, ResourceError> {
     match handle.query(&Status {}, Consistency::Linearizable).reply().await {
         Err(ResourceError::NotUnderstood { .. }) => Ok(false),
         status => Ok(status?.overview.is_timing_declared),

@@ -331,7 +331,7 @@ impl<T: Serialize + DeserializeOwned> DistributedTaskQueue<T> {
         let submit = |tasks: Vec<FullTask>| (tasks.len(), add(self.handle(), tasks));
         let mut demand = Demand::default();
         tasks.iter().flatten().for_each(|(task, _)| demand.add(task));
-        let (places, competes) = (demand.places(), demand.competes_with_handler(self.handle()));
+        let (places, competes) = (demand.task_count(), demand.competes_with_handler(self.handle()));
         let commands = tasks.map(|tasks| batches(tasks, max_bytes).into_iter().map(submit).collect());
         let queue = self.handle().clone();
         async move {

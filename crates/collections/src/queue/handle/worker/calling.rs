@@ -17,22 +17,22 @@ use super::failure::Failure;
 
 pin_project! {
     /// The future `F` of a call, which is `Send` if the future `W` of the same call by value is.
-    pub(super) struct Call<F, W> {
+    pub(super) struct HandlerFuture<F, W> {
         #[pin]
         future: F,
         witness: PhantomData<W>,
     }
 }
 
-// SAFETY: only the functions below create a `Call`. `W` holds the handler, and the same locals across the
+// SAFETY: only the functions below create a `HandlerFuture`. `W` holds the handler, and the same locals across the
 // same awaits as `F`. Beyond these, `F` only refers to what the handler owns or borrows. For `call_mut`, that
 // borrow is exclusive, so it is as `Send` as `&mut H`. For `call_shared`, `W` also holds a `&H`, so the
 // handler must be `Sync`. On stable Rust only closures, functions and pointers to them implement the
 // `AsyncFn` traits, so no handler has two different bodies.
 #[expect(unsafe_code, reason = "no bound can name the future of an async closure")]
-unsafe impl<F, W: Send> Send for Call<F, W> {}
+unsafe impl<F, W: Send> Send for HandlerFuture<F, W> {}
 
-impl<F: Future, W> Future for Call<F, W> {
+impl<F: Future, W> Future for HandlerFuture<F, W> {
     type Output = F::Output;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
@@ -48,21 +48,21 @@ fn result_of<A, W>(_: fn(A) -> W) -> PhantomData<W> {
 pub(super) fn call_mut<'h, H, T, R>(
     handler: &'h mut H,
     task: T,
-) -> Call<impl Future<Output = R> + use<'h, H, T, R>, impl Sized + use<H, T, R>>
+) -> HandlerFuture<impl Future<Output = R> + use<'h, H, T, R>, impl Sized + use<H, T, R>>
 where
     H: AsyncFnMut(T) -> R,
 {
     async fn by_value<T, R>((handler, task): (impl AsyncFnOnce(T) -> R, fn() -> T)) -> R {
         handler(task()).await
     }
-    Call { future: handler(task), witness: result_of::<(H, fn() -> T), _>(by_value) }
+    HandlerFuture { future: handler(task), witness: result_of::<(H, fn() -> T), _>(by_value) }
 }
 
 pub(super) fn call_shared<'h, H, T, A, R>(
     handler: &'h H,
     task: T,
     attempt: A,
-) -> Call<impl Future<Output = R> + use<'h, H, T, A, R>, impl Sized + use<'h, H, T, A, R>>
+) -> HandlerFuture<impl Future<Output = R> + use<'h, H, T, A, R>, impl Sized + use<'h, H, T, A, R>>
 where
     H: AsyncFn(T, A) -> R,
 {
@@ -74,7 +74,7 @@ where
         PhantomData
     }
     let witness = with_reference::<H, _>(result_of::<(H, fn() -> (T, A)), _>(by_value));
-    Call { future: handler(task, attempt), witness }
+    HandlerFuture { future: handler(task, attempt), witness }
 }
 
 /// Returns the output of a future, or its panic as a failure.

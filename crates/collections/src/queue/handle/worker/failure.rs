@@ -24,7 +24,7 @@ const GAP: &str = "\n[...]\n";
 type Cast = fn(*const ()) -> *const (dyn Error + 'static);
 
 /// The error types of the crates that this one can't name: see [`Failure::recognize`].
-static FURTHER_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new());
+static REGISTERED_TYPES: Mutex<BTreeMap<TypeId, Cast>> = Mutex::new(BTreeMap::new());
 
 /// The error that a task handler returns. It says why the attempt failed and when the task should run again.
 ///
@@ -125,7 +125,7 @@ impl Failure {
         fn cast<K: Error + 'static>(error: *const ()) -> *const (dyn Error + 'static) {
             error.cast::<K>()
         }
-        FURTHER_TYPES.lock().unwrap_or_else(PoisonError::into_inner).insert(TypeId::of::<E>(), cast::<E>);
+        REGISTERED_TYPES.lock().unwrap_or_else(PoisonError::into_inner).insert(TypeId::of::<E>(), cast::<E>);
     }
 
     fn of_text(mut text: String) -> Self {
@@ -220,7 +220,7 @@ impl Failure {
         };
         known.or_else(|| {
             let cast =
-                *FURTHER_TYPES.lock().unwrap_or_else(PoisonError::into_inner).get(&typeid::of::<E>())?;
+                *REGISTERED_TYPES.lock().unwrap_or_else(PoisonError::into_inner).get(&typeid::of::<E>())?;
             // SAFETY: the cast is that of `E`, which has no lifetime, so it points to `error` with the right type.
             Some(Failure::with_sources(unsafe { &*cast(ptr::from_ref(error).cast()) }))
         })

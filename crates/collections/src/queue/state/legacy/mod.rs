@@ -19,14 +19,14 @@ use super::task::Task;
 use crate::queue::op::Reader;
 
 /// Time for which a due trial waits for another worker.
-const TRIAL_WAIT: Duration = Duration::from_secs(5);
+const PEER_ATTEMPT_WAIT: Duration = Duration::from_secs(5);
 /// Tasks in a row whose first attempts a worker must fail before it slows down.
 const FAILURES_BEFORE_PAUSE: u32 = 5;
 const MIN_PAUSE: Duration = Duration::from_millis(100);
 const MAX_PAUSE: Duration = Duration::from_secs(30);
 /// Time without a failure, while others succeed, after which a worker counts as gone. A queue does not hear of the
 /// end of a session that has closed its handle.
-const FAILURE_MEMORY: Duration = Duration::from_secs(120);
+const FAILURE_RETENTION: Duration = Duration::from_secs(120);
 const MAX_FAILING_WORKERS: usize = 128;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ impl Streaks {
         }
     }
 
-    pub(super) fn is_resting(&self, worker: SessionId, now: ClusterTime) -> bool {
+    pub(super) fn is_throttled(&self, worker: SessionId, now: ClusterTime) -> bool {
         self.failing.get(&worker).is_some_and(|streak| now < streak.resumes_at)
     }
 
@@ -86,7 +86,7 @@ impl Streaks {
     }
 
     fn is_over(&self, streak: &FailureStreak) -> bool {
-        self.last_sound.since(streak.last) >= FAILURE_MEMORY
+        self.last_sound.since(streak.last) >= FAILURE_RETENTION
     }
 
     /// Counts the failure of a first attempt. The worker whose last failure is oldest makes room.
@@ -126,16 +126,17 @@ impl Streaks {
 impl Queue {
     /// Returns whether a worker leaves the next task to the others for now, because it has failed that task, and
     /// one attempt is left.
-    pub(super) fn awaits_legacy_trial(&self, cx: &Context<'_>, worker: SessionId) -> bool {
+    pub(super) fn awaits_legacy_peer_attempt(&self, cx: &Context<'_>, worker: SessionId) -> bool {
         let now = cx.time();
         if !self.health.has_streak(worker) || cx.is_on(Feature::LastAttempts) {
             return false;
         }
         let Some(id) = self.waiting.next(Reader::ANY, now) else { return false };
-        let may_wait =
-            |task: &Task| self.attempts_left(task) == Some(1) && now < task.details.due.plus(TRIAL_WAIT);
+        let may_wait = |task: &Task| {
+            self.attempts_left(task) == Some(1) && now < task.details.due.plus(PEER_ATTEMPT_WAIT)
+        };
         let mut requests = self.extension.claims.keys().chain(self.grants.keys());
-        self.health.needs_trial(worker, id)
+        self.health.needs_peer_attempt(worker, id)
             && self.waiting.tasks().get(&id).is_some_and(may_wait)
             && requests.any(|request| !self.health.has_streak(request.session))
     }
@@ -159,14 +160,14 @@ impl Queue {
         } else if let Some(streak) = self.pacing.legacy.failing.get_mut(&worker) {
             streak.last = now;
         }
-        if self.pacing.legacy.failing.contains_key(&worker) && self.has_sound_owner() {
+        if self.pacing.legacy.failing.contains_key(&worker) && self.has_healthy_owner() {
             self.pacing.legacy.last_sound = now;
         }
         self.pacing.legacy.pause(worker, now);
     }
 
     /// Returns whether a worker has a task, and has not failed at its last one.
-    fn has_sound_owner(&self) -> bool {
+    fn has_healthy_owner(&self) -> bool {
         let first_from = |session| {
             let first = Caller { session, instance: InstanceId(0), sequence: Sequence::ZERO };
             self.grants.range(first..).next().map(|(owner, _)| owner.session)
@@ -187,7 +188,7 @@ mod tests {
         (1..1_000).for_each(|worker| streaks.count_failure(SessionId(worker), ClusterTime(worker)));
         assert_eq!(streaks.failing.len(), MAX_FAILING_WORKERS);
         for _ in 0..MAX_FAILING_WORKERS {
-            streaks.note_success(SessionId(0), ClusterTime(1_000).plus(FAILURE_MEMORY));
+            streaks.note_success(SessionId(0), ClusterTime(1_000).plus(FAILURE_RETENTION));
         }
         assert_eq!(streaks, Streaks::default());
     }

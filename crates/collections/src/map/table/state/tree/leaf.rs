@@ -43,7 +43,7 @@ impl Leaf {
     }
 
     /// Returns whether a further record of this many bytes fits.
-    pub(super) fn has_room(&self, bytes: usize) -> bool {
+    pub(super) fn has_capacity(&self, bytes: usize) -> bool {
         self.bytes.len() + bytes <= MAX_BYTES && self.len() < MAX_RECORDS
     }
 

@@ -312,7 +312,7 @@ impl TreeBuilder {
             if last >= key {
                 return false;
             }
-            if !self.open.has_room(key.len() + value[0].len() + value[1].len()) {
+            if !self.open.has_capacity(key.len() + value[0].len() + value[1].len()) {
                 let next = Separator::between(last, key);
                 self.close_leaf();
                 self.separator = Some(next);
