@@ -18,7 +18,7 @@ use tokio::sync::mpsc;
 use tokio::task::coop;
 
 use super::core::Asker;
-use super::driver::Order;
+use super::driver::Instruction;
 use super::frame::End;
 use super::inbox::{Effect, Inbox};
 use super::inner::BusInner;
@@ -30,15 +30,15 @@ use crate::bus::error::BusError;
 pub(super) struct Consumers {
     inbox: Mutex<Inbox>,
     /// Weak: the driver keeps no bus open.
-    orders: mpsc::WeakUnboundedSender<Order>,
+    instructions: mpsc::WeakUnboundedSender<Instruction>,
 }
 
 /// A request is unwind-safe, as released. No code of the program runs while the inbox is locked.
 impl std::panic::RefUnwindSafe for Consumers {}
 
 impl Consumers {
-    pub(super) fn new(orders: mpsc::WeakUnboundedSender<Order>) -> Arc<Self> {
-        Arc::new(Consumers { inbox: Mutex::default(), orders })
+    pub(super) fn new(instructions: mpsc::WeakUnboundedSender<Instruction>) -> Arc<Self> {
+        Arc::new(Consumers { inbox: Mutex::default(), instructions })
     }
 
     /// Changes the inbox, and carries out the effects.
@@ -50,8 +50,8 @@ impl Consumers {
         for effect in inbox.take_effects() {
             match effect {
                 Effect::Wake(waker) => wakers.push(waker),
-                Effect::Refuse(asker, end) => self.order(Order::Answer(asker, end)),
-                Effect::Ready(caller, name) => self.order(Order::Ready(caller, name)),
+                Effect::Refuse(asker, end) => self.instruct(Instruction::Answer(asker, end)),
+                Effect::Ready(caller, name) => self.instruct(Instruction::Ready(caller, name)),
             }
         }
         drop(inbox);
@@ -59,10 +59,10 @@ impl Consumers {
         result
     }
 
-    fn order(&self, order: Order) {
+    fn instruct(&self, instruction: Instruction) {
         // If the bus is closed, the caller has lost its connection.
-        if let Some(orders) = self.orders.upgrade() {
-            let _ = orders.send(order);
+        if let Some(instructions) = self.instructions.upgrade() {
+            let _ = instructions.send(instruction);
         }
     }
 }
@@ -71,7 +71,7 @@ impl Consumers {
 struct Responder {
     consumers: Arc<Consumers>,
     /// Keeps the driver running until the answer is there.
-    orders: mpsc::UnboundedSender<Order>,
+    instructions: mpsc::UnboundedSender<Instruction>,
     asker: Asker,
     end: End,
 }
@@ -87,7 +87,7 @@ impl Drop for Responder {
         self.consumers.with(|inbox| inbox.finish(self.asker));
         let end = std::mem::replace(&mut self.end, End::Unanswered);
         // If the bus is closed, the caller has lost its connection.
-        let _ = self.orders.send(Order::Answer(self.asker, end));
+        let _ = self.instructions.send(Instruction::Answer(self.asker, end));
     }
 }
 
@@ -139,8 +139,9 @@ impl<Q: DeserializeOwned, A: Serialize> Consumer<Q, A> {
             let taken = ready!(consumers.with(|inbox| inbox.take(&self.name, self.number, cx.waker())));
             budget.made_progress();
             let (asker, message) = taken.ok_or(StreamEnd::Ended)?;
-            let orders = self.bus.orders.clone();
-            let answering = Responder { consumers: consumers.clone(), orders, asker, end: End::Unanswered };
+            let instructions = self.bus.instructions.clone();
+            let answering =
+                Responder { consumers: consumers.clone(), instructions, asker, end: End::Unanswered };
             match decode_value(&message) {
                 Ok(message) => return Poll::Ready(Ok(Request { message, answering, answer: PhantomData })),
                 Err(error) => answering.end(End::Unreadable(error.to_string())),

@@ -23,14 +23,14 @@ use crate::bus::op::{Place, PlaceId};
 use crate::bus::state::Bus;
 
 /// Maximum number of events that are taken before their outputs are carried out.
-const PER_TURN: usize = 256;
+const EVENTS_PER_BATCH: usize = 256;
 /// Time that a consumer has to take the request for which it was woken. Then the other consumers of its name
 /// are woken.
-const TURN: Duration = Duration::from_millis(5);
+const PICKUP_TIMEOUT: Duration = Duration::from_millis(5);
 
 /// What the program wants.
 #[derive(Debug)]
-pub(super) enum Order {
+pub(super) enum Instruction {
     /// An answer to a message, in this time. The driver stores the number of the request for the next two
     /// orders.
     Ask { name: Arc<str>, message: Bytes, within: Duration, number: Arc<AtomicU64>, asking: PendingRequest },
@@ -69,22 +69,22 @@ pub(super) struct Driver {
     pub(super) places: OrdMap<PlaceId, Place>,
     pub(super) answers: BTreeMap<u64, PendingRequest>,
     /// When all consumers are woken for requests that are still queued.
-    pub(super) end_of_turn: Option<Duration>,
+    pub(super) pickup_deadline: Option<Duration>,
 }
 
 enum Event {
     Link(LinkEvent),
-    Order(Order),
+    Instruction(Instruction),
 }
 
 impl Driver {
     /// Runs until the program has dropped the bus, or the client has ended.
-    pub(super) async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
+    pub(super) async fn run(mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>) {
         let mut change = pin!(next(self.view.clone(), self.view.changes()));
         let mut alarm = pin!(sleep_until(self.begin));
         let mut events = Vec::new();
         loop {
-            let limit = self.core.next_limit().into_iter().chain(self.end_of_turn).min();
+            let limit = self.core.next_limit().into_iter().chain(self.pickup_deadline).min();
             let limit = limit.map(|at| self.begin + at);
             // Most limits end before their time, so an alarm that is too early costs less than a new one for
             // each.
@@ -95,8 +95,8 @@ impl Driver {
             }
             tokio::select! {
                 event = self.links.next() => events.push(Event::Link(event)),
-                order = orders.recv() => match order {
-                    Some(order) => events.push(Event::Order(order)),
+                instruction = instructions.recv() => match instruction {
+                    Some(instruction) => events.push(Event::Instruction(instruction)),
                     None => break,
                 },
                 changes = &mut change => {
@@ -105,47 +105,49 @@ impl Driver {
                 }
                 () = &mut alarm, if limit.is_some() => {}
             };
-            while events.len() < PER_TURN {
+            while events.len() < EVENTS_PER_BATCH {
                 let more = self.links.try_next().map(Event::Link);
-                let Some(more) = more.or_else(|| orders.try_recv().ok().map(Event::Order)) else { break };
+                let Some(more) = more.or_else(|| instructions.try_recv().ok().map(Event::Instruction)) else {
+                    break;
+                };
                 events.push(more);
             }
-            self.look_at_places();
+            self.refresh_places();
             let now = self.begin.elapsed();
             for event in events.drain(..) {
                 self.take(now, event);
             }
             self.core.tick(now);
-            self.carry_out();
-            self.watch_turns(now);
+            self.process_outputs();
+            self.check_pickup_deadline(now);
         }
-        self.close(orders).await;
+        self.close(instructions).await;
     }
 
-    async fn close(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
-        orders.close();
+    async fn close(mut self, mut instructions: mpsc::UnboundedReceiver<Instruction>) {
+        instructions.close();
         self.consumers.with(Inbox::end);
         let now = self.begin.elapsed();
         // A one-way request may have been sent just before the client was closed.
-        while let Ok(order) = orders.try_recv() {
-            self.take(now, Event::Order(order));
+        while let Ok(instruction) = instructions.try_recv() {
+            self.take(now, Event::Instruction(instruction));
         }
         self.core.end_all(now);
-        self.carry_out();
+        self.process_outputs();
         self.links.close_all().await;
     }
 
-    fn watch_turns(&mut self, now: Duration) {
-        if self.end_of_turn.take_if(|end| *end <= now).is_some() {
+    fn check_pickup_deadline(&mut self, now: Duration) {
+        if self.pickup_deadline.take_if(|end| *end <= now).is_some() {
             self.consumers.with(Inbox::wake_others);
-        } else if self.end_of_turn.is_none() && self.consumers.with(|inbox| inbox.has_woken_one()) {
-            self.end_of_turn = Some(now + TURN);
+        } else if self.pickup_deadline.is_none() && self.consumers.with(|inbox| inbox.has_woken_one()) {
+            self.pickup_deadline = Some(now + PICKUP_TIMEOUT);
         }
     }
 
     /// A client learns that its place is known after the views have it. So the driver finds the place for
     /// each later request, if it looks after it has received the request.
-    fn look_at_places(&mut self) {
+    fn refresh_places(&mut self) {
         let places = self.view.values();
         if !places.ptr_eq(&self.places) {
             self.core.set_places(places.values());
@@ -166,19 +168,23 @@ impl Driver {
             }
             Event::Link(LinkEvent::Closed(link, _)) => self.core.closed(now, link),
             Event::Link(LinkEvent::Dialed(_)) => {}
-            Event::Order(Order::Ask { name, message, within, number, asking }) => {
+            Event::Instruction(Instruction::Ask { name, message, within, number, asking }) => {
                 let asked = self.core.ask(now, name, message, within);
                 number.store(asked, Ordering::Relaxed);
                 self.answers.insert(asked, asking);
             }
-            Event::Order(Order::Detach(number)) => self.core.detach(number.load(Ordering::Relaxed)),
-            Event::Order(Order::Abandon(number)) => self.core.abandon(now, number.load(Ordering::Relaxed)),
-            Event::Order(Order::Ready(caller, name)) => self.core.ready(caller, &name),
-            Event::Order(Order::Answer(asker, end)) => self.core.answer(now, asker, end),
+            Event::Instruction(Instruction::Detach(number)) => {
+                self.core.detach(number.load(Ordering::Relaxed))
+            }
+            Event::Instruction(Instruction::Abandon(number)) => {
+                self.core.abandon(now, number.load(Ordering::Relaxed))
+            }
+            Event::Instruction(Instruction::Ready(caller, name)) => self.core.ready(caller, &name),
+            Event::Instruction(Instruction::Answer(asker, end)) => self.core.answer(now, asker, end),
         }
     }
 
-    fn carry_out(&mut self) {
+    fn process_outputs(&mut self) {
         for output in self.core.take_outputs() {
             match output {
                 Output::Dial(link, address) => self.links.dial(link, &address),

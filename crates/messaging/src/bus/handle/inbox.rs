@@ -39,7 +39,7 @@ struct Queue {
     /// Requests by their caller and arrival. Callers take turns.
     wanted: BTreeMap<(u64, u64), QueuedRequest>,
     /// The caller whose turn is next.
-    turn: u64,
+    next_caller: u64,
     /// Requests that no caller waits for, by their arrival.
     abandoned: BTreeMap<u64, QueuedRequest>,
     /// Invariant: the charge of `wanted`.
@@ -201,10 +201,11 @@ impl Inbox {
         let Some(queue) = self.queues.get_mut(name) else { return Poll::Ready(None) };
         queue.idle.retain(|(idle, _)| *idle != consumer);
         queue.report_ready(name, &mut self.effects);
-        let next = queue.first_from(queue.turn, &self.behind).or_else(|| queue.first_from(0, &self.behind));
+        let next =
+            queue.first_from(queue.next_caller, &self.behind).or_else(|| queue.first_from(0, &self.behind));
         let next = match next {
             Some((caller, arrival)) => {
-                queue.turn = caller + 1;
+                queue.next_caller = caller + 1;
                 while queue.abandoned.first_key_value().is_some_and(|(oldest, _)| *oldest < arrival) {
                     queue.drop_abandoned(&mut self.known);
                 }

@@ -8,7 +8,7 @@ use parking_lot::Mutex;
 use tokio::sync::mpsc;
 
 use super::consumer::Consumers;
-use super::driver::Order;
+use super::driver::Instruction;
 use crate::bus::error::BusError;
 use crate::bus::op::{Leave, Place, Show};
 use crate::bus::state::Bus;
@@ -21,7 +21,7 @@ pub(super) struct BusInner {
     pub(super) address: String,
     pub(super) identity: u64,
     pub(super) consumers: Arc<Consumers>,
-    pub(super) orders: mpsc::UnboundedSender<Order>,
+    pub(super) instructions: mpsc::UnboundedSender<Instruction>,
     /// Bytes of the requests that have not ended.
     pub(super) unfinished: Arc<AtomicUsize>,
     /// Held from reading the names until they are submitted: the last command has the latest names.
@@ -31,7 +31,7 @@ pub(super) struct BusInner {
 impl BusInner {
     /// Returns whether the driver runs.
     pub(super) fn is_open(&self) -> bool {
-        !self.orders.is_closed()
+        !self.instructions.is_closed()
     }
 
     /// Tells all clients where this one listens, and which names it serves. Completes when they know.
@@ -70,7 +70,7 @@ impl BusInner {
     }
 
     /// Registers the address again in each later session of the client.
-    pub(super) fn renew_always(self: &Arc<Self>) {
+    pub(super) fn renew_in_each_session(self: &Arc<Self>) {
         if let Some(client) = self.handle.session().client() {
             let renewal: Weak<dyn Renewal> = Arc::downgrade(&(self.clone() as Arc<dyn Renewal>));
             // The client can open its next session in between.

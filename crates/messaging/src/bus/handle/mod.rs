@@ -182,20 +182,20 @@ impl DistributedMessageBus {
         let listener = transport.listen(listen).await;
         let listener = listener.map_err(|error| BusError::CannotListen(error.to_string()))?;
         let view = View::new(handle.clone()).await?;
-        let (orders, received) = mpsc::unbounded_channel();
-        let consumers = Consumers::new(orders.downgrade());
+        let (instructions, received) = mpsc::unbounded_channel();
+        let consumers = Consumers::new(instructions.downgrade());
         let attachment = Arc::new(BusInner {
             handle: handle.clone(),
             view: view.clone(),
             address: advertised(advertise, listener.address()),
             identity,
             consumers: consumers.clone(),
-            orders,
+            instructions,
             unfinished: Arc::default(),
             showing: Mutex::default(),
         });
         // Until here, giving up frees the address at once. Clients that connect wait for the listener.
-        attachment.renew_always();
+        attachment.renew_in_each_session();
         attachment.show().await?;
         let limits = LinkLimits { queued_bytes: LINK_BYTES, ..LinkLimits::default() };
         let mut links = Links::new(transport.clone(), limits);
@@ -208,7 +208,7 @@ impl DistributedMessageBus {
             begin: Instant::now(),
             places: OrdMap::new(),
             answers: BTreeMap::new(),
-            end_of_turn: None,
+            pickup_deadline: None,
         };
         tokio::spawn(driver.run(received));
         let address = attachment.address.clone();

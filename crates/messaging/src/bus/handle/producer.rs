@@ -13,7 +13,7 @@ use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot};
 
 use super::DistributedMessageBus;
-use super::driver::{Order, PendingRequest};
+use super::driver::{Instruction, PendingRequest};
 use super::limits::{UNFINISHED_BYTES, charge};
 use super::message::encode;
 use crate::bus::error::BusError;
@@ -92,15 +92,20 @@ impl Producer {
             .ok_or(BusError::Busy)?;
         let (answer, receiver) = oneshot::channel();
         let number = Arc::new(AtomicU64::new(0));
-        let order = Order::Ask {
+        let instruction = Instruction::Ask {
             name: self.name.clone(),
             message,
             within: self.timeout,
             number: number.clone(),
             asking: PendingRequest { reservation, answer },
         };
-        opened.orders.send(order).map_err(|_| BusError::NotOpen)?;
-        Ok(Answer { receiver, orders: opened.orders.downgrade(), number, when_dropped: Some(Order::Detach) })
+        opened.instructions.send(instruction).map_err(|_| BusError::NotOpen)?;
+        Ok(Answer {
+            receiver,
+            instructions: opened.instructions.downgrade(),
+            number,
+            when_dropped: Some(Instruction::Detach),
+        })
     }
 }
 
@@ -131,16 +136,16 @@ impl Drop for BufferReservation {
 struct Answer {
     receiver: oneshot::Receiver<Result<Bytes, BusError>>,
     /// Weak: a request keeps no bus open.
-    orders: mpsc::WeakUnboundedSender<Order>,
+    instructions: mpsc::WeakUnboundedSender<Instruction>,
     number: Arc<AtomicU64>,
-    when_dropped: Option<fn(Arc<AtomicU64>) -> Order>,
+    when_dropped: Option<fn(Arc<AtomicU64>) -> Instruction>,
 }
 
 impl Future for Answer {
     type Output = Result<Bytes, BusError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        self.when_dropped = Some(Order::Abandon);
+        self.when_dropped = Some(Instruction::Abandon);
         let answer = ready!(Pin::new(&mut self.receiver).poll(cx));
         self.when_dropped = None;
         Poll::Ready(answer.unwrap_or(Err(BusError::Disconnected)))
@@ -149,11 +154,11 @@ impl Future for Answer {
 
 impl Drop for Answer {
     fn drop(&mut self) {
-        if let Some(order) = self.when_dropped
-            && let Some(orders) = self.orders.upgrade()
+        if let Some(instruction) = self.when_dropped
+            && let Some(instructions) = self.instructions.upgrade()
         {
             // If the bus is closed, the request has ended.
-            let _ = orders.send(order(self.number.clone()));
+            let _ = instructions.send(instruction(self.number.clone()));
         }
     }
 }

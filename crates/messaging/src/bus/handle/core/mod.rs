@@ -24,7 +24,7 @@ use crate::bus::op::Place;
 /// A client that does not complete the handshake in this time counts as unreachable.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(1);
 /// A place that was not reached gets no requests for this time, if there are others.
-const AVOIDED: Duration = Duration::from_secs(5);
+const AVOID_DURATION: Duration = Duration::from_secs(5);
 /// Bytes of replies after which this client confirms that it has read them.
 const CONFIRMED_BYTES: usize = 1 << 20;
 /// Stands for this client where callers are named by their link. No link has this number.
@@ -115,7 +115,7 @@ enum Link {
     /// The place has greeted.
     Open(Open),
     /// Another client has connected, and has not greeted.
-    Stranger,
+    AwaitingHello,
     /// It sends requests.
     Caller(Caller),
 }
@@ -134,7 +134,7 @@ struct Open {
     unconfirmed: usize,
     /// Names of the requests that have ended without a reply. A late answer shows that their consumers work
     /// again.
-    owing: BTreeSet<Arc<str>>,
+    unanswered_names: BTreeSet<Arc<str>>,
 }
 
 /// What is due at some time.
@@ -194,8 +194,8 @@ pub struct Core {
     changed: BTreeSet<Arc<str>>,
     requests: BTreeMap<u64, Request>,
     last_request: u64,
-    /// As [`Open::owing`], for the consumers of this client.
-    own_owing: BTreeSet<Arc<str>>,
+    /// As [`Open::unanswered_names`], for the consumers of this client.
+    own_unanswered_names: BTreeSet<Arc<str>>,
     limits: BTreeSet<(Duration, Limit)>,
     outputs: Vec<Output>,
 }
@@ -268,14 +268,14 @@ impl Core {
 
     /// Records an incoming connection from another client, and returns the new connection's ID.
     pub fn accepted(&mut self, now: Duration) -> u64 {
-        self.add_link(now, Link::Stranger)
+        self.add_link(now, Link::AwaitingHello)
     }
 
     /// Processes a frame that arrived on the connection `link`.
     pub fn frame(&mut self, now: Duration, link: u64, bytes: &Bytes) {
         let own = self.connections.own;
         let is_expected = match (self.connections.links.get_mut(&link), Frame::decode(bytes)) {
-            (Some(state @ Link::Stranger), Some(Frame::Hello { version: VERSION, to })) if to == own => {
+            (Some(state @ Link::AwaitingHello), Some(Frame::Hello { version: VERSION, to })) if to == own => {
                 *state = Link::Caller(Caller::default());
                 self.outputs.push(Output::Send(link, Frame::Welcome.encode()));
                 self.outputs.push(Output::Send(link, Frame::OFFER.encode()));
@@ -338,7 +338,7 @@ impl Core {
         match self.connections.links.remove(&link) {
             Some(Link::Greeting { place, waiting }) => {
                 self.connections.dialled.remove(&place);
-                self.connections.avoided.insert(place, now + AVOIDED);
+                self.connections.avoided.insert(place, now + AVOID_DURATION);
                 for number in waiting {
                     self.try_elsewhere(now, number);
                 }
@@ -355,7 +355,7 @@ impl Core {
             Some(Link::Caller(Caller { is_current, .. })) => {
                 self.outputs.push(Output::Notify(Notice::Gone { caller: link, marks_one_way: is_current }));
             }
-            Some(Link::Stranger) | None => {}
+            Some(Link::AwaitingHello) | None => {}
         }
     }
 
@@ -370,7 +370,7 @@ impl Core {
                 Some((_, Limit::Greeting(link))) => {
                     if matches!(
                         self.connections.links.get(&link),
-                        Some(Link::Greeting { .. } | Link::Stranger)
+                        Some(Link::Greeting { .. } | Link::AwaitingHello)
                     ) {
                         self.outputs.push(Output::Close(link));
                         self.closed(now, link);

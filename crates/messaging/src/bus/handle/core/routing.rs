@@ -124,7 +124,8 @@ impl Core {
         }
         if let RequestStage::Sent { link, .. } = stage {
             let open = link.and_then(|link| self.connections.open(link));
-            open.map_or(&mut self.own_owing, |open| &mut open.owing).insert(name.clone());
+            open.map_or(&mut self.own_unanswered_names, |open| &mut open.unanswered_names)
+                .insert(name.clone());
         }
         self.end(number, Err(error));
         if let Some(place) = place {
@@ -338,8 +339,8 @@ impl Core {
 
     fn answered_late(&mut self, now: Duration, from: Option<u64>) {
         let (place, names) = match from.and_then(|link| self.connections.open(link)) {
-            Some(open) => (open.place, mem::take(&mut open.owing)),
-            None => (self.connections.own, mem::take(&mut self.own_owing)),
+            Some(open) => (open.place, mem::take(&mut open.unanswered_names)),
+            None => (self.connections.own, mem::take(&mut self.own_unanswered_names)),
         };
         for name in names {
             self.update(&name, place, |share| share.answered(now, false));

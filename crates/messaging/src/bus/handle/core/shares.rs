@@ -8,7 +8,7 @@ use crate::bus::handle::limits::SENT_BYTES;
 use crate::legacy::LEGACY_QUEUE;
 
 /// Smallest window of a consumer whose last request was answered.
-const PROVEN_WINDOW: usize = 4;
+const MIN_HEALTHY_WINDOW: usize = 4;
 /// Pause after a refusal, in which the consumer gets no requests at all.
 const PAUSE: Duration = Duration::from_millis(50);
 /// Time after a refusal in which other consumers are preferred, unless this one reports that it is ready.
@@ -75,7 +75,7 @@ impl Share {
     pub(super) fn assign(&mut self, now: Duration, number: u64, bytes: usize, overdue_after: Duration) {
         // After a rest, the consumer may have stopped meanwhile.
         if self.unanswered.is_empty() && self.answered_at + self.overdue_after < now {
-            self.window = self.window.min(PROVEN_WINDOW);
+            self.window = self.window.min(MIN_HEALTHY_WINDOW);
         }
         self.unanswered.insert(number, bytes);
         self.bytes += bytes;
@@ -107,7 +107,7 @@ impl Share {
         } else if self.unanswered.is_empty() {
             self.window /= 2;
         }
-        self.window = self.window.max(PROVEN_WINDOW);
+        self.window = self.window.max(MIN_HEALTHY_WINDOW);
     }
 
     /// Notes that a request came back unhandled.
@@ -172,7 +172,7 @@ impl Share {
     }
 
     /// Returns whether the consumer's queue has room for a further request.
-    fn has_room(&self, now: Duration, peer: Peer) -> bool {
+    fn has_capacity(&self, now: Duration, peer: Peer) -> bool {
         let fits_legacy_queue = self.bytes < SENT_BYTES && self.unanswered.len() < LEGACY_QUEUE;
         self.paused_until <= now
             && match peer {
@@ -200,7 +200,7 @@ pub(super) enum Choice {
 pub(super) struct Service {
     pub(super) shares: Vec<Share>,
     /// Position of the share that is next among equals.
-    turn: usize,
+    next_share: usize,
     /// Requests without a consumer, oldest first.
     pub(super) waiting: BTreeSet<u64>,
     /// The earliest time at which the core looks at this name again.
@@ -237,7 +237,7 @@ impl Service {
         peer: impl Fn(u64) -> Peer,
     ) -> Choice {
         let count = self.shares.len();
-        let in_turn = (0..count).map(|step| (self.turn + step) % count);
+        let in_turn = (0..count).map(|step| (self.next_share + step) % count);
         let untried =
             in_turn.map(|at| (at, &self.shares[at])).filter(|(_, share)| !tried.contains(&share.place));
         let ranks = untried.map(|(at, share)| {
@@ -245,12 +245,12 @@ impl Service {
             let health = share.health(now, peer);
             let load = share.unanswered.len();
             let ignores_window = count == 1 || health != Health::Working || is_overdue && share.window > 1;
-            let is_open = share.has_room(now, peer) && (ignores_window || load < share.window);
+            let is_open = share.has_capacity(now, peer) && (ignores_window || load < share.window);
             ((health, !is_open, load), at)
         });
         match ranks.min_by_key(|(rank, _)| *rank) {
             Some(((_, false, _), at)) => {
-                self.turn = at + 1;
+                self.next_share = at + 1;
                 Choice::Share(at)
             }
             Some(_) => Choice::Later,
@@ -266,7 +266,7 @@ impl Service {
         }
         let working = self.shares.iter().filter(|share| {
             let peer = peer(share.place);
-            share.health(now, peer) == Health::Working && share.has_room(now, peer)
+            share.health(now, peer) == Health::Working && share.has_capacity(now, peer)
         });
         let room: usize = working.map(|share| share.window.saturating_sub(share.unanswered.len())).sum();
         let mut probes = Vec::new();
