@@ -23,7 +23,9 @@ pub(crate) fn path() -> Result<TokenStream> {
     let umbrella = found("atomix");
     match (direct, umbrella) {
         (direct, Some(umbrella))
-            if direct.as_ref().is_none_or(|direct| !ships(direct) && ships(&umbrella)) =>
+            if direct
+                .as_ref()
+                .is_none_or(|direct| !is_non_dev_dependency(direct) && is_non_dev_dependency(&umbrella)) =>
         {
             let umbrella = ident(&umbrella);
             Ok(quote!(::#umbrella::resource))
@@ -41,7 +43,7 @@ pub(crate) fn path() -> Result<TokenStream> {
 }
 
 /// Whether a dependency is not only there for tests.
-fn ships(name: &str) -> bool {
+fn is_non_dev_dependency(name: &str) -> bool {
     let folder = env::var_os("CARGO_MANIFEST_DIR").unwrap_or_default();
     fs::read_to_string(Path::new(&folder).join("Cargo.toml")).is_ok_and(|manifest| is_normal(&manifest, name))
 }

@@ -81,7 +81,7 @@ impl Writer<'_> {
         };
         let commands = all.iter().filter(|operation| operation.is_command).map(|command| row(&command));
         let queries = all.iter().filter(|operation| !operation.is_command).map(|query| row(&query));
-        let handled = all.iter().map(|operation| self.handled(operation));
+        let handled = all.iter().map(|operation| self.dispatch_operation(operation));
         quote! {
             #(#types)*
             #atomix::operations! {
@@ -97,7 +97,7 @@ impl Writer<'_> {
     }
 
     /// Passes an operation to the author's method.
-    fn handled(&self, operation: &Operation) -> TokenStream {
+    fn dispatch_operation(&self, operation: &Operation) -> TokenStream {
         let atomix = &self.atomix;
         let state = self.state_type();
         let name = self.hidden(&operation.name);

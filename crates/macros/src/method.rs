@@ -22,7 +22,7 @@ const MARKERS: [&str; 8] = [
     "create",
 ];
 /// Methods that every handle has.
-const OF_THE_HANDLE: [&str; 7] =
+const HANDLE_METHODS: [&str; 7] =
     ["operations", "open", "path", "events", "with_consistency", "clone", "from_handle"];
 
 /// What a marked method is for.
@@ -198,7 +198,7 @@ impl Operation {
         let flags = parse_flags(marker, is_command)?;
         check_receiver(signature, is_command)?;
         let name = signature.ident.clone();
-        if OF_THE_HANDLE.iter().any(|taken| name == taken) {
+        if HANDLE_METHODS.iter().any(|taken| name == taken) {
             let problem = format!("every handle already has a method named `{name}`; rename this operation");
             return Err(Error::new(name.span(), problem));
         }

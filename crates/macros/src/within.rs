@@ -10,7 +10,7 @@ use crate::list;
 use crate::method::Operation;
 
 /// The warning for a command whose `false` is ignored.
-const FALSE_COMMITS: &str = "the transaction commits even if this command returns `false`; to prevent that, \
+const IGNORED_FALSE_WARNING: &str = "the transaction commits even if this command returns `false`; to prevent that, \
                              add a condition or use a command that returns a `Result`";
 
 impl Writer<'_> {
@@ -92,7 +92,7 @@ impl Writer<'_> {
         };
         let docs = format!("Adds the `{label}` command to the transaction.{refusal}");
         let is_bool = list::text(quote!(#reply)) == "bool";
-        let must_use = is_bool.then(|| quote!(#[must_use = #FALSE_COMMITS]));
+        let must_use = is_bool.then(|| quote!(#[must_use = #IGNORED_FALSE_WARNING]));
         quote! {
             #[doc = #docs]
             ///
