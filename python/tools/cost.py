@@ -80,7 +80,7 @@ def main() -> None:
     parser = argparse.ArgumentParser("python/check cost", description=__doc__)
     parser.add_argument("--rounds", type=int, default=9)
     parser.add_argument("--calls", type=int, default=300, help="calls in one round")
-    parser.add_argument("--before", default="244fe77", help="commit of the package to compare with")
+    parser.add_argument("--before", default="fcd4782", help="commit of the package to compare with")
     parser.add_argument("--zookeeper", type=Path, default="/usr/share/java/zookeeper.jar")
     arguments = parser.parse_args()
     if not (shutil.which("java") and arguments.zookeeper.exists()):

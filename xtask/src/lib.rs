@@ -100,7 +100,7 @@ enum Task {
         #[arg(long, default_value = "dist", value_parser = ["dist", "release"])]
         profile: String,
         benchmark: bench::Benchmark,
-        /// Options of peers, scaling, consensus, http or http-readers; `-- --help` lists them
+        /// Options for peers, http, http-readers, tasks or quota; `-- --help` lists them
         #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
         arguments: Vec<std::ffi::OsString>,
     },
