@@ -11,11 +11,11 @@ const BYTES: usize = 256;
 // Other versions match on this text, so never reword it.
 const COPIED: &str = "copied ";
 /// Largest difference between the clock of the file system and the system clock.
-const SLACK: Duration = Duration::from_millis(100);
+const MAX_CLOCK_SKEW: Duration = Duration::from_millis(100);
 /// How long a restored directory counts as a copy, however often it is opened. Clients of the lost history
 /// may still hold locks during that time, and a server that restarts must take them into account too.
-const REMEMBERED: Duration = Duration::from_secs(3_600);
-/// How often the file is written again when a busy machine took longer than [`SLACK`].
+const COPY_STATUS_DURATION: Duration = Duration::from_secs(3_600);
+/// How often the file is written again when a busy machine took longer than [`MAX_CLOCK_SKEW`].
 const MAX_ATTEMPTS: usize = 3;
 
 /// Returns `true` if the directory that contains `file` may have been restored from a copy since the previous
@@ -31,7 +31,7 @@ const MAX_ATTEMPTS: usize = 3;
 ///
 /// Rolling back an entire volume preserves all of these values, so this function can't detect it.
 #[must_use]
-// Implements S13 of protocol.md.
+// Implements S13 of protocol/sessions.md.
 pub fn may_be_a_copy(file: &File) -> bool {
     compare(file).unwrap_or(true)
 }
@@ -59,7 +59,7 @@ fn compare(file: &File) -> io::Result<bool> {
     // A new file holds no earlier description, so there is no copy to remember.
     let is_copy = !stayed && !before.is_empty();
     let copied = if is_copy { Some(now) } else { copied.and_then(|at| at.trim_end().parse().ok()) };
-    let copied = copied.filter(|at: &u128| now.saturating_sub(*at) < REMEMBERED.as_nanos());
+    let copied = copied.filter(|at: &u128| now.saturating_sub(*at) < COPY_STATUS_DURATION.as_nanos());
     // Errors are ignored: on a full disk the file may keep its old content.
     let _ = describe(file, &place, &copied.map_or_else(String::new, |at| format!("{COPIED}{at}\n")));
     Ok(!stayed || copied.is_some())
@@ -95,7 +95,7 @@ fn is_changed_at(file: &File, time: SystemTime) -> io::Result<bool> {
     let metadata = file.metadata()?;
     let changed = i128::from(metadata.ctime()) * 1_000_000_000 + i128::from(metadata.ctime_nsec());
     let apart = changed.abs_diff(nanoseconds(time)? as i128);
-    Ok(apart <= SLACK.as_nanos())
+    Ok(apart <= MAX_CLOCK_SKEW.as_nanos())
 }
 
 fn nanoseconds(time: SystemTime) -> io::Result<u128> {
@@ -155,7 +155,7 @@ mod tests {
         std::fs::create_dir(&before).expect("a directory");
         assert!(check_file(&before.join("lock")));
         let is_known = !check_file(&before.join("lock"));
-        std::thread::sleep(2 * SLACK);
+        std::thread::sleep(2 * MAX_CLOCK_SKEW);
         std::fs::rename(&before, &after).expect("moves");
         assert_eq!(!check_file(&after.join("lock")), is_known);
     }
@@ -171,7 +171,7 @@ mod tests {
         }
         let copy = std::fs::read(&path).expect("reads");
         let time = std::fs::metadata(&path).expect("reads");
-        std::thread::sleep(2 * SLACK);
+        std::thread::sleep(2 * MAX_CLOCK_SKEW);
         assert!(!check_file(&path), "a restart");
         let original = OpenOptions::new().write(true).open(&path).expect("the file opens");
         write(&original, std::str::from_utf8(&copy).expect("text")).expect("writes");

@@ -35,7 +35,7 @@ pub fn stream<T>(
     meta: &SnapshotMeta,
     consume: impl FnOnce(&mut dyn Read) -> T,
 ) -> Result<T, StorageError> {
-    let mut pieces = Pieces { reader, meta, piece: Bytes::new(), offset: 0, crc: 0, failure: None };
+    let mut pieces = SnapshotStream { reader, meta, piece: Bytes::new(), offset: 0, crc: 0, failure: None };
     let consumed = consume(&mut pieces);
     // Corruption further on may be why the consumer has given up.
     while pieces.fill()? {
@@ -44,7 +44,7 @@ pub fn stream<T>(
     Ok(consumed)
 }
 
-struct Pieces<'a> {
+struct SnapshotStream<'a> {
     reader: &'a mut dyn StorageReader,
     meta: &'a SnapshotMeta,
     /// The unread part of the last piece.
@@ -55,7 +55,7 @@ struct Pieces<'a> {
     failure: Option<StorageError>,
 }
 
-impl Pieces<'_> {
+impl SnapshotStream<'_> {
     /// Returns whether there are unread bytes. An error repeats itself.
     fn fill(&mut self) -> Result<bool, StorageError> {
         if self.failure.is_none() && self.piece.is_empty() {
@@ -85,7 +85,7 @@ impl Pieces<'_> {
     }
 }
 
-impl Read for Pieces<'_> {
+impl Read for SnapshotStream<'_> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         self.fill().map_err(io::Error::other)?;
         let length = buffer.len().min(self.piece.len());
