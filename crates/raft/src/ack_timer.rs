@@ -1,30 +1,31 @@
-//! How long a follower needs to make entries durable, as its leader sees it (D6).
+//! The leader's estimate of how long a follower takes to make entries durable (D6).
 //!
-//! The leader times one acknowledgement after the other. That needs no message of its own, so it works with
-//! followers of every version.
+//! The leader times one acknowledgment at a time. This needs no extra messages, so it works with followers of
+//! any version.
 
 use core::time::Duration;
 
 use atomix_protocol::{Index, LocalTime};
 
-/// Times the acknowledgements of one follower.
+/// Times the acknowledgments of one follower.
 #[derive(Debug, Default)]
 pub(crate) struct AckTimer {
-    /// The entry whose acknowledgement is being timed, and since when.
+    /// The index whose acknowledgment is being timed, and when that measurement started.
     running: Option<(Index, LocalTime)>,
-    /// Duration of the last completed measurement.
+    /// The duration of the last completed measurement.
     last: Option<Duration>,
-    /// The shorter one of the last two measurements.
+    /// The shorter of the last two measurements.
     usual: Duration,
 }
 
 impl AckTimer {
-    /// Records that the entries through `index` were sent.
+    /// Starts timing the entries through `index`, unless a measurement is already running.
     pub(crate) fn on_sent(&mut self, now: LocalTime, index: Index) {
         self.running.get_or_insert((index, now));
     }
 
-    /// Records that the entries through `durable` are acknowledged, of those through `sent`.
+    /// Completes the running measurement if `durable` covers it. If more entries are in flight, starts timing
+    /// those through `sent`.
     pub(crate) fn on_durable(&mut self, now: LocalTime, durable: Index, sent: Index) {
         let Some((_, since)) = self.running.filter(|(index, _)| *index <= durable) else { return };
         let took = now.since(since);
@@ -33,34 +34,36 @@ impl AckTimer {
         self.running = (sent > durable).then_some((sent, now));
     }
 
-    /// Times the running measurement from now. The absence of a follower says nothing about its disk.
+    /// Restarts the running measurement, to exclude a delay that the follower's disk didn't cause.
     pub(crate) fn restart(&mut self, now: LocalTime) {
         if let Some((_, since)) = &mut self.running {
             *since = now;
         }
     }
 
-    /// Returns how long the last acknowledgement took.
+    /// Returns how long the last acknowledgment took.
     pub(crate) fn last(&self) -> Duration {
         self.last.unwrap_or_default()
     }
 
-    /// Returns how long the faster one of the last two acknowledgements took.
+    /// Returns how long the faster of the last two acknowledgments took.
     pub(crate) fn usual(&self) -> Duration {
         self.usual
     }
 
-    /// Returns how long the last acknowledgement took, or the next one has taken so far if that is longer.
+    /// Returns how long the last acknowledgment took, or how long the pending one has taken if that is
+    /// longer.
     pub(crate) fn lag(&self, now: LocalTime) -> Duration {
         self.last().max(self.running_for(now))
     }
 
-    /// The same, without a single slow acknowledgement after a fast one. That disk has stalled and recovered.
+    /// Like `lag`, but disregards a single slow acknowledgment that followed a fast one, because that disk
+    /// only stalled briefly.
     pub(crate) fn usual_lag(&self, now: LocalTime) -> Duration {
         self.usual.max(self.running_for(now))
     }
 
-    /// Returns how long the next acknowledgement has taken so far.
+    /// Returns how long the pending acknowledgment has taken so far, or zero if none is pending.
     pub(crate) fn running_for(&self, now: LocalTime) -> Duration {
         self.running.map_or(Duration::ZERO, |(_, since)| now.since(since))
     }

@@ -1,90 +1,96 @@
-//! Transfer of a snapshot to one follower: which chunk is next, and how many may be in flight (Figure 5.3).
+//! Flow control for sending a snapshot to one follower: which chunk to send next, and how many may be in
+//! flight (Figure 5.3).
 
 use core::time::Duration;
 
 use atomix_protocol::peer::SnapshotMeta;
 use atomix_protocol::{LocalTime, Round};
 
-/// Timeout multiplier while a follower installs a snapshot: it sends no replies about the transfer meanwhile.
+/// Multiplies the progress timeout while a follower may be installing the snapshot, because it reports no
+/// progress during that time.
 const INSTALLS: u32 = 10;
 
-/// Transfer of a snapshot to one follower.
+/// The state of a snapshot transfer to one follower.
 ///
-/// The first chunk is sent alone, since the follower may already hold a part of the snapshot, from this
-/// leader or another. Its reply opens a window of bytes. If replies stop or report a missing chunk, the first
-/// unacknowledged chunk is sent alone again.
+/// The first chunk is sent alone, because the follower may already have part of the snapshot from this leader
+/// or another. Once the follower reports its offset, the leader keeps a window of bytes in flight. If
+/// responses stop or report a missing chunk, the leader goes back to sending only the first unacknowledged
+/// chunk.
 #[derive(Debug, Default)]
 pub(crate) struct SnapshotSender {
     pub(crate) meta: SnapshotMeta,
-    /// Offset before which the follower has everything.
+    /// The number of bytes that the follower has acknowledged.
     acknowledged: u64,
-    /// Offset of the next chunk to send. Invariant: at least `acknowledged`.
+    /// The offset of the next chunk to send. Invariant: at least `acknowledged`.
     sent: u64,
-    /// The last chunk was sent. For an empty snapshot `sent` does not show this.
+    /// Whether the last chunk was sent. For an empty snapshot, `sent` alone can't show this.
     ended: bool,
-    /// Offset of the chunk that storage is reading. Only one is read at a time, so that other followers get
-    /// their share.
+    /// The offset of the chunk that storage is reading. Only one chunk is read at a time, so that other
+    /// followers get a fair share of the disk.
     reading: Option<u64>,
-    /// The follower has reported its position since sending last restarted.
+    /// Whether the follower has reported its offset since the last rewind.
     answered: bool,
-    /// The follower has reported its position in this transfer.
+    /// Whether the follower has reported its offset at any point in this transfer.
     known: bool,
-    /// A chunk was sent again because the follower reported it missing. All chunks after it cause the same
-    /// report, so only the first report counts.
+    /// Whether a chunk was resent because the follower reported it missing. Every later chunk in flight
+    /// triggers the same report, so only the first report is acted on.
     repeated: bool,
-    /// Latest round whose reply was accepted. Only a reply to a later round can show that the follower has
-    /// less than before.
+    /// The latest round from which a response was accepted. Only a response to a later round can prove that
+    /// the follower lost data.
     accepted: Round,
-    /// Without a reply until then, sending restarts.
+    /// When to resend the first unacknowledged chunk if no response has arrived.
     pub(crate) retry: LocalTime,
-    /// Greatest offset that the follower ever reached in this transfer. Invariant: at least `acknowledged`.
+    /// The highest offset that the follower ever reached in this transfer. Invariant: at least
+    /// `acknowledged`.
     furthest: u64,
-    /// When it reached that offset.
+    /// When `furthest` last increased, or when the transfer started.
     moved: LocalTime,
-    /// Offset of the last chunk, if it was ever sent.
+    /// The offset of the last chunk, if it was ever sent.
     last_chunk: Option<u64>,
-    /// The follower restarted after it had been sent the last chunk, so the snapshot may never verify.
+    /// Whether the follower started over after the last chunk was sent, which suggests that the snapshot may
+    /// never pass verification.
     refused: bool,
 }
 
-/// What a follower's reply meant.
+/// What a follower's response revealed about the transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reaction {
-    /// The reply is late or repeats an earlier one.
+    /// The response is stale or a duplicate.
     Nothing,
-    /// The follower has more than before.
+    /// The follower has more of the snapshot than before.
     More,
-    /// The follower continues after a part that an earlier transfer left.
+    /// The follower already had part of the snapshot from an earlier transfer.
     Resumed,
-    /// The follower has less than before, because it restarted.
+    /// The follower has less of the snapshot than before, because it started over.
     Less,
     /// A chunk was lost, though a later one arrived.
     Gap,
 }
 
 impl SnapshotSender {
-    /// Begins at offset zero.
+    /// Starts a transfer at offset zero.
     pub(crate) fn new(meta: SnapshotMeta, round: Round, now: LocalTime, retry: LocalTime) -> Self {
         SnapshotSender { meta, accepted: round, retry, moved: now, ..SnapshotSender::default() }
     }
 
-    /// Whether the follower has made no progress for longer than `timeout`. To reach an offset again is no
-    /// progress.
+    /// Whether the follower has made no progress for longer than `timeout`. Reaching the same offset again
+    /// doesn't count as progress.
     ///
-    /// A follower that has all but the last chunk may be verifying or installing the snapshot, and gets more
-    /// time.
+    /// A follower that has acknowledged all but the last chunk gets more time, because it may be verifying or
+    /// installing the snapshot.
     pub(crate) fn is_stuck(&self, now: LocalTime, timeout: Duration) -> bool {
         let installs = self.last_chunk == Some(self.acknowledged) && !self.refused;
         let limit = if installs { timeout * INSTALLS } else { timeout };
         now.since(self.moved) > limit
     }
 
-    /// Returns the offset of the chunk that storage should read now, if the window has room for it.
+    /// Returns the offset of the chunk that storage should read now, if the window allows another chunk and
+    /// no read is in progress.
     pub(crate) fn next_read(&mut self, window: u64) -> Option<u64> {
         let room = if self.answered {
             self.sent - self.acknowledged < window.max(1)
         } else {
-            // Until the follower has reported its position, only one chunk is in flight.
+            // Until the follower reports its offset, only one chunk may be in flight.
             self.sent == self.acknowledged
         };
         if self.reading.is_some() || self.ended || !room {
@@ -94,19 +100,19 @@ impl SnapshotSender {
         self.reading
     }
 
-    /// Records that storage has finished a read. Returns whether its chunk is still the next one to send.
+    /// Records that storage finished a read. Returns whether that chunk is still the next one to send.
     pub(crate) fn read(&mut self, offset: u64) -> bool {
         if self.reading != Some(offset) {
             return false;
         }
         self.reading = None;
-        // A reply or a timeout may have moved the position during the read.
+        // A response or a timeout may have changed the offset during the read.
         offset == self.sent && !self.ended
     }
 
-    /// Records that a chunk of that length is sent. Returns whether it is the last.
+    /// Records that a chunk of `length` bytes is being sent. Returns whether it is the last chunk.
     pub(crate) fn send(&mut self, length: u64, retry: LocalTime) -> bool {
-        // The timeout runs for the oldest chunk in flight, so later chunks do not renew it.
+        // The timeout applies to the oldest chunk in flight, so later chunks don't extend it.
         if self.sent == self.acknowledged {
             self.retry = retry;
         }
@@ -119,7 +125,7 @@ impl SnapshotSender {
         self.ended
     }
 
-    /// Restarts at the first unacknowledged chunk, which is sent alone.
+    /// Goes back to the first unacknowledged chunk, which will be sent alone.
     pub(crate) fn rewind(&mut self, retry: LocalTime) {
         self.sent = self.acknowledged;
         self.ended = false;
@@ -127,19 +133,19 @@ impl SnapshotSender {
         self.retry = retry;
     }
 
-    /// Processes a reply of a follower that has nothing, or has dropped what it had.
+    /// Handles a response from a follower that has none of the snapshot, or discarded what it had.
     pub(crate) fn restart(&mut self, round: Round, now: LocalTime, retry: LocalTime) -> Reaction {
         self.refused |= self.last_chunk.is_some() && round >= self.accepted;
         self.on_reply(0, round, now, retry)
     }
 
-    /// Processes a reply of a follower that expects the chunk at offset `next`.
+    /// Handles a response from a follower that expects the chunk at offset `next`.
     pub(crate) fn on_reply(&mut self, next: u64, round: Round, now: LocalTime, retry: LocalTime) -> Reaction {
         let missing = next == self.acknowledged && self.sent > next && self.answered && !self.repeated;
         let reaction = if next > self.acknowledged && next <= self.sent {
             Reaction::More
         } else if next > self.sent && next < self.meta.size && round >= self.accepted {
-            // The follower has bytes beyond those in flight, from an earlier sending.
+            // The follower has bytes beyond those in flight, which it received in an earlier attempt.
             if self.known { Reaction::More } else { Reaction::Resumed }
         } else if next < self.acknowledged && round > self.accepted {
             Reaction::Less

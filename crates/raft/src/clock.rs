@@ -1,44 +1,44 @@
-//! Cluster time: the leader stamps it on entries, and the others learn it (T1).
+//! Cluster time, which the leader records in entries and the other servers learn from it (T1).
 //!
-//! Along a log it never decreases, and never advances faster than a leader's clock. Otherwise deadlines would
-//! fire early. So a new leader continues only the clock that stamped the last entry of its log. The clock of
-//! another term may be far ahead: a frozen or isolated leader keeps counting, while cluster time stands still
-//! until its successor is elected.
+//! From one entry to the next, cluster time never decreases, and never advances faster than a leader's clock.
+//! Otherwise, timers would fire early. A new leader therefore continues only from the clock of the term that
+//! wrote its last entry. The clock of another term may be far ahead, because a frozen or isolated leader
+//! keeps counting, whereas cluster time pauses until a successor is elected.
 
 use atomix_protocol::{ClusterTime, LocalTime, Term};
 
 use crate::log::Log;
 
-/// Cluster time on one server.
+/// One server's view of cluster time.
 #[derive(Debug, Default)]
 pub(crate) struct Clock {
-    /// Latest known reading of one leader's clock, with that leader's term.
+    /// A leader's term, and the latest known reading of that leader's clock.
     heard: (Term, ClusterTime),
-    /// Local time and cluster time at the election. Set only on a leader.
+    /// The local time and the cluster time when this server was elected. Set only on a leader.
     anchor: Option<(LocalTime, ClusterTime)>,
 }
 
 impl Clock {
-    /// Learns the time of the leader of `term`, if that leader stamped the last entry of the log.
+    /// Records a time received from the leader of `term`, if the log's last entry is from that term.
     pub(crate) fn hear(&mut self, log: &Log, term: Term, time: ClusterTime) {
         if term == log.last().term {
             self.heard = (term, time.max(self.stopped(log)));
         }
     }
 
-    /// Starts the clock on a new leader, before that leader appends its no-op.
+    /// Starts the clock on a new leader. Must be called before the leader appends its no-op.
     pub(crate) fn lead(&mut self, log: &Log, now: LocalTime) {
         self.anchor = Some((now, self.stopped(log)));
     }
 
-    /// Stops the clock on a leader that steps down. The reading counts only until an entry of another leader
-    /// ends the log.
+    /// Stops the clock on a leader that is stepping down. The final reading is used only while the log's last
+    /// entry is from this leader's term.
     pub(crate) fn follow(&mut self, log: &Log, now: LocalTime) {
         self.heard = (log.last().term, self.now(log, now));
         self.anchor = None;
     }
 
-    /// Returns cluster time now.
+    /// Returns the current cluster time, which advances by itself only on a leader.
     pub(crate) fn now(&self, log: &Log, now: LocalTime) -> ClusterTime {
         match self.anchor {
             Some((since, start)) => {
@@ -49,7 +49,7 @@ impl Clock {
         }
     }
 
-    /// Returns the latest known reading of the clock that stamped the last entry.
+    /// Returns the latest known cluster time from the term of the log's last entry.
     fn stopped(&self, log: &Log) -> ClusterTime {
         let (term, heard) = self.heard;
         if term == log.last().term { heard.max(log.last_time()) } else { log.last_time() }

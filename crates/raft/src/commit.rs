@@ -1,5 +1,5 @@
-//! Committed entries on their way to the state machine (§3.5), and the part of the log that is no longer
-//! needed then (§5).
+//! Passing committed entries to the state machine (§3.5), and releasing the parts of the log that are no
+//! longer needed afterward (§5).
 
 use atomix_protocol::Index;
 use atomix_protocol::peer::SnapshotMeta;
@@ -10,9 +10,10 @@ use crate::state::State;
 use crate::{Output, Raft};
 
 impl Server {
-    /// Follower: commits through the leader's commit index, but not beyond `through`, the last entry that is
-    /// known to agree with the leader's log (Figure 3.1, AppendEntries rule 5). Commits nothing while a
-    /// snapshot is received (R6).
+    /// Advances a follower's commit index to the leader's, but not past `through`, the last index known to
+    /// match the leader's log (Figure 3.1, `AppendEntries` rule 5).
+    ///
+    /// Does nothing while the follower is receiving or waiting for a snapshot (R6).
     pub(crate) fn follow_commit(&mut self, leader_commit: Index, through: Index) {
         if !self.snapshots.is_receiving() {
             self.commit_index = self.commit_index.max(leader_commit.min(through));
@@ -38,7 +39,7 @@ impl Server {
         }
     }
 
-    /// Returns the bytes of the entries that wait for the state machine.
+    /// Returns the total size of the committed entries that are waiting for the state machine.
     pub(crate) fn backlog_bytes(&self) -> u64 {
         let through = if self.is_replaying() { self.commit_index } else { self.handed };
         if self.snapshots.applied.index == through {
@@ -47,8 +48,8 @@ impl Server {
         self.log.bytes_after(self.snapshots.applied.index) - self.log.bytes_after(through)
     }
 
-    /// Drops entries from memory that are durable, committed and applied, oldest first, until the bytes are
-    /// within the bound. Then compacts the log through `compactable` (R5).
+    /// Drops the oldest entries that are both durable and applied, until the log is within its memory limit.
+    /// Then compacts the log through `compactable` (R5).
     pub(crate) fn release_memory(&mut self, compactable: Index) {
         let through = self.snapshots.applied.index.min(self.durability.index());
         self.log.release(through, self.config.log_memory_bytes);
@@ -57,24 +58,26 @@ impl Server {
 }
 
 impl Raft {
-    /// Drops the entries through [`Raft::compactable_index`] from memory. Otherwise they stay while memory
-    /// has room, and a follower that lacks them gets entries instead of the snapshot.
+    /// Drops the entries through [`Raft::compactable_index`] from memory.
+    ///
+    /// Without this call, those entries remain in memory while there is space, and a follower that needs them
+    /// gets them instead of the snapshot.
     pub fn release_compactable(&mut self) {
         let compactable = self.compactable_index();
         self.server.log.drop_oldest(compactable, 0);
         self.server.log.compact(compactable);
     }
 
-    /// Does the same as [`Raft::release_compactable`], and keeps no tail before the newest snapshot. A
-    /// follower whose disk has no space for these entries then gets the snapshot.
+    /// Like [`Raft::release_compactable`], but also gives up the tail of entries that is normally kept before
+    /// the newest snapshot. A follower that needs those entries then gets the snapshot.
     pub fn release_snapshotted(&mut self) {
         let snapshots = &mut self.server.snapshots;
         snapshots.tail = snapshots.tail.max(snapshots.published_index());
         self.release_compactable();
     }
 
-    /// Gives up the entries through `index`, once a snapshot covers them all. A follower that lacks one of them
-    /// then gets the snapshot.
+    /// Gives up the entries through `index`, so that a follower that needs one of them gets the snapshot
+    /// instead. Does nothing unless the newest snapshot covers them all.
     #[doc(hidden)]
     pub fn release_through(&mut self, index: Index) {
         let snapshots = &mut self.server.snapshots;
@@ -86,10 +89,10 @@ impl Raft {
         }
     }
 
-    /// Drops the oldest applied entries from memory while it holds more than `kept_bytes`. A leader keeps
-    /// those that a follower lacks.
+    /// Drops the oldest applied entries from memory until at most `kept_bytes` remain. A leader keeps the
+    /// entries that any follower still needs.
     ///
-    /// The entries stay in the log. If a follower needs one later, the leader requests it with
+    /// The entries remain in the log on disk. If a follower needs one later, the leader requests it with
     /// [`Output::Fetch`].
     // Implements R5 of protocol/consensus.md.
     pub fn release_replicated(&mut self, kept_bytes: u64) {
@@ -98,7 +101,7 @@ impl Raft {
         self.server.log.evict(through, kept_bytes);
     }
 
-    /// Returns the bytes of the entries that are not applied yet.
+    /// Returns the total size of the entries that aren't applied yet.
     #[must_use]
     pub fn unapplied_bytes(&self) -> u64 {
         self.server.log.bytes_after(self.server.snapshots.applied.index)
@@ -107,7 +110,7 @@ impl Raft {
     /// Reports that the state machine has applied all entries through `index`.
     ///
     /// # Panics
-    /// If [`Output::Committed`] has not contained them yet.
+    /// Panics if those entries haven't been delivered in [`Output::Committed`] yet.
     pub fn applied(&mut self, index: Index) {
         let server = &mut self.server;
         assert!(
@@ -126,15 +129,17 @@ impl Raft {
         self.server.release_memory(self.compactable_index());
     }
 
-    /// Sets whether the state machine hangs. Meanwhile this server does not campaign. If it leads, it hands
-    /// over, and steps down if no successor takes over. It still votes and stores entries.
+    /// Sets whether the state machine is hung.
+    ///
+    /// While it is hung, this server doesn't campaign, but still votes and stores entries. If it is the
+    /// leader, it transfers leadership, and steps down if no successor takes over.
     pub fn set_machine_hangs(&mut self, hangs: bool) {
         self.server.machine_hangs = hangs;
     }
 
-    /// Sets whether this server waits for the leader's state because its own is wrong.
+    /// Sets whether this follower is waiting for a snapshot from the leader to replace its incorrect state.
     ///
-    /// Meanwhile it commits nothing. It stops waiting when it loses its leader.
+    /// The follower commits nothing while it waits, and stops waiting if it loses its leader.
     pub fn await_state(&mut self, waits: bool) {
         self.server.snapshots.waits = waits && matches!(self.state, State::Follower);
     }
@@ -151,7 +156,7 @@ impl Raft {
             server.hard_state.term,
         );
         if last > server.snapshots.published_index() {
-            // Entries that were applied while the snapshot was written count towards the next one.
+            // Entries that were applied while the snapshot was being written count toward the next snapshot.
             server.snapshots.bytes_since = server.log.bytes_after(last) - server.log.bytes_after(applied);
             let tail = server.log.tail(last, server.config.log_tail_bytes);
             server.snapshots.tail = tail.max(server.snapshots.tail);
@@ -163,7 +168,8 @@ impl Raft {
             }
             self.server.log.compact(self.compactable_index());
         } else if last == server.snapshots.published_index() {
-            // The same state may have other bytes, for example if another version wrote the first snapshot.
+            // Two snapshots of the same state can have different bytes, for example if another version wrote
+            // the first one. Transfers of the replaced snapshot then can't continue.
             if let State::Leader(leader) = &mut self.state {
                 for progress in leader.progress.values_mut() {
                     if progress

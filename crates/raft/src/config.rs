@@ -1,46 +1,48 @@
-//! Timeouts and limits, validated once.
+//! The timeouts and limits that configure Raft, and their validation.
 
 use core::time::Duration;
 
 use atomix_protocol::limits;
 use thiserror::Error;
 
-/// Timeouts and limits of one server's consensus.
+/// The Raft timeouts and limits of one server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Config {
     /// Interval between heartbeats.
     pub heartbeat: Duration,
-    /// Minimum and maximum election timeout. Each timeout is drawn at random between them.
+    /// The minimum and maximum election timeout. Each timeout is chosen randomly from this range.
     ///
-    /// After a restart, a process assumes that the previous one promised not to vote for the shortest
-    /// timeout. So with leases, lower the shortest timeout in two steps. First lower [`Config::promise`] on
-    /// all servers to the new value or below, then this.
+    /// A restarted server assumes that it promised not to vote for the minimum election timeout. If you use
+    /// leases, you must therefore lower the minimum in two steps. First lower [`Config::promise`] to the new
+    /// minimum or less on all servers, and then lower the timeout.
     pub election_timeout: (Duration, Duration),
-    /// Limit on the entry bytes in one AppendEntries. A single larger entry is sent alone.
+    /// The maximum total size of the entries in one `AppendEntries`. A larger entry is sent alone.
     pub append_bytes: u64,
-    /// Limit on the AppendEntries with entries in flight to one follower.
+    /// The maximum number of unacknowledged `AppendEntries` per follower, not counting heartbeats.
     pub appends_in_flight: usize,
-    /// Limit on the entry bytes in flight to one follower.
+    /// The leader stops sending entries to a follower while this many bytes are unacknowledged.
     pub append_bytes_in_flight: u64,
-    /// Size of one InstallSnapshot chunk.
+    /// The size of the chunk in one `InstallSnapshot`.
     pub snapshot_chunk_bytes: usize,
-    /// Limit on the snapshot bytes in flight to one follower, but at least one chunk. Heartbeats on the same
-    /// link wait behind them.
+    /// The limit on unacknowledged snapshot bytes per follower. At least one chunk is always allowed.
+    ///
+    /// Heartbeats on the same connection have to wait behind these bytes.
     pub snapshot_bytes_in_flight: u64,
-    /// Limit on the bytes of log in memory.
+    /// The limit on the total size of the log entries in memory.
     pub log_memory_bytes: u64,
-    /// Bytes of log that stay although the newest snapshot covers them, for followers that are a little
-    /// behind.
+    /// How many bytes of entries to keep even though the newest snapshot covers them, so that a follower that
+    /// is slightly behind doesn't need the snapshot.
     ///
-    /// Only entries count that memory still holds when the snapshot is published.
+    /// Entries that the `log_memory_bytes` limit already forced out of memory when the snapshot is published
+    /// aren't kept.
     pub log_tail_bytes: u64,
-    /// Time after an acknowledged heartbeat in which a follower does not vote, so that the leader may answer
-    /// reads by itself. Zero disables this lease.
+    /// How long a follower promises not to vote after it acknowledges a heartbeat. These promises give the
+    /// leader a lease, during which it serves reads without contacting a quorum. Zero disables leases.
     ///
-    /// It must not exceed the minimum election timeout of any server. A server with a shorter one declines
-    /// the promise. Without the promises of a quorum there is no lease, and every read needs a round.
+    /// This value must not exceed the minimum election timeout of any server, or that server declines the
+    /// promise. Without promises from a quorum there is no lease, and every read needs a round of heartbeats.
     pub promise: Duration,
-    /// Limit on how much faster or slower than real time any clock runs, in millionths.
+    /// The most that any server's clock can run fast or slow, in parts per million.
     pub drift_ppm: u32,
 }
 
@@ -62,7 +64,7 @@ impl Default for Config {
     }
 }
 
-/// Reason why a [`Config`] is invalid.
+/// The reason why a [`Config`] is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum ConfigError {
@@ -72,13 +74,14 @@ pub enum ConfigError {
     /// The minimum election timeout is not below the maximum.
     #[error("the minimum election timeout must be below the maximum")]
     EmptyElectionRange,
-    /// The lease exceeds the minimum election timeout, so that a follower could campaign during its promise.
+    /// The promise is longer than the minimum election timeout, so a follower's election timer could expire
+    /// during its promise.
     #[error("the lease must be at most the minimum election timeout, after which followers may vote again")]
     PromiseTooLong,
-    /// With this drift a clock could stand still.
+    /// The drift bound is 100% or more, which would allow a clock to stop.
     #[error("the bound on clock drift must be below 1,000,000 parts per million")]
     DriftTooLarge,
-    /// A limit is zero.
+    /// The named limit is zero.
     #[error("a limit must not be zero: {0}")]
     Zero(&'static str),
 }

@@ -1,7 +1,9 @@
-//! Leaders that lack entries which are committed here (R9).
+//! Detection of a *contradiction*: a leader that is missing entries that this server knows to be committed
+//! (R9).
 //!
-//! Raft elects no such leader, unless voters have forgotten what they acknowledged, as after a rollback of their
-//! disks. This server may then have the last copy of those entries. So it keeps its log, and takes no further part.
+//! Raft never elects such a leader unless voters lose data that they acknowledged, for example because their
+//! disks were rolled back. This server may then have the last copy of those entries, so it keeps its log and
+//! stops participating in the cluster.
 
 use atomix_protocol::peer::AppendEntries;
 use atomix_protocol::{Entry, EntryId, Index, LocalTime, ServerId, Term};
@@ -10,17 +12,19 @@ use crate::Raft;
 use crate::server::Server;
 
 impl Raft {
-    /// Returns the index of a committed entry that a leader lacks, once this server has met such a leader.
+    /// Returns the index of a committed entry that a leader is missing, if this server has found such a
+    /// leader.
     ///
-    /// From then on this server ignores all messages, and only completes its writes. The caller must stop it, and
-    /// must not start it on this log again: the commit index is not durable, so the leader would replace the entries.
+    /// From then on, this server ignores all messages and only finishes its writes. The caller must stop the
+    /// server, and must not restart it on this log. The commit index isn't durable, so after a restart, the
+    /// leader would overwrite the entries.
     #[must_use]
     pub fn contradicted_at(&self) -> Option<Index> {
         self.server.contradicted_at
     }
 
-    /// Records that a leader lacks the committed entry at `index`. Only the caller can tell that from the content of
-    /// a snapshot.
+    /// Records that a leader is missing the committed entry at `index`. This is public because only the
+    /// caller can detect a contradiction in the contents of a snapshot.
     #[doc(hidden)]
     pub fn note_contradiction(&mut self, now: LocalTime, index: Index) {
         self.follow(now);
@@ -29,7 +33,8 @@ impl Raft {
         self.server.contradicted_at.get_or_insert(index);
     }
 
-    /// Compares a leader's entries with the committed ones. Returns false if the caller must ignore the message.
+    /// Checks a leader's `AppendEntries` against the committed entries. Returns `false` if the caller must
+    /// ignore the message.
     pub(crate) fn admits_entries(&mut self, now: LocalTime, from: ServerId, message: &AppendEntries) -> bool {
         if self.is_second_leader(from, message.term) {
             self.refuse_second_leader(now);
@@ -37,9 +42,10 @@ impl Raft {
         }
         let server = &self.server;
         let Some(index) = server.first_conflict(message.prev, &message.entries) else { return true };
-        // A snapshot may be durable before the term in which it was committed. After a restart, a deposed leader then
-        // passes for the current one, but can't commit its entry. Waiting for that commit is safe, because the
-        // snapshot keeps the commit index across restarts.
+        // A snapshot can become durable before the term in which it was committed does. After a restart, a
+        // deposed leader can then look like the current one, but it can't commit its conflicting entry. It is
+        // safe to wait until the sender reports that entry as committed, because the snapshot preserves this
+        // commit index across restarts.
         let may_be_deposed =
             server.commit_index == server.snapshots.published_index() && message.leader_commit < index;
         if !may_be_deposed {
@@ -48,7 +54,8 @@ impl Raft {
         false
     }
 
-    /// Does the same for the last entry of a leader's snapshot.
+    /// Checks the last entry of a leader's snapshot against the committed entries. Returns `false` if the
+    /// caller must ignore the message.
     pub(crate) fn admits_snapshot(
         &mut self,
         now: LocalTime,
@@ -70,8 +77,11 @@ impl Raft {
             && self.server.leader_view.leader.is_some_and(|leader| leader != from)
     }
 
-    /// A second leader of this term has none of the entries that the first one has appended. Only a server that has
-    /// lost the first leader gives up, so that the side with a majority goes on.
+    /// Rejects a second leader in the current term, which can't have any entries that the first leader
+    /// appended.
+    ///
+    /// This is a contradiction if one of those entries is committed. However, a server stops only if it has
+    /// also lost the first leader, so that the side that has a majority keeps running.
     fn refuse_second_leader(&mut self, now: LocalTime) {
         self.server.stats.hostile_refused += 1;
         let committed = self.server.commit_index;
@@ -84,16 +94,17 @@ impl Raft {
 }
 
 impl Server {
-    /// Returns the index of a committed entry that no log with `prev` and `entries` can have.
+    /// Returns the index of a committed entry that can't be in the same log as `prev` and `entries`, if there
+    /// is one.
     fn first_conflict(&self, prev: EntryId, entries: &[Entry]) -> Option<Index> {
-        // The usual message continues this log.
+        // In the common case, the message simply extends this log.
         if prev == self.log.last() {
             return None;
         }
         if self.contradicts_committed(prev) {
             return Some(prev.index.min(self.commit_index));
         }
-        // Voters that were rolled back may use a term again, so equal ids do not prove equal entries.
+        // Voters that were rolled back can reuse a term, so entries with the same ID may still differ.
         let differs = |entry: &Entry| self.log.get(entry.id.index).is_some_and(|own| own != entry);
         let mut overlap = entries.iter().take_while(|entry| entry.id.index <= self.commit_index);
         overlap
@@ -101,7 +112,8 @@ impl Server {
             .map(|entry| entry.id.index)
     }
 
-    /// Whether no log can have both `id` and the committed entries. Terms never decrease along a log.
+    /// Whether it is impossible for one log to contain both `id` and the committed entries, given that terms
+    /// never decrease along a log.
     fn contradicts_committed(&self, id: EntryId) -> bool {
         if id.index > self.commit_index {
             return Some(id.term) < self.log.term(self.commit_index);

@@ -1,11 +1,12 @@
-//! Elections on slow disks (D7).
+//! Delays that let an election finish on slow disks (D7).
 //!
 //! The candidate syncs its vote, and then each voter syncs its own. If that takes longer than an election
-//! timeout, each election would be replaced by the next one before it ends. So a server whose own vote was
-//! slow to write gives the others time for theirs. Meanwhile it neither campaigns nor grants a pre-vote.
+//! timeout, each election would be replaced by the next one before it could finish. A server whose own vote
+//! was slow to write therefore gives the others time to write theirs. During that time, it neither campaigns
+//! nor grants pre-votes.
 //!
-//! These rules only delay elections, so safety does not depend on them. They apply only to writes that take
-//! longer than a heartbeat.
+//! These rules only delay elections, so safety doesn't depend on them. They apply only to writes that take
+//! longer than a heartbeat interval.
 
 use core::time::Duration;
 
@@ -13,20 +14,22 @@ use atomix_protocol::{LocalTime, ServerId};
 
 use crate::server::Server;
 
-/// Wait for the other votes, in multiples of the time for the own one. A voter may have to complete another
-/// write first.
+/// How long to wait for the other votes, as a multiple of the time that this server's vote took to write.
+/// Another voter may have to finish an earlier write first.
 const VOTES: u32 = 2;
-/// Limit on that wait, in multiples of the time for the write before. One slow write makes no slow disk.
+/// Limits the wait for other votes to this multiple of the previous write's duration, because one slow write
+/// doesn't prove that the disk is slow. `await_other_votes` also applies a minimum.
 const EARLIER_WRITES: u32 = 4;
-/// Limit on that wait, in multiples of the maximum election timeout. The disks may have recovered meanwhile.
+/// Limits the wait for other votes to this multiple of the maximum election timeout, because the disks may
+/// have recovered in the meantime.
 const MAX_WAIT: u32 = 20;
 
-/// How a server waits for the election of its term.
+/// The state of a server's wait for the current term's election to finish.
 #[derive(Debug, Default)]
 pub(crate) struct ElectionDelay {
-    /// End of the wait for the votes of others.
+    /// When to stop waiting for the other servers' votes.
     until: LocalTime,
-    /// The candidate asked for the next pre-vote while the vote for it was still being written.
+    /// Whether the candidate started another pre-vote while this server was still writing its vote for it.
     has_candidate_retried: bool,
 }
 
@@ -35,16 +38,18 @@ impl Server {
         self.durability.hard_state() == self.hard_state
     }
 
-    /// Whether a slow disk delays the election of this term, which may still have a winner.
+    /// Whether this server is waiting for the current term's election, which is delayed by slow disks but may
+    /// still produce a leader.
     pub(crate) fn awaits_election(&self, now: LocalTime) -> bool {
         let is_slow = self.durability.outstanding_for(now).is_some_and(|time| time > self.config.heartbeat);
         let writes_vote = is_slow && !self.is_vote_durable();
         self.leader_view.leader.is_none() && (writes_vote || now < self.leader_view.election_delay.until)
     }
 
-    /// Records that a server asks for a pre-vote for a later term.
+    /// Records that `from` requested a pre-vote for a newer term.
     ///
-    /// If that server has this one's vote, it no longer waits for its own election.
+    /// If this server voted for `from`, that candidate's election has timed out, so this server stops waiting
+    /// for it.
     pub(crate) fn note_pre_vote(&mut self, from: ServerId) {
         if self.hard_state.voted_for == Some(from) {
             let has_candidate_retried = !self.is_vote_durable();
@@ -52,19 +57,21 @@ impl Server {
         }
     }
 
-    /// Delays the next election after a slow write has made term and vote durable.
+    /// Delays the next election if writing the term and vote was slow. `took` is the duration of that write.
     pub(crate) fn await_other_votes(&mut self, now: LocalTime, took: Duration) {
         if took <= self.config.heartbeat || self.leader_view.leader.is_some() {
             return;
         }
         if self.leader_view.election_delay.has_candidate_retried {
-            // A candidate of an earlier version ignores late votes, and would campaign in vain for ever. So
-            // this server campaigns before it. Any other candidate wins first, and its heartbeat ends that.
+            // A candidate that runs an older version ignores late votes, and would keep campaigning forever,
+            // so campaign before its next attempt. A candidate that counts late votes wins first, and its
+            // heartbeat resets this timer.
             return self.timers.shorten_election_timeout(now, &self.config, &mut self.rng);
         }
         let longest = self.config.election_timeout.1;
         let wait = (took * VOTES).min(self.last_write * EARLIER_WRITES);
-        // The random election timeouts go on meanwhile, and keep the servers apart afterwards.
+        // The randomized election timers keep running during the wait, so the servers don't all campaign at
+        // the same moment when it is over.
         self.leader_view.election_delay.until = now + wait.clamp(took.min(longest), longest * MAX_WAIT);
     }
 }

@@ -1,5 +1,7 @@
-//! Inputs of the step machine. Proposals, reads and other requests are methods of [`Raft`](crate::Raft),
-//! which answer at once.
+//! The events that drive the Raft state machine.
+//!
+//! Proposals, reads and other requests aren't inputs. They are methods of [`Raft`](crate::Raft), which accept
+//! or reject the request immediately.
 
 use alloc::vec::Vec;
 
@@ -7,93 +9,97 @@ use atomix_protocol::peer::{PeerMessage, SnapshotMeta};
 use atomix_protocol::{Entry, EntryId, Index, ServerId};
 use bytes::Bytes;
 
-/// One input.
+/// An event that the caller passes to `Raft::step`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Input {
-    /// Time has passed.
+    /// Time has passed, so a timer may be due.
     Tick,
-    /// A message arrived on a link whose handshake was accepted.
+    /// A message arrived on a connection whose handshake was accepted.
     Received {
-        /// The server at the other end.
+        /// The sender.
         from: ServerId,
         /// The message.
         message: PeerMessage,
     },
-    /// A new link to a server is open. Messages in flight on the previous link may be lost.
+    /// A new connection to a server opened. Messages sent on the previous connection may have been lost.
     LinkOpened {
         /// The server at the other end.
         to: ServerId,
     },
-    /// The link that carried a server's messages closed.
+    /// The connection that carried a server's messages closed.
     LinkClosed {
         /// The server at the other end.
         from: ServerId,
     },
-    /// A write is durable, and so are all writes before it.
+    /// A write became durable, as did all writes before it.
     Written {
-        /// The token of [`Output::Write`](crate::Output::Write).
+        /// The token from [`Output::Write`](crate::Output::Write).
         token: u64,
     },
-    /// Answer to [`Output::Fetch`](crate::Output::Fetch).
+    /// The response to [`Output::Fetch`](crate::Output::Fetch).
     Fetched {
-        /// The follower that needs them.
+        /// The follower that needs the entries.
         to: ServerId,
         /// The first index requested.
         from: Index,
-        /// The entries. `None` if storage no longer has them, which is no error.
+        /// The entries, or `None` if storage no longer has them. The follower then gets a snapshot.
         entries: Option<Vec<Entry>>,
     },
-    /// A snapshot of this server's own state is durable and published. The log before it may be compacted.
-    /// It replaces a published snapshot that ends at the same entry.
+    /// A snapshot of this server's own state became durable and was published, so the log that it covers can
+    /// be compacted.
+    ///
+    /// If the previously published snapshot ends at the same entry, this one replaces it.
     SnapshotPublished {
         /// The snapshot.
         meta: SnapshotMeta,
     },
-    /// Answer to [`Output::ReadChunk`](crate::Output::ReadChunk).
+    /// The response to [`Output::ReadChunk`](crate::Output::ReadChunk).
     ChunkRead {
         /// The follower that the chunk is for.
         to: ServerId,
         /// The last entry in the snapshot.
         last: EntryId,
-        /// Where the bytes begin.
+        /// The chunk's offset in the snapshot.
         offset: u64,
-        /// The bytes. `None` if a newer snapshot has replaced this one.
+        /// The chunk's bytes, or `None` if a newer snapshot replaced this one.
         data: Option<Bytes>,
     },
-    /// Answer to [`Output::WriteChunk`](crate::Output::WriteChunk).
+    /// The response to [`Output::WriteChunk`](crate::Output::WriteChunk).
     ChunkWritten {
         /// The last entry in the snapshot.
         last: EntryId,
         /// The result of the write.
         outcome: ChunkOutcome,
     },
-    /// Answer to [`Output::Install`](crate::Output::Install): the snapshot is published, and the state
+    /// The response to [`Output::Install`](crate::Output::Install). The snapshot was published, and the state
     /// machine was restored from it.
     Installed {
         /// The last entry in the snapshot.
         last: EntryId,
     },
-    /// The disk is full and refused a write. None of it counts, though parts other than entries may be
-    /// durable.
+    /// Storage rejected a write because the disk is full.
     ///
-    /// The next [`Raft::drain`](crate::Raft::drain) requests term and vote again. The entries are requested
-    /// again after the next [`Input::Room`], with either value.
+    /// Raft treats the whole batch as unwritten, although parts other than the entries may be durable. If the
+    /// batch contained entries or a truncation, the next [`Raft::drain`](crate::Raft::drain) retries its
+    /// other parts, such as the term and vote. Everything else is retried after the next [`Input::Room`],
+    /// whether that reports `true` or `false`.
     NotWritten {
-        /// The token of [`Output::Write`](crate::Output::Write).
+        /// The token from [`Output::Write`](crate::Output::Write).
         token: u64,
     },
-    /// Whether the disk has free space beyond its reserve. Assumed until the first input of this kind.
+    /// Reports whether the disk has free space in addition to its reserved space. A server starts out
+    /// assuming that it does.
     #[doc(alias = "DiskSpace")]
     Room(bool),
 }
 
-/// Result of writing a chunk.
+/// The result of writing a snapshot chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkOutcome {
-    /// The chunk was written, and the next one begins at this offset.
+    /// The chunk was written, and the next one starts at this offset.
     Next(u64),
     /// The last chunk was written, and the whole snapshot is durable and verified.
     Whole,
-    /// The whole snapshot failed verification and was dropped.
+    /// The snapshot failed verification or its earlier chunks are missing, so it was discarded.
     Bad,
 }

@@ -1,23 +1,24 @@
-//! Checks after every step: what Figure 3.2 requires of a single server, and the order between its indexes.
+//! Invariants that are checked after every step: the properties from Figure 3.2 that a single server can
+//! verify, and the ordering of its indexes.
 
 use atomix_protocol::{HardState, Index};
 
 use crate::{Raft, Role};
 
-/// Values that must not decrease, as they were at the last check.
+/// The values at the previous check, which must not go backward.
 #[derive(Debug, Default)]
 pub(crate) struct Watermarks {
     hard_state: HardState,
     commit_index: Index,
-    /// Last entry of a leader, which never overwrites or deletes its own entries.
+    /// The last log index, if this server was the leader. A leader never overwrites or deletes its entries.
     leads_through: Option<Index>,
 }
 
 impl Raft {
-    /// Compares the state with itself and with its values after the last step.
+    /// Checks that the state is consistent, and that nothing went backward since the previous check.
     ///
     /// # Panics
-    /// If an invariant is broken: to continue could lose committed entries.
+    /// Panics if an invariant is violated, because continuing could lose committed entries.
     pub(crate) fn check_invariants(&mut self) {
         let server = &self.server;
         let checked = &self.checked;
@@ -62,14 +63,14 @@ impl Raft {
 
     /// Whether the leader's latest configuration is a valid successor of a committed one (§4.3).
     ///
-    /// If the voters change, the successor is joint. After a joint configuration only its completion may
-    /// follow.
+    /// A configuration that changes the voters must be joint, and a joint configuration can only be followed
+    /// by the one that completes it.
     fn changes_one_at_a_time(&self) -> bool {
         let Some(leader) = self.as_leader() else { return true };
         let log = &self.server.log;
         let latest = log.configuration();
         if latest.index < leader.first {
-            // An earlier leader has appended it.
+            // A previous leader appended this configuration.
             return true;
         }
         let Some(before) = log.configuration_before() else { return true };

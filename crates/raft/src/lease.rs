@@ -1,11 +1,12 @@
-//! Reads without a round (§6.4.1): what followers promise, and how long a leader may rely on it.
+//! Leader leases, which let a leader serve reads without a round of heartbeats (§6.4.1).
 //!
-//! A follower that acknowledges AppendEntries promises not to vote, pre-vote or campaign for the time that
-//! the message names. It measures that time with its own clock. A lost link, a new term or a new leader does
-//! not end the promise. A restart does not either: the next process assumes the longest promise.
+//! A follower that acknowledges an `AppendEntries` makes a *promise* not to vote, grant pre-votes or campaign
+//! for the duration given in the message, measured on its own clock. The promise survives a closed
+//! connection, a new term and a new leader. It also survives a restart, because the new process assumes that
+//! it made the longest possible promise.
 //!
-//! So no other server is elected before the promises of a quorum have expired. Until then the leader may
-//! answer reads by itself.
+//! No other server can be elected until a quorum's promises have expired. That period, shortened to allow for
+//! clock drift, is the leader's *lease*.
 
 use alloc::collections::VecDeque;
 use core::time::Duration;
@@ -14,29 +15,29 @@ use atomix_protocol::{Index, LocalTime, Round, Term};
 
 use crate::Config;
 
-/// Limit on unanswered rounds whose start time the leader remembers.
+/// The maximum number of rounds awaiting promises whose start times the leader remembers.
 const MAX_ROUNDS: usize = 1_024;
 
-/// Identifies a round across terms. Later leaders have greater ids.
+/// Identifies a round across terms. The rounds of newer leaders have greater IDs.
 pub(crate) type RoundId = (Term, Round);
 
-/// What a server has promised to leaders.
+/// The promises not to vote that a server has made to leaders.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Promise {
     made: PromiseSpan,
-    /// What the process before this one may have promised.
+    /// The promise that the previous process may have made before a restart.
     ///
-    /// Invariant: never renewed. No TimeoutNow ends this promise, so renewing it would block every transfer
-    /// of leadership.
+    /// Invariant: never extended. A `TimeoutNow` from the same term can't cancel this promise, so extending
+    /// it would block leadership transfers.
     before: PromiseSpan,
 }
 
-/// One promise.
+/// The extent of a promise, in both time and rounds.
 #[derive(Clone, Copy, Debug, Default)]
 struct PromiseSpan {
-    /// End of the promise.
+    /// When the promise expires.
     until: LocalTime,
-    /// Latest round that was acknowledged with it.
+    /// The latest round that the promise covers.
     round: RoundId,
 }
 
@@ -47,15 +48,15 @@ impl PromiseSpan {
 }
 
 impl Promise {
-    /// Returns the longest promise that an earlier process may have made in `term` or before.
+    /// Returns the longest promise that a previous process could have made in `term` or earlier.
     ///
-    /// Its round is greater than any that a TimeoutNow can name.
+    /// The promise has the highest possible round, so that no `TimeoutNow` from those terms can cancel it.
     pub(crate) fn unknown(now: LocalTime, term: Term, config: &Config) -> Self {
         let before = PromiseSpan { until: now + config.election_timeout.0, round: (term, Round(u64::MAX)) };
         Promise { made: PromiseSpan::default(), before }
     }
 
-    /// Makes a new promise. An earlier one that ends later still holds.
+    /// Makes a promise that lasts until `until`. This never shortens an existing promise.
     pub(crate) fn make(&mut self, now: LocalTime, until: LocalTime, round: RoundId) {
         // The round of an expired promise no longer matters.
         if !self.made.binds(now, None) {
@@ -65,33 +66,33 @@ impl Promise {
         self.made.round = self.made.round.max(round);
     }
 
-    /// Whether a promise binds this server.
+    /// Whether a promise currently forbids this server to vote.
     ///
-    /// A leader that hands over gives up the promises through round `lifted`. The promises to earlier leaders
-    /// had expired when it was elected.
+    /// `lifted` is the round up to which a leader canceled its promises for a leadership transfer. Promises
+    /// to earlier leaders are disregarded too, because their leases were over when that leader was elected.
     pub(crate) fn binds(&self, now: LocalTime, lifted: Option<RoundId>) -> bool {
         self.made.binds(now, lifted) || self.before.binds(now, lifted)
     }
 
-    /// Returns the end of the longest promise.
+    /// Returns when the longest promise expires.
     pub(crate) fn until(&self) -> LocalTime {
         self.made.until.max(self.before.until)
     }
 }
 
-/// Time during which a leader may answer reads by itself.
+/// The period during which a leader may serve reads without a round.
 #[derive(Debug)]
 pub(crate) struct Lease {
-    /// Validity of a round, counted from its start. Zero disables leases.
+    /// How long the lease lasts from the start of a round. Zero disables leases.
     length: Duration,
-    /// Start times of the rounds that no quorum has answered. An earlier round stands in for one that is
-    /// missing.
+    /// The start times of the rounds for which no quorum has made promises yet. If a round is missing because
+    /// the list was full, the start of an earlier round is used, which gives a shorter lease.
     begun: VecDeque<(Round, LocalTime)>,
-    /// End of the quorum's promises, by the leader's clock.
+    /// When the lease expires, on the leader's clock.
     pub(crate) until: Option<LocalTime>,
-    /// Index of the configuration whose quorum made the promises.
+    /// The index of the configuration whose quorum made the promises.
     pub(crate) configuration: Index,
-    /// Last round whose promises a TimeoutNow gave up.
+    /// The last round whose promises were canceled by a `TimeoutNow`.
     given_up: Round,
 }
 
@@ -106,47 +107,48 @@ impl Lease {
         !self.length.is_zero()
     }
 
-    /// Whether promises of a quorum still bind, whatever its configuration.
+    /// Whether the lease is unexpired, regardless of the configuration under which it was granted.
     pub(crate) fn holds(&self, now: LocalTime) -> bool {
         self.until.is_some_and(|until| now <= until)
     }
 
-    /// Records the start of a round. No message that names the round was sent before `now`.
+    /// Records the start of a round. No message for that round may have been sent before `now`.
     pub(crate) fn begin(&mut self, round: Round, now: LocalTime) {
         if self.is_enabled() && self.begun.len() < MAX_ROUNDS {
             self.begun.push_back((round, now));
         }
     }
 
-    /// Extends the lease: a quorum of `configuration` has made the promise of `round`.
+    /// Extends the lease after a quorum of `configuration` made promises for `round`.
     pub(crate) fn promised(&mut self, round: Round, configuration: Index) {
         let known = self.begun.iter().take_while(|(begun, _)| *begun <= round).count();
-        // The latest of these rounds began last, so it gives the longest lease.
+        // The last of these rounds started most recently, so it gives the longest lease.
         let Some((begun, at)) = self.begun.drain(..known).next_back() else { return };
         if begun > self.given_up {
-            // Promises of an earlier configuration's quorum do not bind the current one.
+            // A lease from an earlier configuration doesn't carry over, because its quorum may not be a
+            // quorum of the current one.
             let before = self.until.filter(|_| self.configuration == configuration);
             self.until = before.max(Some(at + self.length));
             self.configuration = configuration;
         }
     }
 
-    /// Gives up the promises through `round`.
+    /// Gives up the lease. Only promises for rounds after `round` can restore it.
     pub(crate) fn give_up(&mut self, round: Round) {
         self.until = None;
         self.given_up = round;
     }
 }
 
-/// Length of the promise that heartbeats request, as sent to followers.
+/// Returns the promise duration to request in `AppendEntries`, in milliseconds.
 pub(crate) fn promise_ms(config: &Config) -> u32 {
     u32::try_from(config.promise.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// Returns how long a leader may rely on a promise.
+/// Returns how long a leader may rely on a promise, measured on its own clock.
 ///
-/// With clocks that drift by at most ρ, a promise of P lasts at least P/(1+ρ). In that time the slowest clock
-/// of a leader advances by P·(1−ρ)/(1+ρ).
+/// If clocks drift by at most ρ, a promise of P lasts at least P/(1+ρ) in real time. During that time, even
+/// the slowest possible leader clock advances by P·(1−ρ)/(1+ρ).
 fn lease_length(config: &Config) -> Duration {
     let promise = Duration::from_millis(promise_ms(config).into());
     let drift = u128::from(config.drift_ppm);

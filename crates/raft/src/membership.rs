@@ -1,4 +1,5 @@
-//! The configuration that a change leads to. It depends only on the current configuration and the change.
+//! Computes the configuration that results from a membership change. These functions depend only on the
+//! current configuration and the change.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
@@ -6,10 +7,11 @@ use alloc::vec::Vec;
 use atomix_protocol::change::{Change, ChangeRefused};
 use atomix_protocol::{Address, Configuration, Member, MemberKind, ServerId, limits};
 
-/// Returns the configuration that a change leads to.
+/// Returns the configuration that results from applying `change` to `current`.
 ///
 /// # Errors
-/// If the change is invalid for this configuration, on every server and at any time.
+/// Fails if the change is invalid for this configuration. `Leader::check_change` checks the conditions that
+/// depend on the cluster's current state.
 pub(crate) fn target(current: &Configuration, change: &Change) -> Result<Configuration, ChangeRefused> {
     fits(current, change)?;
     if contradicts_itself(change) {
@@ -33,7 +35,7 @@ pub(crate) fn target(current: &Configuration, change: &Change) -> Result<Configu
         edit(&mut next, *id, |member| member.priority = *priority)?;
     }
     for new in &change.add {
-        // The same holds for a new member.
+        // A new member has no log either, so it can't join as a voter.
         if new.kind == MemberKind::Voter {
             return Err(ChangeRefused::NotALearner);
         }
@@ -66,10 +68,10 @@ pub(crate) fn target(current: &Configuration, change: &Change) -> Result<Configu
     Ok(next)
 }
 
-/// Returns the configuration in which a member has other addresses.
+/// Returns a copy of `current` in which `server` has the given addresses.
 ///
 /// # Errors
-/// If there is no such member.
+/// Fails if `server` isn't a member.
 pub(crate) fn relocated(
     current: &Configuration,
     server: ServerId,
@@ -84,7 +86,7 @@ pub(crate) fn relocated(
     Ok(next)
 }
 
-/// Returns the servers that vote in the second configuration and not in the first.
+/// Returns the servers that are voters in `after` but not in `before`.
 pub(crate) fn promoted<'a>(
     before: &'a Configuration,
     after: &'a Configuration,
@@ -92,10 +94,11 @@ pub(crate) fn promoted<'a>(
     after.voters().filter(|id| !before.is_voter(*id))
 }
 
-/// Returns the joint configuration between two with different voters, or `None` if the voters are the same
-/// (§4.3).
+/// Returns the joint configuration that leads from `current` to `next`, or `None` if both have the same
+/// voters (§4.3).
 ///
-/// It needs a quorum of the old and one of the new voters. Removed voters stay members until it is complete.
+/// A joint configuration needs a majority of both the old and the new voters. Removed voters remain members,
+/// marked as `Leaving`, until the change completes.
 pub(crate) fn joint(current: &Configuration, next: &Configuration) -> Option<Configuration> {
     let outgoing: Vec<ServerId> = current.voters().collect();
     if next.voters().eq(outgoing.iter().copied()) {
@@ -119,14 +122,13 @@ pub(crate) fn completed(joint: &Configuration) -> Configuration {
 
 /// Checks the size of a change, which may come from any client.
 ///
-/// The entry with the new configuration must fit into a message to the followers. Otherwise they would never
-/// get it.
+/// The entry with the new configuration must fit in one message, or the followers could never receive it.
 fn fits(current: &Configuration, change: &Change) -> Result<(), ChangeRefused> {
     let Change { add, set_kind, set_priority, remove, .. } = change;
     if add.len() > limits::MEMBERS {
         return Err(ChangeRefused::Members(saturated(current.members.len().saturating_add(add.len()))));
     }
-    // Each list names a member at most once, so a longer list names unknown members.
+    // Each list may mention a member only once, so a longer list must contain duplicates or unknown members.
     let max = current.members.len().max(limits::MEMBERS);
     if [set_kind.len(), set_priority.len(), remove.len()].into_iter().any(|named| named > max) {
         return Err(ChangeRefused::Malformed);
@@ -153,7 +155,8 @@ fn edit(next: &mut Configuration, id: ServerId, how: impl FnOnce(&mut Member)) -
     Ok(())
 }
 
-/// Whether a change names a server twice, or uses a kind that only a joint configuration may contain.
+/// Whether a change mentions a server in conflicting or duplicate ways, or uses `Leaving`, which only a joint
+/// configuration may contain.
 fn contradicts_itself(change: &Change) -> bool {
     let Change { add, set_kind, set_priority, remove, .. } = change;
     let mut leaves = BTreeSet::new();
@@ -161,7 +164,7 @@ fn contradicts_itself(change: &Change) -> bool {
     let mut priorities = BTreeSet::new();
     let mut incarnations = BTreeSet::new();
     let mut addresses = BTreeSet::new();
-    // `insert` returns false for a repetition.
+    // `insert` returns `false` for a duplicate.
     let twice = !remove.iter().all(|id| leaves.insert(*id))
         || !set_kind.iter().all(|(id, _)| kinds.insert(*id) && !leaves.contains(id))
         || !set_priority.iter().all(|(id, _)| priorities.insert(*id) && !leaves.contains(id))
@@ -171,10 +174,10 @@ fn contradicts_itself(change: &Change) -> bool {
     twice || sets_leaving || adds_leaving
 }
 
-/// Returns a remaining member with the same address as a server that is promoted to voter (I3).
+/// Returns a member of `next` that has the same address as a server that is being promoted to voter (I3).
 ///
-/// A server that lost its disk returns at its old address with a new id. It may join there as a learner.
-/// Before it votes, its old id must be removed.
+/// A server that lost its disk returns at its old address with a new ID. It may join as a learner, but its
+/// old ID must be removed before it can become a voter.
 fn address_conflict(current: &Configuration, next: &Configuration) -> Option<ServerId> {
     let promoted: Vec<ServerId> = promoted(current, next).collect();
     for voter in next.members.iter().filter(|member| promoted.contains(&member.id)) {

@@ -1,4 +1,4 @@
-//! Outputs of the step machine, and refusals.
+//! The actions that Raft asks its caller to perform, and the reasons why it rejects a request.
 
 use alloc::vec::Vec;
 
@@ -9,10 +9,10 @@ use thiserror::Error;
 
 use crate::Role;
 
-/// One output. The caller carries them out in order.
+/// An action or notification returned by `Raft::drain`. The caller must handle outputs in order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Output {
-    /// Send a message, which may be lost.
+    /// Send a message. Delivery doesn't have to be reliable.
     Send {
         /// The receiver.
         to: ServerId,
@@ -29,32 +29,34 @@ pub enum Output {
     },
     /// Apply these committed entries in order, then call [`Raft::applied`](crate::Raft::applied).
     Committed {
-        /// Consecutive entries, right after those of the last output of this kind.
+        /// Consecutive entries that directly follow the previous `Committed` output, or the snapshot from
+        /// which the state machine was last restored.
         entries: Vec<Entry>,
     },
-    /// Answer these confirmed reads once `index` is applied.
+    /// These reads are confirmed. Respond to them once `index` is applied.
     ReadsReady {
-        /// The ids passed to [`Raft::read`](crate::Raft::read).
+        /// The IDs passed to [`Raft::read`](crate::Raft::read).
         reads: Vec<u64>,
-        /// The last index that the answers must include.
+        /// The index that must be applied before the reads are served.
         index: Index,
-        /// Whether only the lease confirms them.
+        /// Whether the reads were confirmed by the lease instead of a round of heartbeats.
         ///
-        /// Then read the state first, and the clock after it. The answer is valid if
-        /// [`Raft::lease_holds`](crate::Raft::lease_holds) at that time. Otherwise request the read again
-        /// with [`Raft::read_by_round`](crate::Raft::read_by_round).
+        /// If so, you must read the state first and the clock afterward. The result is valid only if
+        /// [`Raft::lease_holds`](crate::Raft::lease_holds) returns `true` for that time. Otherwise, retry the
+        /// read with [`Raft::read_by_round`](crate::Raft::read_by_round).
         lease: bool,
     },
-    /// These reads cannot be confirmed, because this server no longer leads.
+    /// These reads can't be confirmed, because this server is no longer the leader.
     ReadsFailed {
-        /// The ids passed to [`Raft::read`](crate::Raft::read).
+        /// The IDs passed to [`Raft::read`](crate::Raft::read).
         reads: Vec<u64>,
     },
-    /// A quorum has answered a round of this leader. So this server still led when the round began.
+    /// A quorum responded to a round of heartbeats, which proves that this server was still the leader when
+    /// the round started.
     RoundConfirmed {
-        /// The term.
+        /// The leader's term.
         term: Term,
-        /// The round. Earlier rounds are confirmed with it.
+        /// The confirmed round. All earlier rounds count as confirmed too.
         round: Round,
     },
     /// The role, the term or the known leader changed.
@@ -66,53 +68,53 @@ pub enum Output {
         /// The leader, if one is known.
         leader: Option<ServerId>,
     },
-    /// A configuration is committed. The one in use may be newer.
+    /// A configuration was committed. The active configuration may be newer.
     ConfigurationCommitted {
         /// The configuration.
         configuration: Configuration,
     },
-    /// The transfer that [`Raft::transfer`](crate::Raft::transfer) began has failed. This server still leads,
-    /// and accepts proposals again.
+    /// The leadership transfer started by [`Raft::transfer`](crate::Raft::transfer) timed out. This server is
+    /// still the leader, and accepts proposals again.
     TransferFailed {
         /// The intended successor.
         to: ServerId,
     },
-    /// Read entries from storage for a follower, because memory no longer holds them.
+    /// Read entries that are no longer in memory from storage, and report them with `Input::Fetched`.
     Fetch {
-        /// The follower.
+        /// The follower that needs the entries.
         to: ServerId,
-        /// First index.
+        /// The first index to read.
         from: Index,
-        /// Last index.
+        /// The last index to read.
         through: Index,
-        /// Limit on the bytes of the entries.
+        /// The limit on the total size of the entries.
         bytes: u64,
     },
-    /// Read a chunk of this server's published snapshot for a follower.
+    /// Read a chunk of this server's published snapshot, and report it with `Input::ChunkRead`.
     ReadChunk {
-        /// The follower.
+        /// The follower that needs the chunk.
         to: ServerId,
         /// The snapshot.
         meta: SnapshotMeta,
-        /// Where the chunk begins.
+        /// The chunk's offset in the snapshot.
         offset: u64,
-        /// Limit on the bytes of the chunk.
+        /// The maximum size of the chunk.
         bytes: usize,
     },
-    /// Write a chunk of the leader's snapshot to a separate place.
+    /// Write a chunk of the leader's snapshot, without touching the published snapshot.
     ///
-    /// Offset zero starts a new snapshot. Any other offset continues the same snapshot. If its earlier chunks
-    /// are gone, report [`ChunkOutcome::Bad`](crate::ChunkOutcome::Bad). After the last chunk, verify the
-    /// whole snapshot.
+    /// Offset zero starts a new snapshot, and any other offset continues the current one. If the earlier
+    /// chunks are missing, report [`ChunkOutcome::Bad`](crate::ChunkOutcome::Bad). After the last chunk,
+    /// verify the whole snapshot.
     ///
     /// Several writes may be outstanding. Report [`Input::ChunkWritten`](crate::Input::ChunkWritten) for
     /// each, in order.
     WriteChunk {
         /// The snapshot.
         meta: SnapshotMeta,
-        /// Where the bytes begin.
+        /// The chunk's offset in the snapshot.
         offset: u64,
-        /// The bytes.
+        /// The chunk's bytes.
         data: Bytes,
         /// Whether this is the last chunk.
         done: bool,
@@ -125,23 +127,24 @@ pub enum Output {
     },
 }
 
-/// Reason why a proposal or a read was refused. It had no effect.
+/// The reason why a proposal or read was rejected. A rejected request has no effect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Error)]
 #[non_exhaustive]
 pub enum Refused {
-    /// This server does not lead.
+    /// This server isn't the leader.
     #[error("not the leader")]
     NotLeader {
         /// The leader, if one is known.
         leader: Option<ServerId>,
     },
-    /// The entries that memory must hold have reached their limit.
+    /// The log's memory limit is reached, and no entry can be dropped from memory yet.
     #[error("busy")]
     Busy,
-    /// Leadership is being handed over (§3.10). Retry soon, with the next leader or with this one.
+    /// A leadership transfer is in progress (§3.10). Retry shortly, with the new leader or with this one if
+    /// the transfer fails.
     #[error("handing over")]
     HandingOver,
-    /// The leader decided on this proposal in an earlier term.
+    /// The proposal results from a decision that the leader made in a different term.
     #[error("decided in another term")]
     StaleTerm,
 }

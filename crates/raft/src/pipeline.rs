@@ -1,4 +1,4 @@
-//! AppendEntries in flight to one follower, which has not acknowledged their entries (§10.2.2).
+//! Tracks the `AppendEntries` messages that one follower hasn't acknowledged yet (§10.2.2).
 
 use alloc::collections::VecDeque;
 
@@ -6,15 +6,15 @@ use atomix_protocol::Index;
 
 use crate::Config;
 
-/// AppendEntries in flight, the oldest first.
+/// The `AppendEntries` messages in flight, oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Pipeline {
     sent: VecDeque<SentAppend>,
-    /// Bytes of all their entries.
+    /// The total size of the entries in `sent`.
     bytes: u64,
 }
 
-/// One AppendEntries in flight.
+/// One `AppendEntries` in flight.
 #[derive(Clone, Copy, Debug)]
 struct SentAppend {
     prev: Index,
@@ -36,13 +36,13 @@ impl Pipeline {
         self.sent.len() >= config.appends_in_flight || self.bytes >= config.append_bytes_in_flight
     }
 
-    /// Adds entries after `prev` through `last`.
+    /// Records a message that carries the entries after `prev`, up to and including `last`.
     pub(crate) fn push(&mut self, prev: Index, last: Index, bytes: u64) {
         self.sent.push_back(SentAppend { prev, last, bytes });
         self.bytes += bytes;
     }
 
-    /// Removes the messages that end at or before an acknowledged index.
+    /// Removes the messages whose entries are all at or before `through`.
     pub(crate) fn acknowledge(&mut self, through: Index) {
         while let Some(sent) = self.sent.pop_front_if(|sent| sent.last <= through) {
             self.bytes -= sent.bytes;
@@ -54,7 +54,7 @@ impl Pipeline {
         self.sent.iter().any(|sent| sent.prev == prev)
     }
 
-    /// Returns the first entry of the oldest message.
+    /// Returns the index of the first entry in the oldest message.
     pub(crate) fn oldest(&self) -> Option<Index> {
         self.sent.front().map(|sent| sent.prev.next())
     }

@@ -1,4 +1,4 @@
-//! What a leader knows of one follower, and how much it sends ahead (§3.5, §10.2.2).
+//! A leader's replication state for one follower, including flow control (§3.5, §10.2.2).
 
 use alloc::boxed::Box;
 
@@ -10,84 +10,87 @@ use crate::chunks::SnapshotSender;
 use crate::log::Log;
 use crate::pipeline::Pipeline;
 
-/// Number of the leader's own snapshots for which the log stays complete after a snapshot that a follower
-/// has installed.
+/// After a follower installs a snapshot, the leader keeps the entries that it needs until the leader has
+/// published this many more snapshots.
 ///
-/// Without this, fast writes could force the follower to install one snapshot after another forever.
+/// Otherwise, a high write rate could force the follower to install one snapshot after another forever.
 const CATCH_UP_SNAPSHOTS: u8 = 4;
 
 /// How entries are sent to a follower.
 #[derive(Debug, Default)]
 pub(crate) enum Mode {
-    /// It is unknown whether the logs agree right before `next_index`. One AppendEntries is sent at a time.
+    /// The leader doesn't know whether the logs match just before `next_index`, so it sends one
+    /// `AppendEntries` at a time.
     #[default]
     Probe,
-    /// The logs agree there, so AppendEntries are pipelined.
+    /// The logs are known to match, so `AppendEntries` messages are pipelined.
     Replicate,
     /// The log no longer has the entries that the follower needs, so it gets a snapshot.
     Snapshot(Box<SnapshotSender>),
 }
 
-/// What a leader knows of one follower.
+/// What a leader knows about one follower.
 #[derive(Debug, Default)]
 pub(crate) struct Progress {
-    /// Last index through which the follower holds the leader's log durably.
+    /// The last index through which the follower has durably stored the leader's log.
     ///
-    /// Invariant: at most what was sent. It decreases only to zero, when the follower reports a shorter log
-    /// because its log was corrupted.
+    /// Invariant: at most `highest_sent`. It decreases only when the follower turns out to have lost entries,
+    /// and is then reset to zero.
     match_index: Index,
-    /// Next entry to send. Invariant: greater than `match_index`.
+    /// The next index to send. Invariant: greater than `match_index`.
     next_index: Index,
-    /// Last entry that any message of this term named.
+    /// The highest index that any message to this follower referred to in this term.
     highest_sent: Index,
     pub(crate) mode: Mode,
-    /// Snapshot that replaces a wrong state of a follower whose log is complete. Entries are sent meanwhile.
+    /// A snapshot being sent to replace the follower's incorrect state. The follower's log is intact, so it
+    /// keeps receiving entries during the transfer.
     ///
-    /// Invariant: none while `mode` holds a snapshot.
+    /// Invariant: `None` while `mode` is `Snapshot`.
     replacement: Option<Box<SnapshotSender>>,
-    /// Number of further snapshots of the leader for which the log keeps the entries that this follower
+    /// How many more snapshots the leader can publish before it stops keeping the entries that this follower
     /// needs.
     catching_up: u8,
     in_flight: Pipeline,
-    /// `prev` of the last heartbeat since the pipeline was last cleared.
+    /// The `prev` index of the last heartbeat sent since the pipeline was cleared.
     heartbeat_prev: Option<Index>,
-    /// First index of the entries that storage is reading for this follower.
+    /// The first index of the entries that storage is reading for this follower.
     pub(crate) fetching: Option<Index>,
-    /// Storage lacked those entries, and no snapshot covers them. The next heartbeat retries.
+    /// Whether storage failed to return the entries at `fetching`, and no snapshot covers them. The read is
+    /// retried after the next heartbeat.
     pub(crate) unavailable: bool,
-    /// When the follower last answered in this term.
+    /// When the follower last responded in this term, or when the leader started tracking it.
     pub(crate) contact: LocalTime,
-    /// Greatest round that it answered.
+    /// The highest round that the follower responded to.
     pub(crate) round: Round,
-    /// Greatest round whose promise it has made.
+    /// The highest round for which the follower made the requested promise.
     pub(crate) promised: Round,
-    /// Whether it has answered in this term.
+    /// Whether the follower has responded in this term.
     pub(crate) answered: bool,
-    /// How long it needs to make entries durable.
+    /// Measures how long the follower takes to make entries durable.
     pub(crate) acks: AckTimer,
-    /// Whether its disk has free space, according to its last reply.
+    /// Whether the follower's disk has free space, according to its last response.
     pub(crate) room: bool,
-    /// Whether it is repairing a corrupt log and does not vote, according to its last reply.
+    /// Whether the follower is withholding its vote to repair a corrupt log, according to its last response.
     pub(crate) repairing: bool,
-    /// Set if the configuration in use has no log for this server.
+    /// Set if the active configuration removed this server or made it a reserve member.
     pub(crate) removal: Option<Removal>,
 }
 
-/// A server that no longer holds a log, and has to learn this.
+/// Tracks the notification of a server that was removed or made a reserve member.
 #[derive(Debug)]
 pub(crate) struct Removal {
-    /// Index of the configuration that removed it.
+    /// The index of the configuration that made the change.
     pub(crate) index: Index,
-    /// When that configuration was appended.
+    /// When the leader appended that configuration.
     pub(crate) since: LocalTime,
-    /// First round that informs the server: it holds that configuration, which is committed. If it answers,
-    /// it knows.
+    /// The first round that started after the server stored the configuration and the leader committed it. A
+    /// response to this round proves that the server knows about the change.
     pub(crate) informed_by: Option<Round>,
 }
 
 impl Progress {
-    /// Returns what a new leader knows of a follower: nothing. `next_index` is right after the leader's last
-    /// entry (§3.3).
+    /// Creates the state for a follower that the leader knows nothing about. Probing starts just after
+    /// `last`, the leader's last index (§3.3).
     pub(crate) fn new(last: Index, now: LocalTime) -> Self {
         Progress { next_index: last.next(), highest_sent: last, contact: now, ..Progress::default() }
     }
@@ -115,7 +118,7 @@ impl Progress {
         }
     }
 
-    /// Whether the follower waits for a snapshot or for entries that the leader must read from its disk.
+    /// Whether the follower is waiting for a snapshot or entries that the leader must read from its disk.
     pub(crate) fn needs_leaders_disk(&self) -> bool {
         self.fetching.is_some() || matches!(self.mode, Mode::Snapshot(_))
     }
@@ -132,18 +135,18 @@ impl Progress {
         self.highest_sent = self.highest_sent.max(last);
     }
 
-    /// Returns the `prev` of the next heartbeat: the last entry sent, so that the reply reveals a loss.
-    /// `None` during a snapshot.
+    /// Records and returns the `prev` index for the next heartbeat, or `None` in `Snapshot` mode. Using the
+    /// last entry sent makes the response reveal any lost entries.
     pub(crate) fn heartbeat_prev(&mut self) -> Option<Index> {
         let snapshot = matches!(self.mode, Mode::Snapshot(_));
         self.heartbeat_prev = if snapshot { None } else { Some(self.next_index.previous()) };
         self.heartbeat_prev
     }
 
-    /// Records that the follower holds everything through `index` durably. Returns whether `match_index`
+    /// Records that the follower has durably stored everything through `index`. Returns whether `match_index`
     /// increased.
     pub(crate) fn durable(&mut self, index: Index) -> bool {
-        // No correct follower acknowledges an entry that this leader never named.
+        // A correct follower never acknowledges an index that this leader didn't send or refer to.
         if index > self.highest_sent {
             return false;
         }
@@ -152,7 +155,7 @@ impl Progress {
         self.in_flight.acknowledge(self.match_index);
         self.next_index = self.next_index.max(self.match_index.next());
         match &self.mode {
-            // The logs agree right before the oldest entry in flight, so the probe has succeeded.
+            // The logs match just before the oldest entry in flight, so the probe succeeded.
             Mode::Probe if self.oldest_sent() <= self.match_index.next() => self.mode = Mode::Replicate,
             // The follower has everything that the snapshot covers.
             Mode::Snapshot(sender) if sender.meta.last.index <= self.match_index => self.probe(),
@@ -161,23 +164,24 @@ impl Progress {
         increased
     }
 
-    /// Completes the timing of an acknowledgement, after `match_index` has increased.
+    /// Updates the acknowledgment timer after `match_index` increased.
     pub(crate) fn time_ack(&mut self, now: LocalTime) {
         self.acks.on_durable(now, self.match_index, self.next_index.previous());
     }
 
-    /// Processes a reply to `round` that the follower has no entry `prev`. `hint` is its last entry that
-    /// could match (D4).
+    /// Handles a response to `round` that says that the follower doesn't have `prev`. `hint` is the
+    /// follower's last entry that could match (D4).
     ///
-    /// Returns false for a late reply, which answers nothing outstanding and is ignored.
+    /// Returns `false` and changes nothing if the response is stale or implausible.
     ///
-    /// If the follower holds less than it acknowledged in an earlier round, it has lost entries since. Then
-    /// `match_index` returns to zero.
+    /// If the follower has fewer entries than it acknowledged in an earlier round, it must have lost some, so
+    /// `match_index` is reset to zero.
     pub(crate) fn mismatch(&mut self, prev: EntryId, hint: EntryId, round: Round, log: &Log) -> bool {
         let outstanding = self.heartbeat_prev == Some(prev.index) || self.in_flight.follows(prev.index);
         let plausible = hint.index < prev.index && log.contains(prev);
         let has_less = prev.index <= self.match_index || hint.index < self.match_index;
-        // Only a reply to a later round than every acknowledgement shows a loss. Others may be older.
+        // A response proves a loss only if its round is later than that of every acknowledgment. Any other
+        // response may have been sent before those acknowledgments.
         let late = has_less && round <= self.promised;
         if !outstanding || !plausible || late || matches!(self.mode, Mode::Snapshot(_)) {
             return false;
@@ -191,21 +195,22 @@ impl Progress {
         true
     }
 
-    /// Allows another attempt to read entries that storage lacked.
+    /// Allows another attempt to read the entries that storage failed to return.
     pub(crate) fn retry_fetch(&mut self) {
         if core::mem::take(&mut self.unavailable) {
             self.fetching = None;
         }
     }
 
-    /// Probes again from the oldest unacknowledged entry, since everything in flight may be lost.
+    /// Returns to probing from the oldest unacknowledged entry, because everything in flight may have been
+    /// lost.
     pub(crate) fn probe(&mut self) {
         self.next_index = self.oldest_sent().max(self.match_index.next());
         self.clear_pipeline();
         self.mode = Mode::Probe;
     }
 
-    /// Returns the snapshot that is being sent.
+    /// Returns the snapshot transfer in progress, if any.
     pub(crate) fn sender(&self) -> Option<&SnapshotSender> {
         match &self.mode {
             Mode::Snapshot(sender) => Some(sender),
@@ -220,12 +225,12 @@ impl Progress {
         }
     }
 
-    /// Whether the snapshot that is being sent replaces a wrong state.
+    /// Whether the snapshot being sent is a replacement for the follower's incorrect state.
     pub(crate) fn is_replaced(&self) -> bool {
         self.replacement.is_some()
     }
 
-    /// Begins to replace a wrong state.
+    /// Starts sending a snapshot that replaces the follower's incorrect state.
     pub(crate) fn replace(&mut self, sender: SnapshotSender) {
         self.highest_sent = self.highest_sent.max(sender.meta.last.index);
         self.replacement = Some(Box::new(sender));
@@ -233,13 +238,13 @@ impl Progress {
 
     /// Stops sending a snapshot.
     pub(crate) fn give_up_snapshot(&mut self) {
-        // Entries flow beside a replacement, so only the other kind of snapshot needs a probe afterwards.
+        // Entries keep flowing during a replacement, so only leaving `Snapshot` mode requires a probe.
         if self.replacement.take().is_none() {
             self.probe();
         }
     }
 
-    /// Begins to send a snapshot instead of entries.
+    /// Starts sending a snapshot instead of entries.
     pub(crate) fn begin_snapshot(&mut self, sender: SnapshotSender) {
         self.replacement = None;
         self.clear_pipeline();
@@ -249,12 +254,12 @@ impl Progress {
         self.mode = Mode::Snapshot(Box::new(sender));
     }
 
-    /// Records that the follower has installed a snapshot through `index`, from the current transfer or an
+    /// Records that the follower installed a snapshot through `index`, from either the current transfer or an
     /// earlier one.
     pub(crate) fn installed(&mut self, index: Index) {
         self.replacement.take_if(|sender| sender.meta.last.index <= index);
         if self.durable(index) {
-            // A newer snapshot is on its way, but the entries after the installed one may be enough.
+            // A newer snapshot is being sent, but the entries after the installed one may be enough.
             if matches!(self.mode, Mode::Snapshot(_)) {
                 self.clear_pipeline();
                 self.mode = Mode::Probe;
@@ -264,18 +269,18 @@ impl Progress {
         }
     }
 
-    /// Stops keeping the log for this follower. Either memory holds all entries that it lacks, or it is
-    /// silent.
+    /// Stops keeping extra entries for this follower, either because all entries that it needs are in memory
+    /// or because it is unresponsive.
     pub(crate) fn caught_up(&mut self) {
         self.catching_up = 0;
     }
 
-    /// Counts a snapshot that the leader has published of its own state.
+    /// Counts a new snapshot of the leader's own state against `catching_up`.
     pub(crate) fn on_snapshot_published(&mut self) {
         self.catching_up = self.catching_up.saturating_sub(1);
     }
 
-    /// Returns the index after which the log must stay for this follower.
+    /// Returns the index after which the leader must keep its entries for this follower, if there is one.
     pub(crate) fn held_back(&self) -> Option<Index> {
         match self.sender() {
             Some(sender) => Some(sender.meta.last.index),

@@ -1,5 +1,5 @@
-//! Majorities of voters, also in joint configurations (§3.3, §4.3). Learners and reserve members do not
-//! count.
+//! Quorum calculations, including those for joint configurations (§3.3, §4.3). Learners and reserve members
+//! don't count toward a quorum.
 
 use alloc::vec::Vec;
 
@@ -11,13 +11,13 @@ pub(crate) fn votes(configuration: &Configuration, server: ServerId) -> bool {
     configuration.is_voter(server) || outgoing(configuration).contains(&server)
 }
 
-/// Whether a server holds a log in this configuration.
+/// Whether a server receives the log in this configuration, which all members except reserve members do.
 pub(crate) fn holds_log(configuration: &Configuration, server: ServerId) -> bool {
     let member = configuration.member(server);
     member.is_some_and(|m| m.kind != MemberKind::Reserve) || outgoing(configuration).contains(&server)
 }
 
-/// Returns all servers that hold a log, ascending.
+/// Returns all servers that receive the log, in ascending order.
 pub(crate) fn log_holders(configuration: &Configuration) -> Vec<ServerId> {
     let mut servers: Vec<ServerId> = configuration.members.iter().map(|m| m.id).collect();
     servers.extend_from_slice(outgoing(configuration));
@@ -27,9 +27,10 @@ pub(crate) fn log_holders(configuration: &Configuration) -> Vec<ServerId> {
     servers
 }
 
-/// Returns the greatest value that a quorum has reached, or `None` without voters.
+/// Returns the highest value that a quorum has reached, or `None` if there are no voters.
 ///
-/// In a joint configuration a quorum of the old voters and one of the new voters must have reached it.
+/// In a joint configuration, a majority of the old voters and a majority of the new voters must both have
+/// reached the value.
 pub(crate) fn reached<T: Ord + Copy>(
     configuration: &Configuration,
     value: impl Fn(ServerId) -> T,
@@ -43,19 +44,20 @@ pub(crate) fn reached<T: Ord + Copy>(
     }
 }
 
-/// Whether `of` holds for a quorum.
+/// Whether the servers for which `of` returns `true` form a quorum.
 pub(crate) fn holds(configuration: &Configuration, of: impl Fn(ServerId) -> bool) -> bool {
-    // `true` is greater than `false`, so a quorum has reached it only if `of` holds for that quorum.
+    // Since `true > false`, a quorum has "reached" `true` only if `of` is true for all of its members.
     reached(configuration, of).unwrap_or(false)
 }
 
-/// Returns how many voters a configuration needs, how many may fail, and how many answer.
+/// Counts a configuration's voters, its smallest quorum, the failures that it tolerates, and the voters that
+/// are responding.
 pub(crate) fn tolerance(configuration: &Configuration, answers: impl Fn(ServerId) -> bool) -> Tolerance {
     let all = all_voters(configuration);
     let incoming = configuration.voters().count();
     let outgoing = configuration.outgoing_voters.as_ref().map_or(incoming, Vec::len);
-    // A server among the old and the new voters counts twice. The smallest quorum contains as many such
-    // servers as possible.
+    // A server that is both an old and a new voter counts toward both majorities, so the smallest quorum
+    // contains as many of those servers as possible.
     let distinct = if configuration.outgoing_voters.is_some() { all.len() } else { incoming };
     let in_both = incoming + outgoing - distinct;
     let new_majority = incoming / 2 + 1;
@@ -71,7 +73,7 @@ pub(crate) fn tolerance(configuration: &Configuration, answers: impl Fn(ServerId
     }
 }
 
-/// Returns the old and the new voters, ascending.
+/// Returns the union of the old and new voters, in ascending order.
 fn all_voters(configuration: &Configuration) -> Vec<ServerId> {
     let mut all: Vec<ServerId> =
         configuration.voters().chain(outgoing(configuration).iter().copied()).collect();
@@ -86,7 +88,7 @@ fn outgoing(configuration: &Configuration) -> &[ServerId] {
 
 fn majority<T: Ord>(mut values: Vec<T>) -> Option<T> {
     values.sort_unstable_by(|a, b| b.cmp(a));
-    // In descending order, this value and those before it are a majority.
+    // In descending order, the values up to and including this position form a majority.
     let place = values.len() / 2;
     values.into_iter().nth(place)
 }

@@ -1,4 +1,5 @@
-//! The step machine: takes inputs, dispatches them by role, returns outputs.
+//! The entry points of the Raft state machine, which dispatch each input according to the server's role and
+//! collect the outputs.
 
 use alloc::vec::Vec;
 
@@ -12,34 +13,35 @@ use crate::server::{Recovered, Server};
 use crate::state::State;
 use crate::{Config, Input, OlderEntries, Output, Role, quorum};
 
-/// Greatest plausible step between the own term and that of a message. No cluster gets so far ahead by
-/// elections.
+/// How far a message's term may be ahead of this server's term. Real elections never open a gap this large.
 const TERM_JUMP: u64 = 1 << 32;
 
-/// Consensus of one server.
+/// The Raft state machine of one server.
 #[derive(Debug)]
 pub struct Raft {
     pub(crate) server: Server,
     pub(crate) state: State,
     pub(crate) checked: Watermarks,
-    /// Role, term and leader in the last [`Output::RoleChanged`].
+    /// The role, term and leader reported in the last [`Output::RoleChanged`].
     reported: (Role, Term, Option<ServerId>),
 }
 
 impl Raft {
-    /// Returns a server as it starts: a follower that waits for a leader.
+    /// Creates a server from its recovered state. The server starts as a follower with no leader.
     ///
-    /// `seed` determines its election timeouts.
+    /// `seed` seeds the random election timeouts.
     ///
     /// # Panics
-    /// If `config` does not validate, or `server` is not in the configuration.
+    /// Panics if `config` is invalid, or if `server` isn't a member of any recovered configuration.
     #[must_use]
     pub fn new(config: Config, server: ServerId, recovered: Recovered, seed: u64, now: LocalTime) -> Self {
         Raft::with_older(config, server, recovered, OlderEntries::default(), seed, now)
     }
 
-    /// As [`Raft::new`], but the first entries after the snapshot stay on the disk. This server requests them
-    /// with an [`Output::Fetch`] for itself. At least one entry must follow them in `recovered`.
+    /// Like [`Raft::new`], but leaves the first entries after the snapshot, described by `older`, on disk.
+    ///
+    /// The server reads them when it needs them, with an [`Output::Fetch`] addressed to itself. `recovered`
+    /// must contain at least one entry that follows them.
     #[doc(hidden)]
     #[must_use]
     pub fn with_older(
@@ -52,14 +54,15 @@ impl Raft {
     ) -> Self {
         let mut server = Server::new(config, server, recovered, older, seed, now);
         let reported = (Role::Follower, server.hard_state.term, None);
-        // A server that is a quorum by itself campaigns at once.
+        // A server that is a quorum by itself leaves its timer expired, so that it campaigns immediately.
         if !quorum::holds(server.log.configuration(), |voter| voter == server.id) {
             server.restart_election(now);
         }
         Raft { server, state: State::Follower, checked: Watermarks::default(), reported }
     }
 
-    /// Sets the payload of the no-op with which this server begins each term that it leads. Empty by default.
+    /// Sets the payload of the no-op entry that this server appends whenever it becomes the leader. The
+    /// payload is empty by default.
     pub fn set_no_op(&mut self, payload: Bytes) {
         self.server.no_op = payload;
     }
@@ -102,19 +105,23 @@ impl Raft {
         self.check_invariants();
     }
 
-    /// Answers [`Output::Install`] in the place of [`Input::Installed`]: the snapshot that ends at `last` could
-    /// not be read again, and the state machine is unchanged. The leader is asked to send it again.
+    /// Reports that the snapshot ending at `last` couldn't be read back, and that the state machine is
+    /// unchanged.
+    ///
+    /// Call this in response to [`Output::Install`], instead of passing [`Input::Installed`]. The server then
+    /// asks the leader to resend the snapshot.
     pub fn abandon_install(&mut self, last: EntryId) {
         self.server.on_not_installed(last);
         self.check_invariants();
     }
 
-    /// Ends a batch of inputs: replicates and writes what accumulated, and returns the outputs in order.
+    /// Finishes a batch of inputs and returns all outputs in order, including the messages and the disk write
+    /// for any new entries.
     pub fn drain(&mut self, now: LocalTime) -> Vec<Output> {
         if let Some(mut leader) = self.leader_context(now) {
             leader.begin_read_round();
-            // Messages to followers precede the own write, so that both disks write at the same time
-            // (§10.2.1).
+            // Send the entries before writing them locally, so that the leader and its followers write in
+            // parallel (§10.2.1).
             leader.replicate();
         }
         let committed = self.server.take_committed_configurations();
@@ -130,26 +137,26 @@ impl Raft {
         core::mem::take(&mut self.server.outputs)
     }
 
-    /// Returns the latest time for the next [`Input::Tick`].
+    /// Returns the time by which the caller must pass the next [`Input::Tick`].
     #[must_use]
     pub fn next_deadline(&self) -> Option<LocalTime> {
         Some(self.server.timers.next(self.as_leader().is_some()))
     }
 
-    /// Returns the state that exists only while this server leads.
+    /// Returns the leader's state, or `None` if this server isn't the leader.
     pub(crate) fn as_leader(&self) -> Option<&Leader> {
         let State::Leader(leader) = &self.state else { return None };
         Some(leader)
     }
 
-    /// Returns what a leader can do, while this server leads.
+    /// Returns the context for leader operations, or `None` if this server isn't the leader.
     pub(crate) fn leader_context(&mut self, now: LocalTime) -> Option<LeaderContext<'_>> {
         let State::Leader(leader) = &mut self.state else { return None };
         Some(LeaderContext { leader, server: &mut self.server, now })
     }
 
-    /// The same, for a reply that names `term`. A later term ends the leadership, and replies of an earlier
-    /// one do not count.
+    /// Returns the leader context for handling a response from `term`, or `None` if the response must be
+    /// ignored. A newer term also makes this server step down.
     fn leader_context_in(&mut self, now: LocalTime, term: Term) -> Option<LeaderContext<'_>> {
         self.adopt_term(now, term);
         self.leader_context(now).filter(|leader| leader.server.hard_state.term == term)
@@ -175,7 +182,7 @@ impl Raft {
     fn on_message(&mut self, now: LocalTime, from: ServerId, message: PeerMessage) {
         let term = sender_term(&message);
         let own = self.server.hard_state.term;
-        // A huge term would use up the terms that later elections need.
+        // Adopting a huge term would leave too few terms for future elections.
         let believable = term.0 <= own.0.saturating_add(TERM_JUMP) && term.0 < u64::MAX;
         if from == self.server.id || !believable {
             self.server.stats.hostile_refused += 1;
@@ -207,14 +214,15 @@ impl Raft {
         }
     }
 
-    /// Whether this server processes a message of another one. Messages of removed servers are ignored.
+    /// Whether to process a message from `from`. Messages from removed servers are ignored.
     ///
-    /// Server ids ascend and are never reused. So an id that was given out and names no member belongs to a
-    /// removed server. An unknown higher id may belong to a new leader or candidate, since this server may be
-    /// behind (§4.1).
+    /// Server IDs are assigned in ascending order and never reused, so an ID that was assigned but isn't in
+    /// the configuration belongs to a removed server. A higher, unknown ID is accepted because this server
+    /// may be behind, and the sender may be a new leader or candidate (§4.1).
     ///
-    /// There are two exceptions. The leader of this term is heard even after its removal, while it hands
-    /// over. A leader also accepts replies of removed servers that it still informs of their removal.
+    /// There are two exceptions. A follower still listens to the current term's leader while that leader
+    /// transfers leadership after its own removal. A leader also accepts responses from the servers that it
+    /// is still notifying of their removal.
     fn accepts(&self, from: ServerId, message: &PeerMessage) -> bool {
         let committed = &self.server.committed_configuration;
         let latest = self.server.log.configuration();
@@ -227,8 +235,8 @@ impl Raft {
         may_be_new || is_member || is_leader || (replies && informed)
     }
 
-    /// Continues what waited for a write that is now durable: messages, the own vote, acknowledgements,
-    /// commits.
+    /// Resumes the work that was waiting for a write to become durable: sending held messages, counting this
+    /// server's own vote, and acknowledging or committing entries.
     fn on_written(&mut self, now: LocalTime, token: u64) {
         if !self.server.on_written(now, token) {
             return;
@@ -242,7 +250,7 @@ impl Raft {
         self.server.release_memory(self.compactable_index());
     }
 
-    /// Sends a new link's server what may have been lost with the link before.
+    /// Resends whatever may have been lost on the previous connection to `to`.
     fn on_link_opened(&mut self, now: LocalTime, to: ServerId) {
         match &mut self.state {
             State::Leader(leader) => {
@@ -264,7 +272,8 @@ impl Raft {
     }
 }
 
-/// The term in which a message places its sender.
+/// Returns the sender's term as stated in `message`. For a `PreVote`, this is the term in which the sender
+/// would campaign.
 fn sender_term(message: &PeerMessage) -> Term {
     match message {
         PeerMessage::PreVote(message) => message.term,

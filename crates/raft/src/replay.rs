@@ -1,4 +1,5 @@
-//! Reads the [older entries](crate::OlderEntries) back in slices, as they are committed and applied.
+//! Reads the [older entries](crate::OlderEntries) back from storage for the state machine, one slice at a
+//! time as they become committed.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,23 +9,26 @@ use atomix_protocol::{Entry, Index};
 use crate::server::Server;
 use crate::{Output, Raft};
 
-/// Slices that may wait for the state machine. With two, the disk reads while the state machine applies.
+/// How many slices may be waiting for the state machine. With two, storage can read one slice while the state
+/// machine applies the other.
 const SLICES_AHEAD: u64 = 2;
 
+/// The progress of reading the older entries back from storage.
 #[derive(Debug, Default)]
 pub(crate) struct Replay {
-    /// First index of the read that is in progress.
+    /// The first index of the read in progress.
     fetching: Option<Index>,
-    /// The slice that was read. It is handed out only by a drain, because a snapshot may replace it before.
+    /// A slice that was read but not yet output. It is held until the next drain, because a snapshot may
+    /// replace it before then.
     read: Vec<Entry>,
-    /// Entries that were read and handed out, and are not applied yet.
+    /// Entries that were read and output, but aren't applied yet.
     pub(crate) handed: VecDeque<Entry>,
-    /// First index of a read that has failed.
+    /// The first index of a read that failed.
     failed: Option<Index>,
 }
 
 impl Server {
-    /// Whether the next entry for the state machine is only on the disk.
+    /// Whether the next entry for the state machine is only on disk.
     pub(crate) fn is_replaying(&self) -> bool {
         self.handed.next() < self.log.first_in_memory()
     }
@@ -51,7 +55,7 @@ impl Server {
     }
 
     pub(crate) fn on_slice(&mut self, from: Index, entries: Option<Vec<Entry>>) {
-        // A received snapshot may have replaced the entries meanwhile.
+        // A snapshot from the leader may have replaced these entries during the read.
         if self.replay.fetching.take_if(|asked| *asked == from).is_none() {
             return;
         }
@@ -68,14 +72,15 @@ impl Server {
 }
 
 impl Raft {
-    /// Returns whether older entries are still to be read.
+    /// Returns whether any older entries still have to be read from storage.
     #[doc(hidden)]
     #[must_use]
     pub fn is_replaying(&self) -> bool {
         self.server.is_replaying()
     }
 
-    /// Returns the index from which storage has not returned the older entries. This server can't go on then.
+    /// Returns the first index of the older entries that storage failed to return, if a read failed. The
+    /// server can't continue without them.
     #[doc(hidden)]
     #[must_use]
     pub fn unreadable_from(&self) -> Option<Index> {

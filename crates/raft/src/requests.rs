@@ -1,5 +1,5 @@
-//! What a caller requests of the leader: commands, reads, changes of the configuration, transfers. Other
-//! roles refuse.
+//! The requests that a caller can make to a leader: proposals, reads, membership changes and leadership
+//! transfers. A server in any other role rejects them.
 
 use atomix_protocol::change::{Change, ChangeRefused, Plan, TransferRefused};
 use atomix_protocol::election::Resignation;
@@ -15,11 +15,12 @@ use crate::{Raft, Refused, quorum};
 impl Raft {
     /// Appends an entry to the leader's log. The next [`Raft::drain`] sends it to the followers.
     ///
-    /// `decided_in` is set for a decision of the leader itself, such as the end of a session. It names the
-    /// term in which the leader decided. In another term the entry is refused.
+    /// If the entry results from the leader's own decision, such as expiring a session, set `decided_in` to
+    /// the term in which the decision was made. The entry is rejected in any other term.
     ///
     /// # Errors
-    /// If nothing was appended.
+    /// Fails without appending anything if this server isn't the leader, `decided_in` isn't the current term,
+    /// a leadership transfer is in progress, or the log has reached its memory limit.
     // Implements R5, R8 of protocol/consensus.md.
     pub fn propose(
         &mut self,
@@ -35,7 +36,7 @@ impl Raft {
         if self.is_handing_over() {
             return Err(Refused::HandingOver);
         }
-        // The leader's own entries have a reserve, so that commands can't keep it from its duties.
+        // The leader's own entries have a higher memory limit, so that commands can't block them.
         let own = decided_in.is_some() || kind != EntryKind::Session;
         let server = &mut self.server;
         let bound = if own { server.own_entries_bound() } else { server.config.log_memory_bytes };
@@ -46,22 +47,23 @@ impl Raft {
         Ok(server.append_own(now, kind, payload))
     }
 
-    /// Requests a linearizable read. A later [`Output::ReadsReady`](crate::Output::ReadsReady) or
-    /// [`Output::ReadsFailed`](crate::Output::ReadsFailed) names it.
+    /// Requests a linearizable read. The ID `read` later appears in either
+    /// [`Output::ReadsReady`](crate::Output::ReadsReady) or
+    /// [`Output::ReadsFailed`](crate::Output::ReadsFailed).
     ///
     /// # Errors
-    /// If this server does not lead.
+    /// Fails if this server isn't the leader.
     // Implements Q3 of protocol/reads.md.
     pub fn read(&mut self, _now: LocalTime, read: u64) -> Result<(), Refused> {
         self.require_leader()?.reads.waiting.push(read);
         Ok(())
     }
 
-    /// Requests a linearizable read that the lease must not confirm, because an answer by lease came too
-    /// late.
+    /// Requests a linearizable read that must be confirmed by a round of heartbeats. Use this to retry a read
+    /// whose lease expired before it was served.
     ///
     /// # Errors
-    /// If this server does not lead.
+    /// Fails if this server isn't the leader.
     pub fn read_by_round(&mut self, _now: LocalTime, read: u64) -> Result<(), Refused> {
         self.require_leader()?.reads.need_round.push(read);
         Ok(())
@@ -73,23 +75,23 @@ impl Raft {
         Ok(state)
     }
 
-    /// Asks all followers to answer, and returns the round for [`Raft::plan_since`]. A server that answers it
-    /// was running after this call.
+    /// Asks all followers to respond, and returns the round to pass to [`Raft::plan_since`]. A response to
+    /// this round proves that the follower was running after this call.
     ///
     /// # Errors
-    /// If this server does not lead.
+    /// Fails if this server isn't the leader.
     pub fn begin_round(&mut self, now: LocalTime) -> Result<Round, Refused> {
         Ok(self.require_leader()?.unsent_round(now))
     }
 
-    /// Returns what a change would do, and whether it would be refused now.
+    /// Previews a membership change, including whether it would be rejected right now.
     #[must_use]
     pub fn plan(&self, now: LocalTime, change: &Change) -> Plan {
         self.plan_since(now, change, Round::ZERO)
     }
 
-    /// As [`Raft::plan`], but counts only the servers that have answered a round from
-    /// [`Raft::begin_round`] or a later one.
+    /// Like [`Raft::plan`], but counts only the servers that responded to `round` or a later one. Get `round`
+    /// from [`Raft::begin_round`].
     #[must_use]
     // Implements R7 of protocol/consensus.md.
     pub fn plan_since(&self, now: LocalTime, change: &Change, round: Round) -> Plan {
@@ -113,26 +115,27 @@ impl Raft {
         Plan { configuration, before, during, after, refused }
     }
 
-    /// Begins a change of the configuration.
+    /// Starts a membership change, and returns the ID of its first log entry.
     ///
-    /// A server that has just stopped still counts as answering for an election timeout. So before a change
-    /// of the voters, call [`Raft::begin_round`], and wait until [`Raft::plan_since`] has no refusal.
+    /// A server that has just stopped still appears responsive for an election timeout. Before you change the
+    /// voters, you should therefore call [`Raft::begin_round`], and wait until [`Raft::plan_since`] no longer
+    /// reports a rejection.
     ///
     /// The change is complete when [`Output::ConfigurationCommitted`](crate::Output::ConfigurationCommitted)
-    /// names a configuration that is not joint, at or after the returned index.
+    /// reports a non-joint configuration at or after the returned index.
     ///
     /// # Errors
-    /// If nothing was changed.
+    /// Fails without changing anything if the change is invalid or can't start right now.
     // Implements R7 of protocol/consensus.md.
     pub fn change(&mut self, now: LocalTime, change: &Change) -> Result<EntryId, ChangeRefused> {
         let target = target(self.server.log.configuration(), change);
         self.begin_change(now, change, target)
     }
 
-    /// Begins to change the addresses of a member. Completion is reported as for [`Raft::change`].
+    /// Starts changing a member's addresses. Completion is reported as for [`Raft::change`].
     ///
     /// # Errors
-    /// If nothing was changed.
+    /// Fails without changing anything if `server` isn't a member or the change can't start right now.
     pub fn relocate(
         &mut self,
         now: LocalTime,
@@ -168,19 +171,20 @@ impl Raft {
         Some(leader.client_address.clone())
     }
 
-    /// Begins to hand leadership over to `to`, and returns the successor.
+    /// Starts transferring leadership to `to`, and returns the successor.
     ///
-    /// With `None` the successor is a voter that answers. Free disk space, then a disk that is not slow, then
-    /// the highest priority, then the longest log decide. The successor starts its election when it holds the
-    /// leader's whole log durably.
+    /// If `to` is `None`, the leader chooses among the responding voters. In order of importance, it prefers
+    /// free disk space, a disk that isn't slow, a higher priority and a longer log. The successor starts its
+    /// election once it has durably stored the leader's whole log.
     ///
-    /// Until another server leads, this one refuses proposals, and confirms reads by rounds only. After the
-    /// maximum election timeout it reports [`Output::TransferFailed`](crate::Output::TransferFailed) and
-    /// continues to lead. A successor with a slow disk gets more time.
+    /// During the transfer, this server rejects proposals and doesn't use its lease for reads. If the
+    /// successor isn't elected within the maximum election timeout, this server reports
+    /// [`Output::TransferFailed`](crate::Output::TransferFailed) and remains the leader. A successor with a
+    /// slow disk gets more time.
     ///
     /// # Errors
-    /// If the transfer was not begun. [`TransferRefused::Nobody`] also means that the server named does not
-    /// answer.
+    /// Fails if the transfer can't start. [`TransferRefused::Nobody`] is also returned if `to` is
+    /// unresponsive or is repairing its log.
     pub fn transfer(&mut self, now: LocalTime, to: Option<ServerId>) -> Result<ServerId, TransferRefused> {
         match self.leader_context(now) {
             Some(mut leader) => leader.transfer(to),
@@ -188,33 +192,37 @@ impl Raft {
         }
     }
 
-    /// Returns the last message of a leader whose disk has failed, and the voter that it makes the successor.
+    /// Shuts down a leader whose disk failed, and returns a successor together with the message that tells it
+    /// to campaign.
     ///
-    /// The message needs no disk, and the lease ends before it is sent. The value is consumed because this
-    /// server can do nothing more.
+    /// The message can be sent without writing to disk, and the lease is given up first. This method consumes
+    /// `self` because the server can't do anything else afterward.
     #[must_use]
     pub fn abdicate(mut self, now: LocalTime) -> Option<(ServerId, PeerMessage)> {
         self.leader_context(now)?.abdicate()
     }
 
-    /// Returns why this server has begun to hand over or has stepped down, if it did since the last call.
+    /// Returns why this server started a leadership transfer or stepped down, if it did so since the last
+    /// call.
     pub fn take_resignation(&mut self) -> Option<Resignation> {
         self.server.resignation.take()
     }
 
-    /// Begins to send the newest snapshot to a follower whose state is wrong and which waits for it.
+    /// Starts sending the newest snapshot to a follower that is waiting for its incorrect state to be
+    /// replaced.
     ///
-    /// Returns false if this server does not lead, or a snapshot is on its way already.
+    /// Returns `false` if this server isn't the leader or has no snapshot, if `to` isn't a follower, or if a
+    /// snapshot is already being sent to it.
     pub fn replace_state(&mut self, now: LocalTime, to: ServerId) -> bool {
         let Some(mut leader) = self.leader_context(now) else { return false };
         leader.replace_state(to)
     }
 
-    /// Returns a follower that lost entries it had acknowledged in this term, without noticing the corruption.
-    /// Each loss is returned once.
+    /// Returns a follower that lost entries that it acknowledged in this term, without detecting any
+    /// corruption. The same loss is never returned twice.
     ///
-    /// One cause is an older copy of its data directory. Entries that were committed with its copy may be
-    /// lost when the next leader is elected.
+    /// This can happen if the follower's data directory was replaced with an older copy. Entries whose commit
+    /// relied on that follower may be lost when the next leader is elected.
     pub fn take_forgetful(&mut self) -> Option<ServerId> {
         self.require_leader().ok()?.forgetful.take()
     }

@@ -7,7 +7,7 @@
 //!    └──────── a leader of the term is heard, or a later term, or no quorum answers ──┘
 //! ```
 
-/// Role of a server.
+/// A server's Raft role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
     /// Follows a leader, or waits for one.
@@ -21,7 +21,7 @@ pub enum Role {
 }
 
 impl Role {
-    /// Returns the name for status output and logs.
+    /// Returns the role's name as it appears in status output and logs.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -1,4 +1,5 @@
-//! What a server keeps in every role: log, term, vote, configuration, and what its disk holds.
+//! The state that a server keeps in every role, including its log, term, vote and configuration, and how much
+//! of them is durable.
 
 use alloc::vec::Vec;
 use core::time::Duration;
@@ -23,66 +24,70 @@ use crate::snapshot::Snapshots;
 use crate::timer::Timers;
 use crate::{Config, OlderEntries, Output, Stats, quorum};
 
-/// Part of the memory bound that the leader may use for its own entries on top of it, as a divisor.
+/// The leader's own entries may exceed `log_memory_bytes` by `1 / RESERVE` of that limit.
 const RESERVE: u64 = 8;
 
-/// What a server found on its disk.
+/// The state that a server recovered from its disk at startup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Recovered {
-    /// Term and vote.
+    /// The term and vote.
     pub hard_state: HardState,
-    /// The configuration in use at the last write, or the initial one.
+    /// The last committed configuration that was written to storage, or the initial configuration.
     pub configuration: Configuration,
-    /// The newest published snapshot. The state machine was restored from it.
+    /// The newest published snapshot, from which the caller must already have restored the state machine.
     pub snapshot: Option<SnapshotMeta>,
     /// The entries after the snapshot.
     pub entries: Vec<Entry>,
-    /// Set if part of the log is lost: the last index that this server may have acknowledged, or
-    /// [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN). The server does not vote until its log is
+    /// If part of the log was lost, the last index that this server may have acknowledged, or
+    /// [`REACH_UNKNOWN`](atomix_protocol::durable::REACH_UNKNOWN). The server doesn't vote until its log is
     /// repaired.
     pub abstention: Option<Index>,
 }
 
-/// State of one server that does not depend on its role.
+/// The part of a server's state that doesn't depend on its role.
 #[derive(Debug)]
 pub(crate) struct Server {
     pub(crate) id: ServerId,
     pub(crate) config: Config,
     pub(crate) rng: Xoshiro256PlusPlus,
-    /// Term and vote, durable or not. Invariant: the term never decreases, and there is one vote per term.
+    /// The current term and vote, which may not be durable yet. Invariant: the term never decreases, and the
+    /// server votes at most once per term.
     pub(crate) hard_state: HardState,
     pub(crate) log: Log,
     pub(crate) durability: Durability,
     /// How long the last completed write took.
     pub(crate) last_write: Duration,
-    /// Why this server last began to give up its leadership, until the caller asks.
+    /// Why this server most recently started to give up leadership. Cleared by `Raft::take_resignation`.
     pub(crate) resignation: Option<Resignation>,
-    /// Set while a corrupt log is repaired: this server does not vote until its log is whole through this
-    /// index.
+    /// While a corrupt log is being repaired, the last index that this server may have acknowledged. The
+    /// server doesn't vote while this is set.
     ///
-    /// Invariant: set at the start only, and cleared only after the disk has recorded the end of the repair.
+    /// Invariant: set only at startup, and cleared only after storage has recorded that the repair is
+    /// complete.
     pub(crate) repair_until: Option<Index>,
-    /// Whether the disk has free space beyond its reserve.
+    /// Whether the disk has free space in addition to its reserved space.
     pub(crate) room: bool,
-    /// Whether the state machine hangs, so that this server must not lead.
+    /// Whether the state machine is hung, in which case this server must not lead.
     pub(crate) machine_hangs: bool,
-    /// Earliest time at which this server, as a leader with a full disk, hands over again. Holds across
-    /// terms.
+    /// The earliest time at which this server may transfer leadership again because of a full disk. Kept
+    /// across terms.
     pub(crate) yield_full_at: LocalTime,
-    /// Last entry known to be committed. Invariant: never decreases, and lies within the log.
+    /// The last index known to be committed. Invariant: never decreases, and is never past the end of the
+    /// log.
     pub(crate) commit_index: Index,
-    /// A committed entry that a leader lacks. Invariant: once it is set, the log no longer changes.
+    /// The index of a committed entry that a leader turned out to be missing. Invariant: once this is set,
+    /// the log no longer changes.
     pub(crate) contradicted_at: Option<Index>,
-    /// Last entry given to the caller to apply. Invariant: applied <= handed <= committed.
+    /// The last index passed to the caller in `Output::Committed`. Invariant: applied <= handed <= committed.
     pub(crate) handed: Index,
     pub(crate) replay: Replay,
     pub(crate) leader_view: LeaderView,
-    /// Payload of the no-op that begins each term of this leader.
+    /// The payload of the no-op entry that this server appends when it becomes the leader.
     pub(crate) no_op: Bytes,
-    /// Promise to leaders not to vote. Invariant: it outlives the term and the link in which it was made.
+    /// This server's promise not to vote. Invariant: it survives term changes and closed connections.
     pub(crate) promise: Promise,
     pub(crate) snapshots: Snapshots,
-    /// Latest configuration known to be committed. Invariant: its index never decreases.
+    /// The latest configuration known to be committed. Invariant: its index never decreases.
     pub(crate) committed_configuration: Configuration,
     pub(crate) clock: Clock,
     pub(crate) timers: Timers,
@@ -91,38 +96,40 @@ pub(crate) struct Server {
     pub(crate) stats: Stats,
 }
 
-/// What a server knows of the leader of its term. Cleared when the term changes.
+/// What a server knows about the leader of the current term. Reset when the term changes.
 #[derive(Debug, Default)]
 pub(crate) struct LeaderView {
-    /// Leader of this term, which may be this server. Invariant: never changes within a term (§3.4).
+    /// The leader of this term, which may be this server. Invariant: once set, it never changes within the
+    /// term (§3.4).
     pub(crate) leader: Option<ServerId>,
-    /// The leader fell silent or stepped down, so clients are no longer redirected to it.
+    /// Whether the leader became unresponsive or stepped down. Clients aren't redirected to a lost leader.
     pub(crate) lost: bool,
-    /// When the last message of the leader arrived.
+    /// When the last message from the leader arrived.
     pub(crate) heard: Option<LocalTime>,
-    /// The link to the leader closed since, so this server may vote for another candidate at once.
+    /// Whether the connection to the leader closed after its last message, which disables leader stickiness.
+    /// Promises remain binding.
     pub(crate) lifted: bool,
-    /// When the last AppendEntries arrived, and the commit index in it.
+    /// When the last `AppendEntries` arrived, and the commit index that it carried.
     pub(crate) fresh: Option<(LocalTime, Index)>,
-    /// Last index at which this log is known to agree with the leader's.
+    /// The last index at which this server's log is known to match the leader's.
     pub(crate) matched: Index,
-    /// Last index that the leader's log is known to reach.
+    /// The highest index that the leader's log is known to contain.
     pub(crate) leader_last_index: Option<Index>,
-    /// Greatest round that the leader sent.
+    /// The highest round received from the leader.
     pub(crate) round: Round,
-    /// Greatest round whose promise this server has made.
+    /// The highest round for which this server made the requested promise.
     pub(crate) promised: Round,
-    /// Greatest round that this server answered.
+    /// The highest round that this server responded to.
     pub(crate) answered: Round,
-    /// An acknowledgement waits until the entries are durable.
+    /// Whether this server owes the leader an acknowledgment for entries that aren't durable yet.
     pub(crate) ack_due: bool,
-    /// A TimeoutNow caused the election of this term.
+    /// Whether a `TimeoutNow` triggered this term's election.
     pub(crate) by_transfer: bool,
     pub(crate) election_delay: ElectionDelay,
 }
 
 impl Server {
-    /// Returns the server as it starts.
+    /// Builds the server's initial state from what it recovered from disk.
     pub(crate) fn new(
         config: Config,
         id: ServerId,
@@ -139,33 +146,34 @@ impl Server {
         let before = snapshot.as_ref().map_or(&configuration, |meta| &meta.configuration);
         let committed_configuration = later(before.clone(), configuration.clone());
         let mut log = Log::with_older(base, time, before.clone(), older, entries);
-        // A log that holds the committed configuration also holds the one before it. Any other log either
-        // ends before that configuration or contradicts it.
+        // A log that contains the committed configuration already tracks it, along with the previous one. Any
+        // other log must be told about it, because the log may end before that configuration or conflict with
+        // it.
         if !log.carries(&committed_configuration) {
             log.learn_committed(committed_configuration.clone());
         }
-        // A snapshot may be durable before the term of its last entry is: a server applies entries that its
-        // own disk lacks.
+        // A server can apply entries before it has written them, so a snapshot can become durable before the
+        // term of its last entry does. The recovered term may therefore be too low.
         let durable = hard_state;
         if log.last().term > hard_state.term {
             hard_state = HardState { term: log.last().term, voted_for: None };
         }
         let mut durability = Durability::new(durable, log.last().index, configuration.index);
         if rebuilds {
-            // The log on disk may end before the snapshot or contradict it, so it restarts after the
+            // The log on disk may end before the snapshot or conflict with it, so start a new log after the
             // snapshot.
             durability.reset(base);
         }
-        // A server that never had a term has promised nothing. Nor has the only member that the cluster ever
-        // had.
+        // Promises aren't persisted, so assume that the previous process made one. That is unnecessary if the
+        // server is still in term zero, or is the only member that the cluster has ever had.
         let alone = log.configuration().members.len() == 1 && log.configuration().next_server_id <= 2;
         let promise = if hard_state.term == Term::ZERO || alone {
             Promise::default()
         } else {
             Promise::unknown(now, hard_state.term, &config)
         };
-        // A configuration that removes this server may never be committed, so membership in any known one is
-        // enough.
+        // A configuration that removes this server might never be committed, so it is enough to be a member
+        // of any known configuration.
         let known = [&configuration, &committed_configuration, log.configuration()];
         assert!(
             known.iter().any(|known| known.member(id).is_some()),
@@ -201,7 +209,8 @@ impl Server {
         }
     }
 
-    /// Sends a message once term and vote are durable, since every message depends on them (R2).
+    /// Sends a message, or holds it until the term and vote are durable, because every message depends on
+    /// them (R2).
     pub(crate) fn send(&mut self, to: ServerId, message: PeerMessage) {
         if self.durability.hard_state() == self.hard_state {
             self.outputs.push(Output::Send { to, message });
@@ -210,8 +219,8 @@ impl Server {
         }
     }
 
-    /// Records that a write is durable, and sends the messages that waited for it. Returns false for an
-    /// unknown token.
+    /// Records that a write is durable, and sends the messages that were waiting for it. Returns `false` if
+    /// `token` doesn't identify the outstanding write.
     pub(crate) fn on_written(&mut self, now: LocalTime, token: u64) -> bool {
         let took = self.durability.outstanding_for(now).unwrap_or_default();
         let was_vote_durable = self.is_vote_durable();
@@ -229,7 +238,7 @@ impl Server {
         true
     }
 
-    /// Hands the next batch to storage, if no write is outstanding.
+    /// Asks storage to write the next batch, unless a write is already outstanding.
     pub(crate) fn write(&mut self, now: LocalTime) {
         let committed = &self.committed_configuration;
         let repaired = self.is_repaired();
@@ -240,8 +249,7 @@ impl Server {
         }
     }
 
-    /// Whether this server may become leader: it votes, its log is whole, no snapshot is replacing its state,
-    /// and its disk and its state machine respond (D4).
+    /// Whether this server is fit to become the leader (D4).
     pub(crate) fn is_eligible(&self, now: LocalTime) -> bool {
         self.counts_as_voter()
             && !self.is_repairing()
@@ -251,23 +259,24 @@ impl Server {
             && self.contradicted_at.is_none()
     }
 
-    /// Whether this server votes, or did until a configuration that may not be committed.
+    /// Whether this server is a voter, or was one until a configuration that may not be committed yet.
     ///
-    /// In the second case it may be the only server that can win: other voters may need its vote, and it
-    /// votes for no shorter log (§4.2.2).
+    /// In the second case, it may be the only server that can win an election. The other voters may need its
+    /// vote, and it won't vote for a candidate whose log is behind its own (§4.2.2).
     fn counts_as_voter(&self) -> bool {
         let latest = self.log.configuration();
         let before = self.log.configuration_before().filter(|_| !self.is_configuration_committed());
         quorum::votes(latest, self.id) || before.is_some_and(|before| quorum::votes(before, self.id))
     }
 
-    /// Whether this server, which does not lead, may campaign: it is eligible, no promise to a leader binds
-    /// it, and it waits for no slow election (R3).
+    /// Whether this server may campaign now. It must be eligible, not bound by a promise (R3), and not
+    /// waiting for a slow election.
     pub(crate) fn may_campaign(&self, now: LocalTime) -> bool {
         self.is_eligible(now) && !self.promise.binds(now, None) && !self.awaits_election(now)
     }
 
-    /// Draws a new election timeout. A server with a full disk waits longer, so that others campaign first.
+    /// Restarts the election timer with a random timeout. A server with a full disk waits longer, so that the
+    /// others campaign first.
     pub(crate) fn restart_election(&mut self, now: LocalTime) {
         let from = if self.room { now } else { now + self.config.election_timeout.1 };
         self.timers.restart_election(from, &self.config, &mut self.rng);
@@ -278,7 +287,8 @@ impl Server {
         self.durability.outstanding_for(now).is_some_and(|time| time > self.config.election_timeout.0)
     }
 
-    /// Stops using the disk for entries until there may be free space again. Term and vote are still written.
+    /// Handles a write that was rejected because the disk is full. See `Durability::refuse` for what is
+    /// retried, and when.
     pub(crate) fn on_not_written(&mut self, token: u64) {
         if self.durability.refuse(token) {
             self.room = false;
@@ -290,24 +300,24 @@ impl Server {
         self.durability.allow_retry();
     }
 
-    /// Records why this leader hands over or steps down.
+    /// Records why this leader is transferring leadership or stepping down.
     pub(crate) fn resign(&mut self, cause: ElectionCause) {
         self.resignation = Some(Resignation::new(self.hard_state.term, cause));
     }
 
-    /// Appends an entry of this term, stamped with cluster time. Only a leader does (T1).
+    /// Appends a new entry with the current term and cluster time (T1). Only a leader may call this.
     pub(crate) fn append_own(&mut self, now: LocalTime, kind: EntryKind, payload: Bytes) -> EntryId {
         let id = EntryId::new(self.hard_state.term, self.log.last().index.next());
         self.log.append(Entry { id, time: self.cluster_time(now), kind, payload });
         id
     }
 
-    /// Returns cluster time now.
     pub(crate) fn cluster_time(&self, now: LocalTime) -> ClusterTime {
         self.clock.now(&self.log, now)
     }
 
-    /// Returns the memory bound for the leader's own entries, which commands must not use up.
+    /// Returns the memory limit for the leader's own entries. It is higher than the limit for commands, so
+    /// that commands can't crowd those entries out.
     pub(crate) fn own_entries_bound(&self) -> u64 {
         let bound = self.config.log_memory_bytes;
         bound.saturating_add(bound / RESERVE)
@@ -318,8 +328,8 @@ impl Server {
         !self.is_configuration_committed() || self.log.configuration().outgoing_voters.is_some()
     }
 
-    /// Whether the configuration in use is known to be committed, from the log, from the disk, or from a
-    /// Configure message.
+    /// Whether the active configuration is known to be committed, either from the commit index, from storage
+    /// or from a `Configure` message.
     fn is_configuration_committed(&self) -> bool {
         self.log.configuration().index <= self.commit_index.max(self.committed_configuration.index)
     }

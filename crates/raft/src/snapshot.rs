@@ -1,4 +1,4 @@
-//! The newest snapshot, and a snapshot that is being received (§5).
+//! Tracks a server's newest snapshot, and the progress of receiving and installing one from the leader (§5).
 
 use atomix_protocol::peer::{InstallOutcome, SnapshotMeta};
 use atomix_protocol::{ClusterTime, Entry, EntryId, Index, LocalTime, ServerId, Term};
@@ -7,52 +7,54 @@ use crate::replay::Replay;
 use crate::server::Server;
 use crate::{ChunkOutcome, Output};
 
-/// The newest snapshot, the applied state, and a snapshot that is being received.
+/// The newest snapshot, the last applied entry, and any snapshot that is being received.
 #[derive(Debug, Default)]
 pub(crate) struct Snapshots {
-    /// Newest published snapshot. Invariant: at or before `applied`.
+    /// The newest published snapshot. Invariant: ends at or before `applied`.
     pub(crate) published: Option<SnapshotMeta>,
-    /// Last entry applied.
+    /// The last applied entry.
     pub(crate) applied: EntryId,
-    /// Cluster time of the last entry applied.
+    /// The cluster time of the last applied entry.
     pub(crate) applied_time: ClusterTime,
-    /// Bytes of the entries applied since `published`.
+    /// The total size of the entries applied since `published`.
     pub(crate) bytes_since: u64,
-    /// Index before the entries that the log keeps although `published` covers them. Followers that are a
-    /// little behind need them.
+    /// The index just before the *tail*: the entries that the log keeps even though `published` covers them,
+    /// for followers that are slightly behind.
     pub(crate) tail: Index,
     pub(crate) receiver: Option<SnapshotReceiver>,
-    /// This server's state is wrong and waits for the leader's. Until then nothing is committed.
+    /// Whether this server is waiting for a snapshot from the leader to replace its incorrect state. It
+    /// commits nothing while it waits.
     pub(crate) waits: bool,
-    /// Number of chunks that storage is writing. Chunks of another snapshot wait until it is zero.
+    /// The number of chunks that storage is writing. Chunks of a different snapshot are ignored until this is
+    /// zero.
     pub(crate) writing: usize,
 }
 
 /// A snapshot that is being received.
 #[derive(Debug)]
 pub(crate) struct SnapshotReceiver {
-    /// Server that sends it.
+    /// The server that is sending the snapshot.
     pub(crate) from: ServerId,
-    /// Term of its sender.
+    /// The sender's term.
     pub(crate) term: Term,
     pub(crate) meta: SnapshotMeta,
-    /// Offset of the next chunk. Storage was given everything before it.
+    /// The offset of the next expected chunk. Everything before it was passed to storage.
     pub(crate) next: u64,
-    /// Offset through which storage has written. Invariant: at most `next`.
+    /// The number of bytes that storage has written. Invariant: at most `next`.
     pub(crate) written: u64,
-    /// Storage was given the last chunk.
+    /// Whether the last chunk was passed to storage.
     pub(crate) ended: bool,
     pub(crate) stage: ReceiveStage,
 }
 
-/// Progress of a snapshot that is being received.
+/// How far a server has progressed in receiving a snapshot.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReceiveStage {
-    /// The sender is gone. Another leader that sends the same snapshot continues after what was written.
+    /// The sender was lost. A leader that sends the same snapshot can resume after the bytes already written.
     Left,
-    /// Chunks arrive.
+    /// Chunks are arriving.
     Gathering,
-    /// The verified snapshot is replacing the state. Only a failure to read it ends this early.
+    /// The snapshot was verified and is being installed. Only a failure to read it can abort this stage.
     Replacing,
 }
 
@@ -79,8 +81,8 @@ impl Snapshots {
         self.stage() == Some(ReceiveStage::Replacing)
     }
 
-    /// Stops waiting for the sender of a snapshot, unless it is already replacing the state. Returns whether
-    /// there was one.
+    /// Stops waiting for a snapshot, unless it is already being installed. Returns whether this interrupted a
+    /// transfer.
     pub(crate) fn abandon(&mut self) -> bool {
         self.waits = false;
         match &mut self.receiver {
@@ -92,11 +94,13 @@ impl Snapshots {
         }
     }
 
-    /// Drops a snapshot that covers no more than `index`, through which the log agrees with the leader's.
+    /// Discards a partly received snapshot that ends at or before `index`, through which the log already
+    /// matches the leader's.
     ///
-    /// The leader may never send the rest of it, and while a snapshot is received nothing is committed.
+    /// The leader may never send the remaining chunks, and this server can't commit anything while it waits
+    /// for them.
     pub(crate) fn drop_if_covered(&mut self, index: Index) {
-        // A snapshot that replaces a wrong state is needed however far the log reaches.
+        // A snapshot that replaces an incorrect state is needed no matter how long the log is.
         if self.waits {
             return;
         }
@@ -113,14 +117,15 @@ impl Snapshots {
 }
 
 impl Server {
-    /// Stops waiting for the sender of a snapshot.
+    /// Stops waiting for a snapshot, and counts any interrupted transfer in the stats.
     pub(crate) fn abandon_snapshot(&mut self) {
         if self.snapshots.abandon() {
             self.stats.install_aborted += 1;
         }
     }
 
-    /// Answers the leader after storage has processed a chunk.
+    /// Handles the result of writing a chunk, by responding to the leader or starting to install the complete
+    /// snapshot.
     pub(crate) fn on_chunk_written(&mut self, last: EntryId, outcome: ChunkOutcome) {
         self.snapshots.writing = self.snapshots.writing.saturating_sub(1);
         let ours = |r: &mut SnapshotReceiver| r.meta.last == last && r.stage != ReceiveStage::Replacing;
@@ -148,7 +153,7 @@ impl Server {
         }
     }
 
-    /// Asks the leader to send a snapshot again that was corrupted after its verification (D11).
+    /// Asks the leader to resend a snapshot that passed verification but then couldn't be read (D11).
     pub(crate) fn on_not_installed(&mut self, last: EntryId) {
         let ours = |r: &mut SnapshotReceiver| r.stage == ReceiveStage::Replacing && r.meta.last == last;
         if let Some(receiver) = self.snapshots.receiver.take_if(ours) {
@@ -156,8 +161,8 @@ impl Server {
         }
     }
 
-    /// Continues after a received snapshot, from which the state machine was restored (Figure 5.3, rules 6
-    /// to 8) (R6).
+    /// Updates the log and indexes after the state machine was restored from a received snapshot, and
+    /// responds to the leader (Figure 5.3, rules 6 to 8) (R6).
     pub(crate) fn on_installed(&mut self, now: LocalTime, last: EntryId) {
         let ours = |r: &mut SnapshotReceiver| r.stage == ReceiveStage::Replacing && r.meta.last == last;
         let Some(SnapshotReceiver { from, term, meta, .. }) = self.snapshots.receiver.take_if(ours) else {
@@ -172,7 +177,7 @@ impl Server {
         );
         let configuration = meta.configuration.clone();
         if self.log.contains(last) {
-            // The log agrees with the snapshot, so the entries after it stay.
+            // The log matches the snapshot, so keep the entries after it.
             self.log.rebase_configuration(last.index, configuration);
             self.durability.covered(last);
         } else {
@@ -187,8 +192,8 @@ impl Server {
         self.counters.snapshots_installed += 1;
         self.stats.snapshot_installed += 1;
         if term == self.hard_state.term && self.leader_view.leader == Some(from) {
-            // The snapshot is committed and came from the leader of this term, so the logs agree through its
-            // last entry.
+            // The snapshot is committed and came from this term's leader, so the logs match through its last
+            // entry.
             self.leader_view.matched = self.leader_view.matched.max(last.index);
             self.restart_election(now);
         }

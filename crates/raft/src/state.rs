@@ -10,7 +10,7 @@ use crate::leader::Leader;
 use crate::lease::RoundId;
 use crate::server::LeaderView;
 
-/// Role of a server, with the state that exists only in that role.
+/// A server's role, with the state that exists only in that role.
 #[derive(Debug)]
 pub(crate) enum State {
     Follower,
@@ -19,21 +19,23 @@ pub(crate) enum State {
     Leader(Box<Leader>),
 }
 
-/// Votes or pre-votes that a candidate has received.
+/// The votes or pre-votes that a candidate has received.
 #[derive(Debug, Default)]
 pub(crate) struct Ballot {
     pub(crate) granted: BTreeSet<ServerId>,
-    /// Voters that refused a pre-vote although they know no leader. Kept across consecutive attempts.
+    /// The voters that rejected a pre-vote for a reason other than stickiness, such as having a more
+    /// up-to-date log. Kept across consecutive pre-votes, for `Raft::refused_by`.
     pub(crate) refused: BTreeSet<ServerId>,
-    /// Set when a TimeoutNow caused the election (§3.10): its sender, and the round that it named.
+    /// If a `TimeoutNow` triggered this election, the sender and round of that message (§3.10).
     pub(crate) transfer: Option<(ServerId, Round)>,
-    /// Votes of a pre-candidate's own election in the current term, which has timed out. Voters with slow
-    /// disks may still make it the winner.
+    /// For a pre-candidate whose election in the current term timed out, the votes from that election. Late
+    /// votes from voters with slow disks can still win it.
     pub(crate) election: Option<Box<Ballot>>,
 }
 
 impl Raft {
-    /// Adopts a later term, whose leader is not known yet (§3.3).
+    /// If `term` is newer than the current term, adopts it and becomes a follower with no known leader
+    /// (§3.3).
     pub(crate) fn adopt_term(&mut self, now: LocalTime, term: Term) {
         if term > self.server.hard_state.term {
             self.follow(now);
@@ -50,9 +52,11 @@ impl Raft {
         }
     }
 
-    /// Records a message of the leader of `term`, which is at least the current term.
+    /// Accepts `from` as the leader of `term` and resets the election timer. `term` must not be older than
+    /// the current term.
     ///
-    /// Returns false if the sender cannot lead that term. The caller then ignores the message.
+    /// Returns `false` if the term already has a different leader, in which case the caller must ignore the
+    /// message.
     pub(crate) fn hear_leader(
         &mut self,
         now: LocalTime,
@@ -85,19 +89,21 @@ impl Raft {
         true
     }
 
-    /// Whether this server must not vote, because a promise or its own lease binds it. `lifted` is the round
-    /// that a TimeoutNow named: the leader gave up the promises through that round.
+    /// Whether a promise or this server's own lease forbids it to vote.
+    ///
+    /// `lifted` is the round from a `TimeoutNow`. Its sender canceled all promises up to that round.
     pub(crate) fn is_bound(&self, now: LocalTime, lifted: Option<RoundId>) -> bool {
-        // A TimeoutNow ends the lease of its sender, so what is left of a lease belongs to later rounds.
+        // A leader gives up its lease when it sends `TimeoutNow`. Any lease that it holds now comes from
+        // later rounds, so `lifted` doesn't affect it.
         let leases = self.as_leader().is_some_and(|leader| leader.lease.holds(now));
         leases || self.server.promise.binds(now, lifted)
     }
 
-    /// Whether this server believes that a leader other than `candidate` is alive, and so refuses its vote
-    /// (§4.2.3) (R4).
+    /// Whether leader stickiness applies: this server believes that a leader other than `candidate` is alive,
+    /// and therefore won't vote (§4.2.3) (R4).
     ///
-    /// A closed link to the leader ends that belief. So does a vote request of the leader itself, which has
-    /// stepped down.
+    /// Stickiness stops when the connection to the leader closes. It also doesn't apply if the candidate is
+    /// the leader itself, which must have stepped down.
     pub(crate) fn is_sticky(&self, now: LocalTime, candidate: ServerId) -> bool {
         let shortest = self.server.config.election_timeout.0;
         if let Some(leader) = self.as_leader() {
@@ -109,14 +115,15 @@ impl Raft {
             && leader_view.heard.is_some_and(|heard| now.since(heard) < shortest)
     }
 
-    /// Replaces the election timeout: this server campaigns at that time, unless it hears a leader first.
+    /// Overrides the election timer, so that this server campaigns at `at` unless it hears from a leader
+    /// first.
     ///
-    /// For a caller that has a reason to delay or to hasten the election.
+    /// Use this to delay an election or to start one early.
     pub fn campaign_at(&mut self, at: LocalTime) {
         self.server.timers.election = at;
     }
 
-    /// Starts a pre-vote after an election timeout without a leader.
+    /// Marks the leader as lost, and starts a pre-vote if this server may campaign.
     pub(crate) fn on_election_timeout(&mut self, now: LocalTime) {
         self.server.restart_election(now);
         self.server.leader_view.lost = true;
@@ -125,17 +132,18 @@ impl Raft {
         }
     }
 
-    /// Schedules an early pre-vote if the closed link led to the leader, which may be dead (R4).
+    /// Schedules an early pre-vote if the connection to the leader closed, because the leader may have
+    /// crashed (R4).
     ///
-    /// The promise to that leader still binds this server, so the pre-vote waits for its end.
+    /// Promises remain binding, so the pre-vote is delayed until they expire.
     pub(crate) fn on_link_closed(&mut self, now: LocalTime, from: ServerId) {
         let follows = self.server.leader_view.leader == Some(from) && matches!(self.state, State::Follower);
         if follows && self.server.is_eligible(now) {
             self.server.leader_view.lifted = true;
             // A server with a full disk lets others campaign first.
             if self.server.room {
-                // All followers see the link close at once. One of them goes first, so that the votes don't
-                // split.
+                // All followers see the connection close at about the same time. To avoid a split vote, the
+                // remaining voter with the lowest ID goes first.
                 let first = self.server.log.configuration().voters().find(|voter| *voter != from);
                 let is_first = first == Some(self.server.id);
                 let earliest = now.max(self.server.promise.until());

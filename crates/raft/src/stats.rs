@@ -1,94 +1,96 @@
-//! Counters of rare events, so that a simulation can tell whether it has covered them.
+//! Counters of rare events, which let a simulation check that it exercised them.
 
 use atomix_protocol::change::ChangeRefused;
 
-/// Number of occurrences of rare events since the start. No decision depends on them.
+/// How often each rare event has occurred since the server started. Raft's behavior never depends on these
+/// counts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Stats {
-    /// A quorum held an entry of an earlier term, and the leader did not commit it by counting copies
-    /// (§3.6.2).
+    /// A quorum stored an entry from an earlier term, and the leader correctly left it uncommitted (§3.6.2).
     pub old_term_entry_on_majority_uncommitted: u64,
     /// A follower removed entries that conflicted with the leader's (§3.5).
     pub suffix_truncated: u64,
     /// A read waited until the leader's first entry was committed (§6.4).
     pub read_waited_for_own_term: u64,
-    /// The next heartbeat began a new round because the round of a read was not confirmed yet.
+    /// A heartbeat started a new round while reads were still waiting for an earlier one.
     pub read_round_repeated: u64,
-    /// A leader stepped down while reads or commands waited.
+    /// A leader stepped down while it had pending reads or uncommitted commands.
     pub leader_deposed_with_requests: u64,
-    /// A server refused a pre-vote or vote because it still heard a leader (§4.2.3).
+    /// A server rejected a pre-vote or vote because it was still hearing from a leader (§4.2.3), was bound by
+    /// a promise, or was waiting for a slow election.
     pub prevote_refused_sticky: u64,
-    /// A leader stepped down because no quorum answered (§6.2).
+    /// A leader stepped down because it stopped hearing from a quorum (§6.2).
     pub check_quorum_step_down: u64,
     /// The pipeline to a follower was full (§10.2.2).
     pub window_full: u64,
     /// A received snapshot was installed (§5).
     pub snapshot_installed: u64,
-    /// A server lost the sender of a snapshot between two chunks.
+    /// A server stopped waiting for the rest of a snapshot because it lost the sender.
     pub install_aborted: u64,
-    /// Another leader continued to send a snapshot.
+    /// A different leader continued a partly received snapshot.
     pub install_taken_over: u64,
-    /// A leader continued a transfer that it or another leader had begun earlier.
+    /// A leader resumed a snapshot transfer that it or another leader had started earlier.
     pub transfer_resumed: u64,
-    /// A follower got entries that the newest snapshot covers, and so needed no snapshot.
+    /// A follower was sent entries that the newest snapshot covers, instead of the snapshot.
     pub served_from_tail: u64,
-    /// A follower started an early pre-vote because the link to its leader closed.
+    /// A follower started an early pre-vote because the connection to its leader closed.
     pub fast_prevote: u64,
-    /// A proposal or received entries were refused because the log in memory had reached its limit.
+    /// A proposal or received entries were rejected because the in-memory log had reached its limit.
     pub busy: u64,
-    /// A server refused a vote or pre-vote because of a promise to the leader.
+    /// A server rejected a vote or pre-vote because of a promise or its own lease.
     pub promise_kept: u64,
     /// A server declined a promise that it could not keep across a restart.
     pub promise_too_long: u64,
     /// A linearizable read was confirmed by the lease.
     pub read_by_lease: u64,
-    /// A transfer of leadership began (§3.10).
+    /// A leadership transfer started (§3.10).
     pub hand_over_begun: u64,
-    /// The successor was not elected in time.
+    /// A leadership transfer timed out before the successor was elected.
     pub hand_over_failed: u64,
-    /// A leader handed over because its disk was much slower than others, or hung.
+    /// A leader started a transfer because its disk was hung or much slower than the others, or because its
+    /// state machine was hung.
     pub stalled_hand_over: u64,
-    /// A leader stepped down because that hand-over failed.
+    /// A leader with a slow disk or a hung state machine stepped down because no successor took over.
     pub stalled_step_down: u64,
-    /// A leader handed over to a server of higher priority.
+    /// A leader started a transfer to a server with a higher priority.
     pub priority_hand_over: u64,
-    /// A leader handed over because its disk was full.
+    /// A leader started a transfer because its disk was full.
     pub full_hand_over: u64,
-    /// A server did not vote because it was repairing a corrupt log.
+    /// A server withheld a vote or pre-vote because it was repairing a corrupt log.
     pub vote_abstained: u64,
     /// A corrupt log was repaired.
     pub abstention_ended: u64,
-    /// A follower held less than it had acknowledged.
+    /// A follower turned out to have fewer entries than it had acknowledged.
     pub match_went_back: u64,
     /// A server ignored a message that no correct server sends.
     pub hostile_refused: u64,
-    /// A server ignored a message of a removed server.
+    /// A server ignored a message from a removed server.
     pub removed_ignored: u64,
     /// An uncommitted configuration was removed with conflicting entries (§4.1).
     pub configuration_rolled_back: u64,
     /// A leader committed an entry during a joint configuration (§4.3).
     pub committed_while_joint: u64,
-    /// A leader completed a change that another leader had begun.
+    /// A leader completed a membership change that another leader had started.
     pub change_completed_by_another: u64,
-    /// A learner became a voter, and the change was committed.
+    /// A joint configuration that promotes a learner to voter was committed.
     pub learner_promoted: u64,
-    /// A leader committed a configuration that excludes itself (§4.2.2).
+    /// A leader committed a configuration in which it is no longer a voter (§4.2.2).
     pub leader_removed_itself: u64,
-    /// A change was refused, for any reason.
+    /// A membership change was rejected, for any reason.
     pub change_refused: u64,
-    /// A change was refused because the leader had not committed an entry of its term yet (§4.1).
+    /// A change was rejected because the leader hadn't committed an entry from its own term yet (§4.1).
     pub change_refused_early: u64,
-    /// A change was refused because another one was in progress.
+    /// A change was rejected because another one was in progress.
     pub change_refused_pending: u64,
-    /// A change was refused because it expected another configuration.
+    /// A change was rejected because it was based on a configuration that was no longer current.
     pub change_refused_changed: u64,
-    /// A change was refused because a learner had not caught up (§4.2.1).
+    /// A change was rejected because a learner hadn't caught up (§4.2.1).
     pub change_refused_behind: u64,
-    /// A change was refused because too few of the new voters answered.
+    /// A change was rejected because too few of the new voters were responding.
     pub change_refused_no_quorum: u64,
 }
 
-/// Earlier name of [`Stats`].
+/// The former name of [`Stats`].
 #[deprecated(note = "use `Stats`")]
 pub type Marks = Stats;
 

@@ -1,4 +1,5 @@
-//! The timers: election, early pre-vote after a closed link, heartbeat.
+//! The election and heartbeat timers, and the early ("fast") pre-votes that a follower starts when its
+//! connection to the leader closes.
 
 use core::time::Duration;
 
@@ -8,28 +9,30 @@ use rand::rngs::Xoshiro256PlusPlus;
 
 use crate::Config;
 
-/// Shortest delay before each early pre-vote after a closed link, in microseconds.
+/// The minimum random delay before an early pre-vote, in microseconds.
 const MIN_FAST_DELAY: u64 = 5_000;
-/// Maximum of that delay, in microseconds.
+/// The maximum random delay before an early pre-vote, in microseconds.
 const MAX_FAST_DELAY: u64 = 30_000;
-/// Delay of one voter, which begins before the others. They must have noticed the closed link by then.
+/// The delay for the voter that starts its pre-vote first. It gives the others time to notice that their
+/// connections closed too.
 const FIRST_DELAY: Duration = Duration::from_millis(1);
-/// Time after the closed link in which early pre-votes may start.
+/// How long early pre-votes are retried, counting from when the connection closed or any promise expired,
+/// whichever is later.
 const FAST_SPAN: Duration = Duration::from_millis(100);
-/// Limit on early pre-votes per closed link.
+/// The maximum number of early pre-votes after a connection closes.
 const MAX_FAST_TRIES: u32 = 4;
 
-/// Times at which something is due.
+/// The deadlines at which a server needs a tick.
 #[derive(Debug)]
 pub(crate) struct Timers {
-    /// Election timeout: without a leader until then, this server campaigns.
+    /// When this server campaigns, unless it hears from a leader first.
     pub(crate) election: LocalTime,
-    /// Next heartbeat of a leader.
+    /// When the next heartbeat is due, if this server is the leader.
     pub(crate) heartbeat: LocalTime,
     fast: Option<EarlyPreVotes>,
 }
 
-/// Early pre-votes after a closed link.
+/// The schedule of the remaining early pre-votes.
 #[derive(Clone, Copy, Debug)]
 struct EarlyPreVotes {
     at: LocalTime,
@@ -42,22 +45,22 @@ impl Timers {
         Timers { election: now, heartbeat: now, fast: None }
     }
 
-    /// Draws a new election timeout.
+    /// Restarts the election timer with a random timeout from the whole configured range.
     pub(crate) fn restart_election(&mut self, now: LocalTime, config: &Config, rng: &mut Xoshiro256PlusPlus) {
         self.election = now + between(config.election_timeout, rng);
     }
 
-    /// Draws the first election timeout after a message of the leader. It exceeds the shortest timeout by at
-    /// most a third.
+    /// Restarts the election timer after a message from the leader. The timeout is at most a third above the
+    /// minimum, so that a frozen leader is detected quickly.
     ///
-    /// If that election splits the votes, the next one uses the whole range.
+    /// If the resulting election splits the vote, the next timeout comes from the whole range.
     pub(crate) fn await_leader(&mut self, now: LocalTime, config: &Config, rng: &mut Xoshiro256PlusPlus) {
         let (shortest, longest) = config.election_timeout;
         let longest = longest.min(shortest.saturating_add(shortest / 3));
         self.election = now + between((shortest, longest), rng);
     }
 
-    /// Draws an election timeout of one or two heartbeats.
+    /// Restarts the election timer with a random timeout of between one and two heartbeat intervals.
     pub(crate) fn shorten_election_timeout(
         &mut self,
         now: LocalTime,
@@ -67,13 +70,13 @@ impl Timers {
         self.election = now + between((config.heartbeat, config.heartbeat * 2), rng);
     }
 
-    /// Schedules early pre-votes, because the link to the leader closed (R4).
+    /// Schedules early pre-votes after the connection to the leader closed (R4).
     pub(crate) fn start_fast(&mut self, now: LocalTime, is_first: bool, rng: &mut Xoshiro256PlusPlus) {
         let delay = if is_first { FIRST_DELAY } else { fast_delay(rng) };
         self.fast = Some(EarlyPreVotes { at: now + delay, until: now + FAST_SPAN, tries: MAX_FAST_TRIES });
     }
 
-    /// Delays the early pre-vote, because another server has requested one.
+    /// Delays the next early pre-vote, so that it doesn't compete with another server's.
     pub(crate) fn postpone_fast(&mut self, now: LocalTime, rng: &mut Xoshiro256PlusPlus) {
         if let Some(fast) = &mut self.fast {
             fast.at = now + fast_delay(rng);
@@ -84,7 +87,8 @@ impl Timers {
         self.fast = None;
     }
 
-    /// Whether an early pre-vote is due. If so, schedules the next one within the limits.
+    /// Returns whether an early pre-vote is due. If it is, also schedules the next one, unless the attempts
+    /// or the time have run out.
     pub(crate) fn take_fast(&mut self, now: LocalTime, rng: &mut Xoshiro256PlusPlus) -> bool {
         let Some(fast) = self.fast.filter(|fast| fast.at <= now) else { return false };
         let next = EarlyPreVotes { at: now + fast_delay(rng), until: fast.until, tries: fast.tries - 1 };
@@ -93,7 +97,7 @@ impl Timers {
         true
     }
 
-    /// Returns the earliest time that counts in the current role.
+    /// Returns the next deadline. A leader uses only the heartbeat timer, and other roles ignore that timer.
     pub(crate) fn next(&self, leads: bool) -> LocalTime {
         match self.fast {
             _ if leads => self.heartbeat,

@@ -1,4 +1,4 @@
-//! State that a caller may read.
+//! Read-only accessors for the state of a `Raft` server.
 
 use core::time::Duration;
 
@@ -14,27 +14,28 @@ use crate::state::State;
 use crate::{Raft, Role, Stats, quorum};
 
 impl Raft {
-    /// Returns the last round that this leader began, or zero. If a later round is confirmed, this server
-    /// still led when it received what it has received until now.
+    /// Returns the latest round that this leader started, or zero if this server isn't the leader.
+    ///
+    /// If a later round is confirmed, this server was still the leader at the time of this call.
     #[must_use]
     pub fn round(&self) -> Round {
         self.as_leader().map_or(Round::ZERO, |leader| leader.reads.round)
     }
 
-    /// Returns cluster time: what a leader stamps on an entry now, or the time from which another server
-    /// would go on as leader.
+    /// Returns the current cluster time. On a leader, this is the time that a new entry would get. On any
+    /// other server, it is the time from which that server would continue if it were elected.
     #[must_use]
     pub fn cluster_time(&self, now: LocalTime) -> ClusterTime {
         self.server.cluster_time(now)
     }
 
-    /// Returns the id of this server.
+    /// Returns this server's ID.
     #[must_use]
     pub fn server(&self) -> ServerId {
         self.server.id
     }
 
-    /// Returns the role.
+    /// Returns this server's current role.
     #[must_use]
     pub fn role(&self) -> Role {
         match self.state {
@@ -45,13 +46,13 @@ impl Raft {
         }
     }
 
-    /// Returns the term.
+    /// Returns the current term.
     #[must_use]
     pub fn term(&self) -> Term {
         self.server.hard_state.term
     }
 
-    /// Returns term and vote, durable or not.
+    /// Returns the current term and vote, which may not be durable yet.
     #[must_use]
     pub fn hard_state(&self) -> HardState {
         self.server.hard_state
@@ -63,14 +64,14 @@ impl Raft {
         self.server.durability.hard_state()
     }
 
-    /// Returns the known leader.
+    /// Returns the current leader, or `None` if it is unknown or was lost.
     #[must_use]
     pub fn leader(&self) -> Option<ServerId> {
         let view = &self.server.leader_view;
         if view.lost { None } else { view.leader }
     }
 
-    /// Whether this server knows that a transfer of leadership began the current term.
+    /// Whether this server knows that the current term started with a leadership transfer.
     #[must_use]
     pub fn began_by_transfer(&self) -> bool {
         self.server.leader_view.by_transfer
@@ -100,14 +101,14 @@ impl Raft {
         self.server.commit_index
     }
 
-    /// Returns the commit index in the last AppendEntries of this term's leader. This log may not reach it
-    /// yet.
+    /// Returns the commit index from the current leader's last `AppendEntries`. This server's log may not
+    /// reach that index yet.
     #[must_use]
     pub fn leaders_commit(&self) -> Option<Index> {
         self.server.leader_view.fresh.map(|(_, commit)| commit)
     }
 
-    /// Returns the last index applied.
+    /// Returns the last applied index.
     #[must_use]
     pub fn applied_index(&self) -> Index {
         self.server.snapshots.applied.index
@@ -119,19 +120,20 @@ impl Raft {
         self.server.snapshots.published_index()
     }
 
-    /// Returns the bytes of the entries applied since the newest snapshot.
+    /// Returns the total size of the entries applied since the newest snapshot.
     #[must_use]
     pub fn bytes_since_snapshot(&self) -> u64 {
         self.server.snapshots.bytes_since
     }
 
-    /// Whether this server is receiving a snapshot.
+    /// Whether this server is waiting for, receiving or installing a snapshot from the leader.
     #[must_use]
     pub fn is_installing(&self) -> bool {
         self.server.snapshots.is_receiving() || self.server.snapshots.writing > 0
     }
 
-    /// Returns the description of a snapshot of the state as applied now, without size and checksum.
+    /// Returns the metadata for a snapshot of the currently applied state, with the size and checksum set to
+    /// zero.
     #[must_use]
     pub fn snapshot_point(&self) -> SnapshotMeta {
         let Snapshots { applied: last, applied_time: time, .. } = self.server.snapshots;
@@ -139,16 +141,17 @@ impl Raft {
         SnapshotMeta { last, time, configuration, size: 0, checksum: 0 }
     }
 
-    /// Whether this server waits for the leader's state. See [`Raft::await_state`].
+    /// Whether this server is waiting for a snapshot to replace its state. See [`Raft::await_state`].
     #[must_use]
     pub fn awaits_state(&self) -> bool {
         self.server.snapshots.waits
     }
 
-    /// Whether this server may take a snapshot of its own state: not while it receives or sends one.
+    /// Whether this server may take a snapshot of its own state, which it may not while it is receiving or
+    /// sending one.
     ///
-    /// Storage keeps only the newest snapshot. If writes were faster than every transfer, no transfer would
-    /// ever end.
+    /// A new snapshot would replace the one being sent, so a steady stream of writes could keep every
+    /// transfer from finishing.
     #[must_use]
     pub fn may_take_snapshot(&self) -> bool {
         let sends = |leader: &Leader| leader.progress.values().any(|progress| progress.sender().is_some());
@@ -157,33 +160,34 @@ impl Raft {
 
     /// Returns the index through which storage may compact the log.
     ///
-    /// The newest snapshot covers everything through it. Some older entries stay for followers that are a
-    /// little behind, or that are receiving a snapshot.
+    /// The newest snapshot covers everything through this index. The index may be lower than the snapshot's,
+    /// because some entries are kept for followers that are slightly behind or are receiving a snapshot.
     #[must_use]
     pub fn compactable_index(&self) -> Index {
         let tail = self.server.snapshots.tail;
         self.as_leader().map_or(tail, |leader| leader.compactable_index(&self.server))
     }
 
-    /// Returns the last index that must be repaired before this server votes, if part of its log was corrupted.
+    /// If this server is repairing a corrupt log, returns the last index that it must recover before it can
+    /// vote again.
     ///
-    /// If the leader's log ends earlier, the repair ends there.
+    /// If the leader's log is shorter, the repair only has to reach the end of that log.
     #[must_use]
     pub fn repair_until(&self) -> Option<Index> {
         self.server.repair_until
     }
 
-    /// Earlier name of [`Raft::repair_until`].
+    /// The former name of [`Raft::repair_until`].
     #[deprecated(note = "use `repair_until`")]
     #[must_use]
     pub fn abstains_until(&self) -> Option<Index> {
         self.repair_until()
     }
 
-    /// Returns the voters that refused this server's pre-vote although they know no leader. They may have
-    /// fallen silent since.
+    /// Returns the voters that rejected this server's pre-vote because their log is more up to date or
+    /// because they are repairing it.
     ///
-    /// Either their log is longer than the own one, or they are repairing a corrupt log.
+    /// These voters may have become unresponsive since then.
     pub fn refused_by(&self) -> impl Iterator<Item = ServerId> + '_ {
         let refused = match &self.state {
             State::PreCandidate(ballot) => Some(&ballot.refused),
@@ -192,27 +196,27 @@ impl Raft {
         refused.into_iter().flatten().copied()
     }
 
-    /// Whether the servers for which `of` holds are a majority of the voters. During a change: of the old and
-    /// of the new voters.
+    /// Whether the servers for which `of` returns `true` are a majority of the voters. In a joint
+    /// configuration, they must be a majority of both the old and the new voters.
     pub fn is_majority(&self, of: impl Fn(ServerId) -> bool) -> bool {
         quorum::holds(self.server.log.configuration(), of)
     }
 
-    /// Returns the followers of this leader, each with its last index known to be durable. Empty if this
-    /// server does not lead.
+    /// Returns each follower together with the last index that it is known to have stored durably. The
+    /// iterator is empty if this server isn't the leader.
     pub fn matches(&self) -> impl Iterator<Item = (ServerId, Index)> + '_ {
         let progress = self.as_leader().into_iter().flat_map(|leader| &leader.progress);
         progress.map(|(id, progress)| (*id, progress.match_index()))
     }
 
-    /// Whether a member answers this leader, and its disk is not known to hang.
+    /// Whether `member` is responding to this leader and its disk doesn't appear to be hung.
     #[doc(hidden)]
     #[must_use]
     pub fn is_working(&self, now: LocalTime, member: ServerId) -> bool {
         self.as_leader().is_some_and(|leader| leader.is_working(&self.server, now, member))
     }
 
-    /// Whether the last answer of a follower has told this leader of a full disk.
+    /// Whether `follower` reported a full disk in its last response to this leader.
     #[doc(hidden)]
     #[must_use]
     pub fn reports_full_disk(&self, follower: ServerId) -> bool {
@@ -220,7 +224,8 @@ impl Raft {
         progress.is_some_and(|progress| progress.answered && !progress.room)
     }
 
-    /// Whether a follower has not answered this leader yet, and does not count as silent yet either.
+    /// Whether this leader is still waiting for the first response from a follower that doesn't count as
+    /// unresponsive yet.
     #[doc(hidden)]
     #[must_use]
     pub fn awaits_first_answers(&self, now: LocalTime) -> bool {
@@ -230,7 +235,7 @@ impl Raft {
         })
     }
 
-    /// Whether a member holds enough of this leader's log to become a voter.
+    /// Whether `member` has caught up with this leader's log enough to become a voter.
     #[doc(hidden)]
     #[must_use]
     pub fn is_caught_up(&self, now: LocalTime, member: ServerId) -> bool {
@@ -238,21 +243,22 @@ impl Raft {
             .is_some_and(|leader| leader.check_caught_up(&self.server, now, member, Round::ZERO).is_ok())
     }
 
-    /// Whether this server leads, and has committed and applied an entry of its own term.
+    /// Whether this server is the leader and has committed and applied an entry from its own term.
     #[must_use]
     pub fn is_established(&self) -> bool {
         self.as_leader().is_some_and(|leader| leader.first <= self.applied_index())
     }
 
-    /// Whether this leader is handing over. Meanwhile it refuses proposals.
+    /// Whether a leadership transfer is in progress, during which this leader rejects proposals.
     #[must_use]
     pub fn is_handing_over(&self) -> bool {
         self.as_leader().is_some_and(|leader| leader.transfer.is_some())
     }
 
-    /// Whether this leader can commit nothing because the disks of too many voters are full.
+    /// Whether this leader can't commit commands because too many voters have full disks.
     ///
-    /// The reserve of a full disk is not for commands: it lets a new leader begin its term.
+    /// A full disk still has reserved space, but that is for essential writes such as a new leader's first
+    /// entry.
     #[must_use]
     #[doc(alias = "lacks_disk_space")]
     // Implements D5 of protocol/disks.md.
@@ -260,10 +266,10 @@ impl Raft {
         self.as_leader().is_some_and(|leader| leader.lacks_room(&self.server, now))
     }
 
-    /// Whether this server may answer reads that tolerate data of that age.
+    /// Whether this server may serve reads that tolerate data up to `age` old.
     ///
-    /// An established leader may. A follower may if it received an AppendEntries of the current term within
-    /// `age`, and has applied the commit index in it.
+    /// A leader may once it has applied an entry from its own term. A follower may if it received an
+    /// `AppendEntries` from the current term within `age`, and has applied that message's commit index.
     #[must_use]
     // Implements Q4 of protocol/reads.md.
     pub fn is_fresh(&self, now: LocalTime, age: Duration) -> bool {
@@ -274,26 +280,28 @@ impl Raft {
         self.server.leader_view.fresh.is_some_and(fresh)
     }
 
-    /// Returns until when this leader may answer linearizable reads without a round, if it has a lease.
+    /// Returns when this leader's lease expires, if it has one. Until then, it may serve linearizable reads
+    /// without a round.
     ///
-    /// No other server leads before then, provided that all clocks keep within
+    /// No other server can become the leader before that time, provided that no clock drifts by more than
     /// [`Config::drift_ppm`](crate::Config::drift_ppm).
     #[must_use]
     pub fn lease_until(&self) -> Option<LocalTime> {
         self.as_leader()?.lease_until(&self.server)
     }
 
-    /// Whether this leader may answer a linearizable read without a round.
+    /// Whether this leader may serve a linearizable read without a round.
     ///
-    /// Read the state first, then the clock, and pass that time as `now`. A process may pause for any time
-    /// between the two, and the lease must hold after the state was read. If it does not, use
-    /// [`Raft::read_by_round`].
+    /// You must read the state first, then read the clock and pass that time as `now`. A process can pause at
+    /// any point, so only this order proves that the lease was valid when the state was read. If this returns
+    /// `false`, use [`Raft::read_by_round`].
     #[must_use]
     pub fn lease_holds(&self, now: LocalTime) -> bool {
         self.lease_until().is_some_and(|until| now <= until)
     }
 
-    /// Returns the configuration in use: the latest in the log, committed or not (§4.1).
+    /// Returns the active configuration, which is the latest one in the log whether or not it is committed
+    /// (§4.1).
     #[must_use]
     pub fn configuration(&self) -> &Configuration {
         self.server.log.configuration()
@@ -305,7 +313,7 @@ impl Raft {
         self.server.is_change_pending()
     }
 
-    /// Returns the latest configuration that is known to be committed. The one in use may be newer.
+    /// Returns the latest configuration that is known to be committed. The active one may be newer.
     #[must_use]
     pub fn committed_configuration(&self) -> &Configuration {
         &self.server.committed_configuration
@@ -317,14 +325,14 @@ impl Raft {
         self.server.log.get(index)
     }
 
-    /// Returns the term of the entry at an index. It is known at least for all entries since the newest
-    /// snapshot.
+    /// Returns the term of the entry at `index`, if it is known. Terms are known at least for all entries
+    /// since the newest snapshot.
     #[must_use]
     pub fn entry_term(&self, index: Index) -> Option<Term> {
         self.server.log.term(index)
     }
 
-    /// Returns the counters of consensus. The others are zero.
+    /// Returns the server's counters. Only those that Raft maintains are filled in, and the rest are zero.
     #[must_use]
     pub fn counters(&self) -> Counters {
         self.server.counters
@@ -336,7 +344,7 @@ impl Raft {
         &self.server.stats
     }
 
-    /// Earlier name of [`Raft::stats`].
+    /// The former name of [`Raft::stats`].
     #[deprecated(note = "use `stats`")]
     #[must_use]
     pub fn marks(&self) -> &Stats {

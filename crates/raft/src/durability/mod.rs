@@ -1,4 +1,6 @@
-//! What the disk holds, what it is writing, and the messages that wait for it (§10.2.1).
+//! Tracks what is durable, builds the next write, and holds back the messages that depend on it (§10.2.1).
+//!
+//! At most one write is in flight. Everything that changes in the meantime is collected for the next batch.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -10,67 +12,69 @@ use atomix_protocol::{Configuration, EntryId, HardState, Index, LocalTime, Serve
 
 use crate::log::Log;
 
-/// Limit on the entry bytes of one write. A single larger entry is written alone.
+/// The maximum total size of the entries in one write. A larger entry is written alone.
 const WRITE_BYTES: u64 = 4 << 20;
-/// The same limit while the disk is full, so that its reserve lasts.
+/// Replaces `WRITE_BYTES` while the disk is full, to conserve its reserved space.
 const WRITE_BYTES_FULL: u64 = 64 << 10;
-/// Limit on the messages that wait for the disk. Beyond it the oldest is dropped, as a network could drop it.
+/// The maximum number of messages waiting for the term and vote to become durable. Beyond that, the oldest is
+/// dropped, which is safe because the network could drop it too.
 const MAX_HELD_MESSAGES: usize = 256;
 
 /// What is durable, and what is being written.
 #[derive(Debug, Default)]
 pub(crate) struct Durability {
-    /// Durable term and vote.
+    /// The durable term and vote.
     hard_state: HardState,
-    /// Term and vote in the last write.
+    /// The term and vote most recently passed to storage.
     handed: HardState,
-    /// Last durable index of the log. Invariant: at most `written`.
+    /// The last durable log index. Invariant: at most `written`.
     index: Index,
-    /// Last index of the current log that was handed to storage.
+    /// The last index of the current log that was passed to storage.
     written: Index,
-    /// Last entry to keep in the next write: storage holds a different suffix after `written`.
+    /// The entry after which the next write must truncate the stored log, because the two logs differ from
+    /// there on.
     truncate: Option<EntryId>,
-    /// Index of the configuration in the last write.
+    /// The index of the configuration most recently passed to storage.
     configuration: Index,
-    /// Storage has recorded that the log is repaired, and the caller has not asked yet.
+    /// Whether storage recorded the completion of a log repair since the last call to `take_repaired`.
     repaired: bool,
     in_flight: Option<InFlight>,
-    /// Parts that a full disk refused. They wait until there may be free space.
+    /// The parts that were rejected because the disk is full. They aren't retried until `allow_retry`.
     refused: Parts,
     token: u64,
     held: VecDeque<HeldMessage>,
 }
 
-/// The write that storage has not completed.
+/// The outstanding write, with what is needed to undo its bookkeeping if storage rejects it.
 #[derive(Clone, Copy, Debug)]
 struct InFlight {
     token: u64,
     parts: Parts,
-    /// `written` and `truncate` before this write.
+    /// The values of `written` and `truncate` before this write.
     before: (Index, Option<EntryId>),
-    /// Index of the configuration in the write before.
+    /// The value of `Durability::configuration` before this write.
     configuration: Index,
-    /// A snapshot has replaced the log since, so `before` is void.
+    /// Whether a snapshot replaced the log during this write, which makes `before` obsolete.
     reset: bool,
-    /// Last entry of a snapshot that became durable since and agrees with the log.
+    /// The last entry of a snapshot that matches the log and became durable during this write.
     covered: Option<EntryId>,
     hard_state: HardState,
     entries: u64,
-    /// Whether it records the end of a log repair.
+    /// Whether this write records the completion of a log repair.
     repaired: bool,
     since: LocalTime,
 }
 
-/// Parts of a batch.
+/// The two parts of a batch, which are retried separately when the disk is full.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Parts {
-    /// Term and vote, configuration, end of a log repair.
+    /// The term and vote, the configuration, and the completion of a log repair.
     fields: bool,
-    /// Entries, and a truncation before them.
+    /// The entries, and any truncation that precedes them.
     log: bool,
 }
 
-/// A message that waits until term and vote are durable.
+/// A message that is waiting for the term and vote to become durable.
 #[derive(Debug)]
 struct HeldMessage {
     term: Term,
@@ -79,7 +83,7 @@ struct HeldMessage {
 }
 
 impl Durability {
-    /// Returns the state after a restart, when everything is durable.
+    /// Creates the state at startup, when everything that was recovered is durable.
     pub(crate) fn new(hard_state: HardState, last: Index, configuration: Index) -> Self {
         Durability {
             hard_state,
@@ -100,8 +104,8 @@ impl Durability {
         self.hard_state
     }
 
-    /// Records that the log was truncated after `id`. If a write in flight still contains the removed
-    /// entries, the next one truncates them.
+    /// Records that the in-memory log was truncated after `id`. If any removed entries were already passed to
+    /// storage, the next write truncates them there too.
     pub(crate) fn truncated(&mut self, id: EntryId) {
         if self.written > id.index {
             self.written = id.index;
@@ -110,7 +114,7 @@ impl Durability {
         self.index = self.index.min(id.index);
     }
 
-    /// Records that a durable snapshot through `id` has replaced the log.
+    /// Records that a durable snapshot ending at `id` replaced the whole log.
     pub(crate) fn reset(&mut self, id: EntryId) {
         self.truncate = Some(id);
         self.written = id.index;
@@ -120,7 +124,7 @@ impl Durability {
         }
     }
 
-    /// Records a durable snapshot through `id` that agrees with the log. Entries after it stay.
+    /// Records a durable snapshot that ends at `id` and matches the log. The entries after it are kept.
     pub(crate) fn covered(&mut self, id: EntryId) {
         if self.written < id.index {
             self.reset(id);
@@ -130,13 +134,13 @@ impl Durability {
         self.index = self.index.max(id.index);
     }
 
-    /// Returns the next write, if none is outstanding and there is something to write (D2).
+    /// Returns the next write and its token, unless a write is outstanding or there is nothing to write (D2).
     ///
-    /// - Term and vote are written with the entries of their term or before them.
-    /// - `committed` is the latest committed configuration. Later ones are in the log.
-    /// - `repaired` ends the repair of a corrupt log. Everything that this depends on is durable already.
-    /// - The size is limited, so that term and vote never wait long. Without `room` the limit is lower, to
-    ///   spare the disk's reserve.
+    /// - A term and vote are written no later than the entries from that term.
+    /// - `committed` is the latest committed configuration. Newer ones are stored only in the log.
+    /// - `repaired` records that a log repair is complete. The repaired entries must already be durable.
+    /// - The batch size is limited, so that a new term or vote never waits long. The limit is lower if `room`
+    ///   is false, to conserve the disk's reserved space.
     pub(crate) fn next_write(
         &mut self,
         now: LocalTime,
@@ -154,7 +158,7 @@ impl Durability {
         let mut batch = WriteBatch::default();
         if !self.refused.fields {
             if repaired {
-                // `Some(None)` clears the stored index before which the server must not vote.
+                // `Some(None)` clears the stored repair index.
                 batch.abstention = Some(None);
             }
             if hard_state != self.handed {
@@ -165,7 +169,8 @@ impl Durability {
             }
         }
         let fields = !batch.is_empty();
-        // Entries must not become durable before their term, so they also wait if term and vote do.
+        // Entries must not become durable before their term does, so they wait whenever the term and vote are
+        // blocked.
         if !self.refused.log && !self.refused.fields {
             batch.truncate_after = self.truncate.take();
             let bytes = if room { WRITE_BYTES } else { WRITE_BYTES_FULL };
@@ -196,27 +201,28 @@ impl Durability {
         Some((self.token, batch))
     }
 
-    /// Returns for how long a write has been outstanding.
+    /// Returns how long the outstanding write has been pending, or `None` if there is none.
     pub(crate) fn outstanding_for(&self, now: LocalTime) -> Option<Duration> {
         self.in_flight.map(|in_flight| now.since(in_flight.since))
     }
 
-    /// Records that a write is durable. Returns its number of entries, or `None` for a token that is not
-    /// outstanding (R2).
+    /// Records that a write is durable (R2). Returns the number of entries in it, or `None` if `token`
+    /// doesn't identify the outstanding write.
     pub(crate) fn complete(&mut self, token: u64) -> Option<u64> {
         let in_flight = self.in_flight.take_if(|in_flight| in_flight.token == token)?;
         self.hard_state = in_flight.hard_state;
         self.repaired |= in_flight.repaired;
-        // `written` no longer counts entries that were truncated during the write.
+        // `written` already excludes any entries that were truncated during the write.
         self.index = self.written;
         Some(in_flight.entries)
     }
 
-    /// Records that a full disk refused a write, so that nothing in it counts. Returns false for a token that
-    /// is not outstanding (D5).
+    /// Undoes the bookkeeping for a write that was rejected because the disk is full (D5). Returns `false` if
+    /// `token` doesn't identify the outstanding write.
     ///
-    /// Term and vote are written again at once without the entries, since they need little space. Entries
-    /// wait for [`Durability::allow_retry`].
+    /// If the write changed the log, its other fields are retried immediately on their own, because they need
+    /// little space. The log changes wait for [`Durability::allow_retry`], and so do fields that were
+    /// rejected on their own.
     pub(crate) fn refuse(&mut self, token: u64) -> bool {
         let Some(in_flight) = self.in_flight.take_if(|in_flight| in_flight.token == token) else {
             return false;
@@ -233,11 +239,12 @@ impl Durability {
         }
         let (written, truncate) = in_flight.before;
         if self.truncate.is_none_or(|id| id.index >= written) {
-            // The entries truncated since were never stored.
+            // Any truncation during the write removed only entries that were never stored.
             self.written = written;
             self.truncate = truncate;
         }
-        // Without the refused entries, the stored log may end before a snapshot that arrived meanwhile.
+        // Without the rejected entries, the stored log may end before a snapshot that arrived during the
+        // write.
         if let Some(id) = in_flight.covered
             && self.written < id.index
         {
@@ -246,17 +253,17 @@ impl Durability {
         true
     }
 
-    /// Allows another attempt to write what a full disk refused.
+    /// Allows another attempt to write whatever was rejected because the disk was full.
     pub(crate) fn allow_retry(&mut self) {
         self.refused = Parts::default();
     }
 
-    /// Whether storage has recorded the end of a log repair since the last call.
+    /// Returns whether storage recorded the completion of a log repair since the last call.
     pub(crate) fn take_repaired(&mut self) -> bool {
         core::mem::take(&mut self.repaired)
     }
 
-    /// Keeps a message until term and vote are durable.
+    /// Holds a message until the term and vote are durable.
     pub(crate) fn hold(&mut self, term: Term, to: ServerId, message: PeerMessage) {
         if self.held.len() == MAX_HELD_MESSAGES {
             self.held.pop_front();
@@ -264,7 +271,7 @@ impl Durability {
         self.held.push_back(HeldMessage { term, to, message });
     }
 
-    /// Returns the messages that need not wait any longer, without those of earlier terms.
+    /// Returns the held messages if `hard_state` is durable. Messages from earlier terms are discarded.
     pub(crate) fn release(&mut self, hard_state: HardState) -> Vec<(ServerId, PeerMessage)> {
         if self.hard_state != hard_state {
             return Vec::new();

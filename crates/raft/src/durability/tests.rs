@@ -1,4 +1,4 @@
-//! Writes, with and without free disk space.
+//! Tests for batching writes and tracking their durability, including on a full disk.
 
 use alloc::vec;
 

@@ -1,4 +1,5 @@
-//! Changes of the configuration: one at a time, and through joint consensus if the voters change (§4.1–§4.4).
+//! How a leader carries out membership changes: one at a time, and through joint consensus if the set of
+//! voters changes (§4.1–§4.4).
 
 use atomix_protocol::change::{Change, ChangeRefused, Tolerance};
 use atomix_protocol::{Configuration, EntryId, EntryKind, LocalTime, Round, codec};
@@ -9,8 +10,10 @@ use crate::quorum;
 use crate::server::Server;
 
 impl Leader {
-    /// Returns why a change to `target` is refused now, if it is. If the voters change, only servers count
-    /// that have answered the round `since` or a later one.
+    /// Checks whether the change to `target` can start now.
+    ///
+    /// If the set of voters changes, only servers that responded to round `since` or a later one count as
+    /// responding.
     pub(crate) fn check_change(
         &self,
         server: &Server,
@@ -20,8 +23,8 @@ impl Leader {
         since: Round,
     ) -> Result<(), ChangeRefused> {
         let current = server.log.configuration();
-        // Without a committed entry of its own term, two successive leaders could each change a configuration
-        // that the other does not know (§4.1).
+        // The leader must first commit an entry from its own term. Otherwise, two successive leaders could
+        // each make a change that the other doesn't know about (§4.1).
         if server.commit_index < self.first {
             return Err(ChangeRefused::NotEstablished);
         }
@@ -40,14 +43,15 @@ impl Leader {
         for id in promoted(current, target) {
             self.check_caught_up(server, now, id, since)?;
         }
-        // If no quorum of the new voters works, the change would stop the cluster as soon as it begins.
+        // Without a working quorum of the new voters, the change would halt the cluster as soon as it
+        // started.
         let Tolerance { voters, quorum, answering, .. } =
             quorum::tolerance(target, |id| has_answered(id) && self.is_working(server, now, id));
         if answering < quorum {
             return Err(ChangeRefused::NoQuorum { answering, voters });
         }
-        // A joint configuration needs the old voters too. Without their quorum, this leader is about to step
-        // down.
+        // A joint configuration needs a quorum of the old voters too. If they aren't responding, this leader
+        // is about to step down.
         if !quorum::holds(current, has_answered) {
             return Err(ChangeRefused::NotLeader { leader: None });
         }
@@ -59,7 +63,7 @@ impl Leader {
 }
 
 impl LeaderContext<'_> {
-    /// Appends the first configuration on the way to `target`.
+    /// Starts a change by appending either `target` or the joint configuration that leads to it.
     pub(crate) fn begin_change(
         &mut self,
         change: &Change,
@@ -67,7 +71,7 @@ impl LeaderContext<'_> {
     ) -> Result<EntryId, ChangeRefused> {
         self.leader.check_change(self.server, self.now, change, target.as_ref(), Round::ZERO)?;
         let target = target?;
-        // A change that leaves the voters alone needs no joint configuration.
+        // No joint configuration is needed if the set of voters remains the same.
         let next = joint(self.server.log.configuration(), &target).unwrap_or(target);
         Ok(self.append_configuration(next))
     }
@@ -79,9 +83,12 @@ impl LeaderContext<'_> {
         id
     }
 
-    /// Completes a change once its joint configuration is committed. Returns whether the leader steps down (R7).
+    /// Takes the next step of a membership change once the latest configuration is committed (R7). Returns
+    /// whether the leader must step down.
     ///
-    /// A leader also completes the change of a predecessor, as soon as an entry of its own term is committed.
+    /// A committed joint configuration is followed by the final one, even if a previous leader started the
+    /// change. After the final configuration is committed, a leader that is no longer a voter gives up
+    /// leadership.
     pub(super) fn advance_change(&mut self) -> bool {
         let configuration = self.server.log.configuration();
         // Both the latest configuration and this leader's no-op must be committed.
@@ -103,19 +110,19 @@ impl LeaderContext<'_> {
         false
     }
 
-    /// Hands over because the committed configuration excludes this leader. Returns whether it steps down
-    /// (§4.2.2).
+    /// Transfers leadership because this leader isn't a voter in the committed configuration (§4.2.2).
+    /// Returns whether the leader must step down.
     ///
-    /// First it sends all followers the new commit index, also those that were removed with it: after the
-    /// TimeoutNow it sends nothing more. It steps down right after the TimeoutNow, since the new leader does
-    /// not inform it.
+    /// The leader steps down as soon as it has sent `TimeoutNow`, because the new leader won't contact a
+    /// removed server. It therefore first sends the new commit index to all followers, including any that
+    /// were removed along with it.
     fn leave(&mut self) -> bool {
         let first = !core::mem::replace(&mut self.leader.is_removed, true);
         self.server.stats.leader_removed_itself += u64::from(first);
         if self.leader.transfer.is_none() {
             self.leader.begin_round(self.now);
             self.replicate();
-            // The leader tries one transfer. If that has failed or can't begin, it steps down without one.
+            // Try only one transfer. If it failed or can't start, step down without a successor.
             if !first || self.transfer(None).is_err() {
                 return true;
             }

@@ -1,5 +1,5 @@
-//! The leader's followers as the configuration changes: new members, and removed ones that are still to learn
-//! of it (§4.2.2).
+//! How a leader tracks its followers across membership changes. It checks that a learner has caught up before
+//! promoting it, and keeps replicating to a removed server until that server learns of its removal (§4.2.2).
 
 use core::time::Duration;
 
@@ -11,16 +11,14 @@ use crate::progress::{Progress, Removal};
 use crate::quorum;
 use crate::server::Server;
 
-/// Maximum time for which a removed server is informed of its removal, in multiples of the maximum election
+/// How long the leader keeps trying to notify a removed server, as a multiple of the maximum election
 /// timeout.
-///
-/// A server that is down for longer finds out when no member answers it.
 const REMOVAL_TIMEOUT: u32 = 10;
-/// Number of heartbeats between two Configure messages to a reserve member, which make up for lost ones.
+/// The number of heartbeats after which `Configure` is resent to reserve members, in case it was lost.
 const RESERVE_HEARTBEATS: u32 = 20;
 
 impl Leader {
-    /// Keeps the heartbeats of the last `age`, and the one before them.
+    /// Records a heartbeat, and keeps only those from the last `age` plus the one before them.
     fn record_heartbeat(&mut self, heartbeat: Heartbeat, age: Duration) {
         self.recent.push_back(heartbeat);
         while self.recent.get(1).is_some_and(|next| heartbeat.at.since(next.at) >= age) {
@@ -28,7 +26,8 @@ impl Leader {
         }
     }
 
-    /// Returns where the log ended `age` ago, or soon after the election if that was later.
+    /// Returns the log's last index as of at least `age` before the latest heartbeat. If this leader was
+    /// elected more recently than that, returns the index of its no-op.
     fn last_before(&self, age: Duration) -> Index {
         let newest = self.recent.back().map_or(LocalTime::ZERO, |heartbeat| heartbeat.at);
         let before = self.recent.iter().take_while(|heartbeat| newest.since(heartbeat.at) >= age);
@@ -39,16 +38,17 @@ impl Leader {
         }
     }
 
-    /// Whether a round began less than `age` ago.
+    /// Whether `round` is known to have started less than `age` ago, judging by the recorded heartbeats.
     pub(super) fn is_recent(&self, now: LocalTime, round: Round, age: Duration) -> bool {
         let oldest_recent = self.recent.iter().find(|heartbeat| now.since(heartbeat.at) < age);
         oldest_recent.is_some_and(|heartbeat| round >= heartbeat.round)
     }
 
-    /// Refuses a change that makes a server a voter before it has caught up (§4.2.1).
+    /// Checks that server `id` has caught up enough to become a voter (§4.2.1).
     ///
-    /// The server must answer, and must hold the whole log of an election timeout ago. That equals the last
-    /// of the rounds of §4.2.1, completed within an election timeout.
+    /// The server must be responding, and must have every entry that the leader had one minimum election
+    /// timeout ago. This corresponds to finishing the last catch-up round of §4.2.1 within an election
+    /// timeout.
     pub(crate) fn check_caught_up(
         &self,
         server: &Server,
@@ -60,11 +60,13 @@ impl Leader {
         let matched = progress.map_or(Index::ZERO, |progress| progress.match_index());
         let (shortest, longest) = server.config.election_timeout;
         let may_vote = |progress: &Progress| {
-            // A server that repairs its log would add to the voters without voting. After a pause of this
-            // leader or of the link, the last reply may be old, and the server may have lost its log since.
+            // A server that is repairing its log would count as a voter without voting. Its last response
+            // must also be recent, because it may have lost its log while this leader was paused or the
+            // connection was stalled.
             !progress.repairing && progress.round >= since && self.is_recent(now, progress.round, longest)
         };
-        // With slow disks no server holds so much. A server that holds all that is committed delays nothing.
+        // With slow disks, no server can follow that closely. Having all committed entries is then enough,
+        // because such a server doesn't delay commits.
         let keeps_up_with_slow_disks = server.last_write > shortest / 2 && matched >= server.commit_index;
         let holds = matched >= self.last_before(shortest) || keeps_up_with_slow_disks;
         if holds && progress.is_some_and(may_vote) && self.answers(server, now, id) {
@@ -75,25 +77,28 @@ impl Leader {
 }
 
 impl LeaderContext<'_> {
-    /// Adds and removes followers after a change of the configuration in use.
+    /// Updates the set of followers after the active configuration changed.
     pub(super) fn follow_members(&mut self) {
         let index = self.server.log.configuration().index;
         let last = self.server.log.last().index;
         let holders = quorum::log_holders(self.server.log.configuration());
         for (id, progress) in &mut self.leader.progress {
             if !holders.contains(id) {
-                // The server stays a follower until it has learned of its removal.
+                // Keep replicating to the server until it learns of its removal.
                 progress.removal.get_or_insert(Removal { index, since: self.now, informed_by: None });
             }
         }
         for id in holders.into_iter().filter(|id| *id != self.server.id) {
             let progress = self.leader.progress.entry(id).or_insert_with(|| Progress::new(last, self.now));
-            // A server that lost its log by an earlier change may hold one again.
+            // A server that an earlier change made a reserve member may be receiving the log again.
             progress.removal = None;
         }
     }
 
-    /// Records the heartbeat that is about to begin, and drops removed servers that know of their removal.
+    /// Does the membership bookkeeping for a heartbeat.
+    ///
+    /// This records the heartbeat, stops replicating to removed servers that know of their removal or have
+    /// timed out, and periodically resends the configuration to reserve members.
     pub(super) fn update_members(&mut self) {
         let last = self.server.log.last().index;
         let commit = self.server.commit_index;
@@ -106,7 +111,7 @@ impl LeaderContext<'_> {
             let Some(removal) = &mut progress.removal else { return true };
             let holds_committed_removal = matched >= removal.index && commit >= removal.index;
             if removal.informed_by.is_none() && holds_committed_removal {
-                // The next heartbeat carries that commit index.
+                // The upcoming heartbeat tells the server that its removal is committed.
                 removal.informed_by = Some(next);
             }
             let knows = removal.informed_by.is_some_and(|round| answered >= round);

@@ -1,7 +1,8 @@
-//! What only a leader has and does. The value is created by an election and dropped when the leader steps
-//! down.
+//! The state and behavior that only a leader has. A `Leader` is created when the server wins an election, and
+//! dropped when it steps down.
 //!
-//! Methods that return `bool` report whether the leader must step down; the caller then drops it.
+//! A `LeaderContext` can't change the server's role. Methods such as `on_heartbeat` and `after_input`
+//! therefore return `true` when the leader must step down, and `Raft` makes the transition.
 
 mod changes;
 mod members;
@@ -23,43 +24,45 @@ use crate::{Output, quorum};
 use read_index::Reads;
 use transfer::Transfer;
 
-/// Age of a write at which its disk counts as hung, in multiples of the maximum election timeout.
+/// A disk counts as hung once a write has been pending for this many maximum election timeouts.
 const HUNG: u32 = 8;
-/// On a slow disk, the write must also have waited this many times as long as the one before.
+/// For `Leader::is_working` to treat a disk as hung rather than slow, the pending write must also have taken
+/// this many times as long as the previous one.
 const HUNG_WRITES: u32 = 4;
 
-/// Volatile state of a leader (Figure 3.1).
+/// A leader's volatile state (Figure 3.1).
 #[derive(Debug)]
 pub(crate) struct Leader {
-    /// Index of the no-op that begins its term.
+    /// The index of the no-op entry that starts this leader's term.
     pub(crate) first: Index,
     pub(crate) progress: BTreeMap<ServerId, Progress>,
-    /// A follower that lost acknowledged entries without noticing the corruption.
+    /// A follower that lost acknowledged entries without detecting any corruption. Cleared by
+    /// `Raft::take_forgetful`.
     pub(crate) forgetful: Option<ServerId>,
     pub(crate) reads: Reads,
     pub(crate) lease: Lease,
-    /// Heartbeats of the last election timeout, and the one before them.
+    /// The heartbeats from the last maximum election timeout, plus the one before them, oldest first.
     recent: VecDeque<Heartbeat>,
-    /// Number of heartbeats since the election.
+    /// The number of heartbeats since the election.
     heartbeats: u32,
-    /// The committed configuration excludes this leader, so it has begun to hand over.
+    /// Whether this leader has started to leave because it isn't a voter in the committed configuration.
     is_removed: bool,
-    /// When it was elected.
+    /// When this leader was elected.
     since: LocalTime,
-    /// The leader that handed over to this one (§3.10).
+    /// The leader that transferred leadership to this one, if any (§3.10).
     predecessor: Option<ServerId>,
-    /// The transfer of leadership in progress.
+    /// The leadership transfer in progress.
     pub(crate) transfer: Option<Transfer>,
-    /// Time without an answer after which a follower counts as silent.
+    /// How long a follower can go without responding before it counts as unresponsive.
     silence: Duration,
-    /// Set while another voter should take over from a slow disk or a hung state machine: when this leader
-    /// steps down.
+    /// The deadline for stepping down if no other voter takes over. Set while this leader has a slow disk or
+    /// a hung state machine.
     stalled: Option<LocalTime>,
-    /// Earliest time for the next hand-over to a server of higher priority.
+    /// The earliest time for the next transfer to a server with a higher priority.
     yield_at: LocalTime,
 }
 
-/// A server that leads, while it processes one input.
+/// Borrows the leader's state and the server's state together for the duration of one operation.
 #[derive(Debug)]
 pub(crate) struct LeaderContext<'a> {
     pub(crate) leader: &'a mut Leader,
@@ -67,18 +70,19 @@ pub(crate) struct LeaderContext<'a> {
     pub(crate) now: LocalTime,
 }
 
-/// One heartbeat.
+/// A record of one heartbeat, used to judge how recent a round is and whether a learner has caught up.
 #[derive(Clone, Copy, Debug)]
 struct Heartbeat {
     at: LocalTime,
-    /// Last entry of the leader's log.
+    /// The last index in the leader's log at the time.
     last: Index,
-    /// The round that this heartbeat began.
+    /// The round that this heartbeat started.
     round: Round,
 }
 
 impl Leader {
-    /// Begins to lead, with a no-op of the new term (§3.4, §6.4) (R1, T1).
+    /// Starts a new leader's term by appending a no-op entry and starting the first round (§3.4, §6.4) (R1,
+    /// T1).
     pub(crate) fn new(server: &mut Server, now: LocalTime, predecessor: Option<ServerId>) -> Self {
         let last = server.log.last().index;
         server.clock.lead(&server.log, now);
@@ -111,9 +115,10 @@ impl Leader {
         leader
     }
 
-    /// Ends the leadership: fails the waiting reads, and keeps the own lease as a promise.
+    /// Gives up leadership. Pending reads fail, and any remaining lease becomes a promise not to vote.
     pub(crate) fn step_down(self, server: &mut Server, now: LocalTime) {
-        // Other leaders may count on the promises of a quorum that includes this server.
+        // The lease counted this server as part of the quorum that won't vote, so the server must not vote
+        // until the lease expires.
         if let Some(until) = self.lease.until {
             server.promise.make(now, until, (server.hard_state.term, self.reads.round));
         }
@@ -130,11 +135,11 @@ impl Leader {
         server.leader_view.lost = true;
         server.clock.follow(&server.log, now);
         server.restart_election(now);
-        // Only a leader keeps entries for followers that receive a snapshot.
+        // Only a leader needs to keep extra entries for followers that are receiving a snapshot.
         server.log.compact(server.snapshots.tail);
     }
 
-    /// The greatest value that a quorum has reached: `own` for this server, and the result of `of` for a
+    /// Returns the highest value that a quorum has reached, using `own` for this server and `of` for each
     /// follower.
     fn reached<T: Copy + Default + Ord>(
         &self,
@@ -146,24 +151,25 @@ impl Leader {
         quorum::reached(server.log.configuration(), value)
     }
 
-    /// Whether a server has answered this leader within the minimum election timeout. The leader itself
-    /// always has.
+    /// Whether server `id` responded to this leader within the minimum election timeout. Always true for the
+    /// leader itself.
     pub(crate) fn answers(&self, server: &Server, now: LocalTime, id: ServerId) -> bool {
         let recent = |contact| now.since(contact) < server.config.election_timeout.0;
         id == server.id || self.progress.get(&id).is_some_and(|p| p.answered && recent(p.contact))
     }
 
-    /// Whether a server has answered this round or a later one. The leader itself always has.
+    /// Whether server `id` responded to `round` or a later one. Always true for the leader itself.
     pub(crate) fn has_answered(&self, server: &Server, id: ServerId, round: Round) -> bool {
         id == server.id || self.progress.get(&id).map_or(Round::ZERO, |progress| progress.round) >= round
     }
 
-    /// Whether a server [answers](Leader::answers), and its disk is not known to hang (D6).
+    /// Whether server `id` is [responding](Leader::answers) and its disk doesn't appear to be hung (D6).
     ///
-    /// A server whose disk hangs still answers heartbeats, but helps to commit nothing.
+    /// A server with a hung disk still responds to heartbeats, but can't help to commit entries.
     pub(crate) fn is_working(&self, server: &Server, now: LocalTime, id: ServerId) -> bool {
         let (waited, before) = match self.progress.get(&id) {
-            // A snapshot, a probe and a full disk delay acknowledgements too.
+            // Snapshots, probing and a full disk also delay acknowledgments, so ignore the timing in those
+            // cases.
             Some(progress) if matches!(progress.mode, Mode::Replicate) && progress.room => {
                 (progress.acks.running_for(now), progress.acks.last())
             }
@@ -174,13 +180,13 @@ impl Leader {
         self.answers(server, now, id) && !hangs
     }
 
-    /// Whether a disk that is full or nearly full keeps a quorum of voters from storing commands.
+    /// Whether full or nearly full disks prevent a quorum of voters from storing commands.
     ///
-    /// A voter that has not answered yet counts as one with free space until it is silent for the maximum
-    /// election timeout. Otherwise a new leader would refuse commands because the server with the full disk
-    /// answered first.
+    /// A voter that hasn't responded yet is assumed to have free space, for up to the maximum election
+    /// timeout. Otherwise, a new leader would reject commands just because a server with a full disk
+    /// responded first.
     pub(crate) fn lacks_room(&self, server: &Server, now: LocalTime) -> bool {
-        // Each command asks, and the quorums below cost more than the rest of its checks.
+        // This runs for every command, so skip the comparatively expensive quorum checks in the common case.
         if server.room && self.progress.values().all(|progress| progress.room) {
             return false;
         }
@@ -192,24 +198,25 @@ impl Leader {
             }
             None => id == server.id && server.room,
         };
-        // Without a responding quorum the cause is not the disks.
+        // If no quorum is responding, the disks aren't the cause.
         quorum::holds(configuration, |id| self.answers(server, now, id))
             && !quorum::holds(configuration, room)
     }
 }
 
 impl LeaderContext<'_> {
-    /// Does what is due with every heartbeat, and begins a round. Returns whether the leader steps down.
+    /// Performs the leader's periodic work and starts a new round. Returns whether the leader must step down.
     pub(crate) fn on_heartbeat(&mut self) -> bool {
-        // Rounds begun by reads do not delay the heartbeat: a steady stream of reads would starve the work
-        // below.
+        // Only heartbeats reset this timer. If rounds started by reads did too, a steady stream of reads
+        // would starve the work below.
         self.server.timers.heartbeat = self.now + self.server.config.heartbeat;
         for progress in self.leader.progress.values_mut() {
             progress.retry_fetch();
         }
         if self.leader.has_lost_quorum(self.server, self.now) {
             self.server.stats.check_quorum_step_down += 1;
-            // A successor is silent while it writes its vote. The cause of that hand-over stays the cause.
+            // A successor doesn't respond while it writes its vote, which can look like a lost quorum. Keep
+            // the reason that was recorded for the transfer.
             if !self.leader.has_sent_timeout_now() {
                 self.server.resign(ElectionCause::QuorumLost);
             }
@@ -228,7 +235,8 @@ impl LeaderContext<'_> {
         false
     }
 
-    /// Continues what any input may have made possible. Returns whether the leader steps down.
+    /// Checks after each input whether a membership change can advance, or a full disk calls for a leadership
+    /// transfer. Returns whether the leader must step down.
     pub(crate) fn after_input(&mut self) -> bool {
         if self.advance_change() {
             return true;

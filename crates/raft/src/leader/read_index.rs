@@ -1,4 +1,8 @@
-//! Linearizable reads without a log entry, and the rounds of heartbeats that confirm them (§6.4).
+//! Linearizable reads that don't go through the log (§6.4).
+//!
+//! A *round* is a numbered set of messages to all followers. Every `AppendEntries` carries the number of the
+//! latest round, and followers echo it. Once a quorum has responded, the round is *confirmed*, which proves
+//! that this server was still the leader when the round started.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -9,30 +13,31 @@ use crate::Output;
 use crate::leader::{Leader, LeaderContext};
 use crate::server::Server;
 
-/// A leader's rounds, and the reads that wait for one.
+/// A leader's rounds, and the reads that are waiting for confirmation.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
-    /// The last round begun. Every check that this server still leads uses the same rounds.
+    /// The latest round that was started. Reads, heartbeats and all other leadership checks share the same
+    /// rounds.
     pub(crate) round: Round,
-    /// The last round that a quorum answered.
+    /// The latest round that a quorum responded to.
     confirmed: Round,
-    /// A round was begun and not sent yet.
+    /// Whether the latest round still has to be sent to the followers.
     pub(super) unsent: bool,
-    /// Reads without a round that the lease may confirm.
+    /// Reads that have no round yet, and that the lease may confirm instead.
     pub(crate) waiting: Vec<u64>,
-    /// Reads without a round that need one.
+    /// Reads that have no round yet, and that the lease must not confirm.
     pub(crate) need_round: Vec<u64>,
-    /// Reads whose round has begun, in the order of the rounds.
+    /// Reads whose round has started, in round order.
     pending: VecDeque<Batch>,
-    /// How many of `waiting` are already counted as waiting for the leader's no-op.
+    /// How many reads in `waiting` were already counted in `Stats::read_waited_for_own_term`.
     counted: usize,
 }
 
-/// The reads of one drain.
+/// The reads that share one round.
 #[derive(Debug)]
 struct Batch {
     round: Round,
-    /// Commit index when the round began: what the reads must see.
+    /// The commit index when the round started, which must be applied before the reads are served.
     index: Index,
     reads: Vec<u64>,
 }
@@ -44,7 +49,7 @@ impl Reads {
         pending.chain(self.waiting).chain(self.need_round).collect()
     }
 
-    /// Whether reads wait for the answers to a round.
+    /// Whether any reads are waiting for responses to a round.
     pub(super) fn are_pending(&self) -> bool {
         !self.pending.is_empty()
     }
@@ -54,8 +59,8 @@ impl Reads {
         self.unsent = true;
     }
 
-    /// Records that a quorum answered `round`. Returns the reads that this confirms, each batch with the
-    /// index that it must see, or `None` if the round was confirmed before.
+    /// Records that a quorum responded to `round`, and returns the newly confirmed batches of reads, each
+    /// with its read index. Returns `None` if the round was already confirmed.
     fn confirm(&mut self, round: Round) -> Option<Vec<(Index, Vec<u64>)>> {
         if round <= self.confirmed {
             return None;
@@ -67,7 +72,7 @@ impl Reads {
 }
 
 impl Leader {
-    /// Begins a round, which the next drain sends.
+    /// Starts a new round, which the next drain sends.
     pub(super) fn begin_round(&mut self, now: LocalTime) {
         self.reads.begin();
         if self.requests_promises() {
@@ -75,7 +80,7 @@ impl Leader {
         }
     }
 
-    /// Returns a round that no follower has got yet. The next drain sends it.
+    /// Returns a round that no follower has received yet, starting one if necessary. The next drain sends it.
     pub(crate) fn unsent_round(&mut self, now: LocalTime) -> Round {
         if !self.reads.unsent {
             self.begin_round(now);
@@ -83,25 +88,26 @@ impl Leader {
         self.reads.round
     }
 
-    /// Returns when this leader last heard a quorum, itself included.
+    /// Returns the latest time since which a quorum has been heard from, counting the leader itself.
     pub(crate) fn quorum_contact(&self, server: &Server, now: LocalTime) -> Option<LocalTime> {
         self.reached(server, now, |p| p.contact)
     }
 
-    /// Whether no quorum has answered for the minimum election timeout. The leader then steps down
-    /// (check-quorum, §6.2).
+    /// Whether the leader hasn't heard from a quorum for the minimum election timeout, in which case it must
+    /// step down (check-quorum, §6.2).
     pub(super) fn has_lost_quorum(&self, server: &Server, now: LocalTime) -> bool {
         let timeout = server.config.election_timeout.0;
         self.quorum_contact(server, now).is_none_or(|at| now.since(at) >= timeout)
     }
 
-    /// Whether heartbeats request promises. After a TimeoutNow they don't: its receiver could not win against
-    /// new promises.
+    /// Whether heartbeats ask followers for promises. They stop asking after `TimeoutNow` is sent, because
+    /// new promises would block the successor's election.
     pub(super) fn requests_promises(&self) -> bool {
         !self.has_sent_timeout_now()
     }
 
-    /// Returns until when this leader may answer reads without a round, if it has a lease.
+    /// Returns when the lease expires, or `None` if there is no usable lease. A lease can't be used during a
+    /// leadership transfer, or if it was granted under a different configuration.
     pub(crate) fn lease_until(&self, server: &Server) -> Option<LocalTime> {
         let is_of_current_quorum = self.lease.configuration == server.log.configuration().index;
         if !is_of_current_quorum || self.transfer.is_some() {
@@ -112,10 +118,10 @@ impl Leader {
 }
 
 impl LeaderContext<'_> {
-    /// Begins one round for all reads since the last drain, except those that the lease confirms (R1, Q3).
+    /// Confirms the waiting reads with the lease where possible, and starts one round for the rest (R1, Q3).
     ///
-    /// The reads wait until an entry of this term is committed. Before that, the commit index may lag behind
-    /// what an earlier leader answered (§6.4).
+    /// All reads wait until an entry from this term is committed. Until then, the commit index may be behind
+    /// writes that a previous leader acknowledged (§6.4).
     pub(crate) fn begin_read_round(&mut self) {
         let has_lease = self.leader.lease_until(self.server).is_some_and(|until| self.now <= until);
         let reads = &mut self.leader.reads;
@@ -140,15 +146,15 @@ impl LeaderContext<'_> {
         if batch.is_empty() {
             return;
         }
-        // An answer to an earlier round does not show that this server still leads, so every batch needs a
-        // new round.
+        // A response to an earlier round doesn't prove that this server was still the leader when these reads
+        // arrived, so every batch needs a new round.
         self.leader.begin_round(self.now);
         self.leader.reads.pending.push_back(Batch { round: self.leader.reads.round, index, reads: batch });
         self.server.counters.read_rounds += 1;
     }
 
-    /// Confirms the latest round that a quorum has answered, and its reads. The leader has answered every
-    /// round that it began (S6).
+    /// Confirms the latest round that a quorum responded to, and releases its reads (S6). The leader counts
+    /// as having responded to all of its own rounds.
     pub(super) fn confirm_rounds(&mut self) {
         self.extend_lease();
         let current = self.leader.reads.round;
@@ -161,7 +167,8 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Extends the lease by the promises of a quorum. The leader itself needs no promise while it leads (R3).
+    /// Extends the lease to cover the latest round for which a quorum made promises (R3). The leader counts
+    /// toward that quorum without making a promise of its own.
     fn extend_lease(&mut self) {
         if self.leader.lease.is_enabled()
             && let Some(round) = self.leader.reached(self.server, self.leader.reads.round, |p| p.promised)

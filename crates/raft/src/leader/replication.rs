@@ -1,4 +1,5 @@
-//! Sending AppendEntries, and committing what a quorum acknowledges (§3.5, §3.6.2, §10.2).
+//! How a leader sends `AppendEntries` and commits the entries that a quorum acknowledges (§3.5, §3.6.2,
+//! §10.2).
 
 use alloc::vec::Vec;
 
@@ -11,8 +12,8 @@ use crate::lease::promise_ms;
 use crate::progress::{Mode, Progress};
 
 impl Leader {
-    /// Records that a follower answered `round` in this term. Returns `None` for a server that is no
-    /// follower.
+    /// Records that a follower responded to `round` in this term, and returns its progress. Returns `None` if
+    /// `from` isn't one of this leader's followers.
     pub(super) fn on_answer(
         &mut self,
         now: LocalTime,
@@ -20,7 +21,8 @@ impl Leader {
         round: Round,
     ) -> Option<&mut Progress> {
         let was_silent = now.since(self.progress.get(&from)?.contact) >= self.silence;
-        // A follower that answers an old round was not away. It has held its replies back for its disk.
+        // A follower that responds to an old round wasn't absent. It was holding back its responses until its
+        // disk caught up, so that delay should count in its acknowledgment time.
         let was_away = was_silent && self.is_recent(now, round, self.silence);
         let progress = self.progress.get_mut(&from)?;
         if was_away {
@@ -28,7 +30,7 @@ impl Leader {
         }
         progress.contact = now;
         progress.answered = true;
-        // An answer to a round that was not begun is invalid, and must confirm no read.
+        // A response to a round that hasn't started is invalid, and must not confirm any read.
         if round <= self.reads.round {
             progress.round = progress.round.max(round);
         }
@@ -37,19 +39,20 @@ impl Leader {
 }
 
 impl LeaderContext<'_> {
-    /// Sends every follower the entries that it lacks, as far as its window allows, and the round that was
-    /// begun, if any.
+    /// Sends each follower as many missing entries as its window allows. If a new round has started, makes
+    /// sure that every follower gets a message for it.
     pub(crate) fn replicate(&mut self) {
         let begun = core::mem::take(&mut self.leader.reads.unsent);
         let followers: Vec<ServerId> = self.leader.progress.keys().copied().collect();
         for to in followers {
             let sent = self.replicate_to(to);
-            // Entries carry the round too, so only a follower that got none needs a heartbeat.
+            // Every `AppendEntries` carries the round, so only a follower that got no entries needs a
+            // heartbeat.
             if begun && !sent {
                 self.send_heartbeat(to);
             }
         }
-        // A leader that is a quorum by itself needs no answer.
+        // A leader that is a quorum by itself can confirm the round without any responses.
         if begun {
             self.confirm_rounds();
         }
@@ -72,13 +75,13 @@ impl LeaderContext<'_> {
                 return sent;
             }
             let Some(prev) = self.server.log.id(next.previous()) else {
-                // The log is compacted beyond the entry that the follower needs.
+                // The entries that the follower needs were compacted.
                 self.send_snapshot(to);
                 return sent;
             };
             let first = self.server.log.first_in_memory();
             if next < first {
-                // Only storage still has these entries. `on_fetched` sends them.
+                // These entries are no longer in memory. `on_fetched` sends them once storage has read them.
                 progress.fetching = Some(next);
                 self.server.outputs.push(Output::Fetch { to, from: next, through: first.previous(), bytes });
                 return sent;
@@ -102,8 +105,8 @@ impl LeaderContext<'_> {
         self.send_append(to, prev, entries);
     }
 
-    /// Sends an AppendEntries without entries. It names the last entry sent as `prev`, so that the reply
-    /// reveals a loss.
+    /// Sends an `AppendEntries` with no entries. Its `prev` is the last entry sent, so the response reveals
+    /// whether any entries were lost.
     fn send_heartbeat(&mut self, to: ServerId) {
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };
         let prev = match progress.heartbeat_prev() {
@@ -132,18 +135,18 @@ impl LeaderContext<'_> {
         self.server.send(to, PeerMessage::AppendEntries(message));
     }
 
-    /// Sends entries that were read from storage because memory no longer held them. Without entries the
-    /// follower gets a snapshot (R5).
+    /// Sends the entries that storage read for a follower. If storage returned no usable entries, sends a
+    /// snapshot instead (R5).
     pub(crate) fn on_fetched(&mut self, to: ServerId, from: Index, entries: Option<Vec<Entry>>) {
         let progress = self.leader.progress.get_mut(&to).filter(|p| p.fetching == Some(from));
         let Some(progress) = progress else { return };
         if progress.next_index() != from {
-            // An acknowledgement arrived during the read: the follower has these entries already.
+            // The follower's position changed during the read, so these aren't the entries it needs next.
             progress.fetching = None;
             return;
         }
         let mut entries = entries.unwrap_or_default();
-        // Only the prefix is sent whose indexes and terms match this log.
+        // Send only the prefix whose indexes and terms match the leader's log.
         let is_expected =
             |(entry, index): &(&Entry, u64)| entry.id.index.0 == *index && self.server.log.contains(entry.id);
         let usable = entries.iter().zip(from.0..).take_while(is_expected).count();
@@ -160,10 +163,10 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Sends again what the closed link before a new one may have lost.
+    /// Resends whatever may have been lost on the previous connection to `to`.
     pub(crate) fn on_link_opened(&mut self, to: ServerId) {
         let Some(progress) = self.leader.progress.get_mut(&to) else {
-            // The server holds no log, so it may be a reserve member.
+            // The server doesn't receive the log, so it may be a reserve member.
             return self.server.send_configure(to);
         };
         if matches!(progress.mode, Mode::Snapshot(_)) {
@@ -176,14 +179,14 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Processes a reply of the leader's own term.
+    /// Handles a response to `AppendEntries`. The caller has checked that it is from the current term.
     pub(crate) fn on_append_entries_reply(&mut self, from: ServerId, reply: &AppendEntriesReply) {
         let current = self.leader.reads.round;
         let Some(progress) = self.leader.on_answer(self.now, from, reply.round) else { return };
         progress.room = reply.room;
         progress.repairing = reply.abstains;
         let durable = matches!(reply.outcome, AppendOutcome::Durable(_));
-        // A reply to a round that was not begun is invalid.
+        // A response to a round that hasn't started is invalid.
         if durable && reply.round <= current {
             progress.promised = progress.promised.max(reply.round);
         }
@@ -201,7 +204,7 @@ impl LeaderContext<'_> {
                 progress.mismatch(prev, hint, reply.round, &self.server.log);
                 let lost = progress.match_index() < before;
                 self.server.stats.match_went_back += u64::from(lost);
-                // A follower that abstains knows of its loss, and does not vote.
+                // A follower that is withholding its vote already knows about the loss, so don't report it.
                 if lost && !reply.abstains {
                     self.leader.forgetful.get_or_insert(from);
                 }
@@ -211,10 +214,11 @@ impl LeaderContext<'_> {
         self.confirm_rounds();
     }
 
-    /// Commits what a quorum holds durably, if it ends with an entry of this term.
+    /// Advances the commit index to the last entry that is durable on a quorum, if that entry is from the
+    /// current term.
     ///
-    /// Entries of earlier terms are committed only together with such an entry, never by counting copies
-    /// (§3.6.2, Figure 3.7).
+    /// Entries from earlier terms are committed only indirectly, never by counting their copies (§3.6.2,
+    /// Figure 3.7).
     pub(crate) fn advance_commit(&mut self) {
         let own = self.server.durability.index();
         let Some(index) = self.leader.reached(self.server, own, Progress::match_index) else { return };

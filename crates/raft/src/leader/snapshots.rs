@@ -1,4 +1,5 @@
-//! Sending snapshots in chunks to followers, and keeping the log that they need afterwards (§5, Figure 5.3).
+//! How a leader sends snapshots to followers, and keeps the entries that they will need afterward (§5, Figure
+//! 5.3).
 
 use alloc::vec::Vec;
 
@@ -12,9 +13,10 @@ use crate::leader::{Leader, LeaderContext};
 use crate::progress::Progress;
 use crate::server::Server;
 
-/// Maximum silence of a follower before a transfer to it ends, in multiples of the maximum election timeout.
+/// A snapshot transfer is abandoned if the follower is unresponsive for this many maximum election timeouts.
 const MAX_SILENCE: u32 = 10;
-/// Maximum time without progress of a follower that answers, in multiples of the maximum silence.
+/// A snapshot transfer is abandoned if the follower responds but makes no progress for this multiple of the
+/// `MAX_SILENCE` period.
 const MAX_STALL: u32 = 10;
 
 impl Leader {
@@ -22,18 +24,18 @@ impl Leader {
         self.progress.get_mut(&to)?.sender_mut()
     }
 
-    /// Returns the index through which the log may be compacted. Followers that receive or just received a
-    /// snapshot still need the entries after it.
+    /// Returns the index through which the log may be compacted. A follower that is receiving or has just
+    /// installed a snapshot still needs the entries after that snapshot.
     pub(crate) fn compactable_index(&self, server: &Server) -> Index {
         self.progress.values().filter_map(Progress::held_back).fold(server.snapshots.tail, Index::min)
     }
 }
 
 impl LeaderContext<'_> {
-    /// Begins to send the newest snapshot to a follower that needs entries which are gone.
+    /// Starts sending the newest snapshot to a follower that needs entries that are no longer available.
     ///
-    /// If the follower already has everything in that snapshot, storage has lost entries. The next heartbeat
-    /// then retries.
+    /// Does nothing if the follower already has everything in that snapshot. In that case, storage failed to
+    /// return entries that it should have, and the read is retried after the next heartbeat.
     pub(super) fn send_snapshot(&mut self, to: ServerId) {
         let Some(sender) = self.new_sender() else { return };
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };
@@ -43,8 +45,10 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Begins to send the newest snapshot to a follower whose state is wrong. Returns false if a snapshot is
-    /// on its way already.
+    /// Starts sending the newest snapshot to a follower whose state must be replaced.
+    ///
+    /// Returns `false` if there is no snapshot, `to` isn't a follower, or a snapshot is already being sent to
+    /// it.
     pub(crate) fn replace_state(&mut self, to: ServerId) -> bool {
         let Some(sender) = self.new_sender() else { return false };
         let Some(progress) = self.leader.progress.get_mut(&to) else { return false };
@@ -61,12 +65,12 @@ impl LeaderContext<'_> {
         Some(SnapshotSender::new(meta, self.leader.reads.round, self.now, self.retry()))
     }
 
-    /// Returns when a chunk that is sent now counts as lost.
+    /// Returns the time at which a chunk sent now is presumed lost.
     fn retry(&self) -> LocalTime {
         self.now + self.server.config.election_timeout.0
     }
 
-    /// Requests the next chunk from storage, if the window has room for it.
+    /// Asks storage for the next chunk, if the send window allows another one.
     fn read_chunk(&mut self, to: ServerId) {
         let Some(sender) = self.leader.sender_to(to) else { return };
         if let Some(offset) = sender.next_read(self.server.config.snapshot_bytes_in_flight) {
@@ -76,7 +80,7 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Sends again the chunks that a follower has not acknowledged.
+    /// Resends the chunks that a follower hasn't acknowledged.
     pub(super) fn resend_chunks_to(&mut self, to: ServerId) {
         let retry = self.retry();
         if let Some(sender) = self.leader.sender_to(to) {
@@ -85,17 +89,18 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Sends chunks again where replies are overdue.
+    /// Resends the chunks whose responses are overdue.
     ///
-    /// A transfer ends if its follower stays silent or makes no progress. Otherwise the log after that
-    /// snapshot could never be compacted.
+    /// A transfer is abandoned if its follower is unresponsive or makes no progress. Otherwise, the log after
+    /// that snapshot could never be compacted.
     pub(super) fn resend_chunks(&mut self) {
         let max_silence = self.server.config.election_timeout.1 * MAX_SILENCE;
         let first = self.server.log.first_in_memory();
         let mut late = Vec::new();
         for (to, progress) in &mut self.leader.progress {
             let silent = self.now.since(progress.contact) > max_silence;
-            // Acknowledged entries count here, not sent ones: a follower whose memory is full drops some.
+            // Compare acknowledged entries rather than sent ones, because a follower drops entries when it
+            // reaches its memory limit.
             if silent || progress.match_index().next() >= first {
                 progress.caught_up();
             }
@@ -112,18 +117,17 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Sends a chunk that storage has read. Without data, a newer snapshot has replaced the one that is being
-    /// sent.
+    /// Sends a chunk that storage has read. `data` is `None` if a newer snapshot replaced the one being sent.
     pub(crate) fn on_chunk_read(&mut self, to: ServerId, last: EntryId, offset: u64, data: Option<Bytes>) {
         let round = self.leader.reads.round;
         let retry = self.retry();
         let term = self.server.hard_state.term;
-        // The read may be for a snapshot that this leader no longer sends.
+        // The read may be for a snapshot that this leader is no longer sending.
         let Some(sender) = self.leader.sender_to(to).filter(|sender| sender.meta.last == last) else {
             return;
         };
         if sender.read(offset) {
-            // An empty chunk would be sent again without end.
+            // An empty chunk would be resent forever, so treat it as a failed read.
             let data = data.filter(|data| !data.is_empty() || sender.meta.size == 0);
             let Some(data) = data else { return self.restart_snapshot(to) };
             let done = sender.send(data.len() as u64, retry);
@@ -135,8 +139,8 @@ impl LeaderContext<'_> {
         self.read_chunk(to);
     }
 
-    /// Restarts a transfer with the newest snapshot. If that is the same one, it is sent again after a
-    /// timeout.
+    /// Restarts a transfer with the newest snapshot after a failed read. If there is no newer snapshot,
+    /// rewinds the current transfer to its first unacknowledged chunk.
     fn restart_snapshot(&mut self, to: ServerId) {
         let retry = self.retry();
         let Some(progress) = self.leader.progress.get_mut(&to) else { return };
@@ -153,7 +157,7 @@ impl LeaderContext<'_> {
         self.compact_log();
     }
 
-    /// Processes a reply of the leader's own term.
+    /// Handles a response to `InstallSnapshot`. The caller has checked that it is from the current term.
     pub(crate) fn on_install_snapshot_reply(&mut self, from: ServerId, reply: &InstallSnapshotReply) {
         if self.leader.on_answer(self.now, from, reply.round).is_none() {
             return;
@@ -175,16 +179,16 @@ impl LeaderContext<'_> {
         self.read_chunk(from);
     }
 
-    /// Continues with entries after a snapshot that a follower has installed.
+    /// Resumes replicating entries after a follower installed the snapshot that ends at `last`.
     ///
-    /// A newer transfer may have begun meanwhile. What counts is that this log contains the snapshot's last
-    /// entry.
+    /// The installation counts even if a newer transfer has started since, as long as the leader's log
+    /// contains `last`.
     fn finish_snapshot(&mut self, from: ServerId, last: EntryId) {
         if self.server.log.contains(last)
             && let Some(progress) = self.leader.progress.get_mut(&from)
         {
             progress.installed(last.index);
-            // The transfer took its time on the network too, and says nothing about the follower's syncs.
+            // The transfer's duration includes network time, so it says nothing about the follower's disk.
             progress.acks.restart(self.now);
             progress.time_ack(self.now);
         }

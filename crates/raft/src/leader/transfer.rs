@@ -1,7 +1,10 @@
-//! Transfer of leadership to another voter (§3.10).
+//! Leadership transfer to another voter (§3.10).
 //!
-//! Causes: an operator or a removed leader requests it, the own disk is worse than others, is full or has
-//! failed, the state machine hangs, or another voter has a higher priority.
+//! A leader transfers leadership in these cases:
+//! - The caller requests it, or the leader is no longer a voter.
+//! - Its disk is full, has failed, or is much slower than the other voters' disks.
+//! - Its state machine is hung.
+//! - Another voter has a higher priority.
 
 use core::cmp::Reverse;
 use core::time::Duration;
@@ -14,51 +17,56 @@ use atomix_protocol::{Index, LocalTime, MemberKind, ServerId};
 use crate::leader::{HUNG, Leader, LeaderContext};
 use crate::{Output, quorum};
 
-/// Minimum leadership before a hand-over to a higher priority, in multiples of the maximum election timeout.
+/// How long a server must have led before it transfers leadership because of priority, as a multiple of the
+/// maximum election timeout.
 ///
-/// It keeps an unstable cluster from also moving leadership around.
+/// This avoids adding more leader changes to a cluster that is already unstable.
 const MIN_TENURE_FACTOR: u32 = 5;
-/// Pause between two hand-overs for priority or for disk space, in multiples of the maximum election timeout.
+/// The minimum time between two transfers for priority or for disk space, as a multiple of the maximum
+/// election timeout. Also caps the extra time that a slow successor gets.
 const PAUSE: u32 = 20;
-/// A disk is better than the leader's if it is this many times as fast. On equal disks, one write may take
-/// several times as long as another: it may begin a segment, or wait for a snapshot and a compaction.
+/// A disk counts as better than the leader's if it is this many times as fast.
+///
+/// The margin is wide because write times vary even on identical disks. A write may have to start a new
+/// segment, or wait for a snapshot and a compaction.
 const FASTER_DISK_FACTOR: u32 = 10;
-/// Writes of a slow successor for which a transfer waits: the rest of the log, and then term and vote.
+/// How many of a slow successor's writes a transfer allows time for. The successor must write the rest of the
+/// log, and then its term and vote.
 const SUCCESSOR_WRITES: u32 = 5;
 
-/// A transfer of leadership in progress.
+/// A leadership transfer in progress.
 #[derive(Debug)]
 pub(crate) struct Transfer {
     to: ServerId,
-    /// When the leader gives up the transfer.
+    /// When the transfer times out.
     until: LocalTime,
-    /// Whether the caller requested the transfer, and so learns of its failure.
+    /// Whether to report a timeout with `Output::TransferFailed`.
     requested: bool,
-    /// The TimeoutNow was sent. From then on heartbeats request no promises, which would block the
+    /// Whether `TimeoutNow` was sent. From then on, heartbeats don't ask for promises, which would block the
     /// successor's election.
     pub(super) sent: bool,
 }
 
-/// A voter that answers and could win an election.
+/// A responding voter that could take over as the leader.
 #[derive(Clone, Copy, Debug)]
 struct Successor {
     id: ServerId,
     priority: u8,
     durable: Index,
     room: bool,
-    /// How long it needs to make entries durable.
+    /// How long the voter takes to make entries durable.
     lag: Duration,
-    /// Whether its disk is slow, and clearly slower than the leader's.
+    /// Whether the voter's disk is slow, and clearly slower than the leader's.
     is_slower: bool,
 }
 
 impl Successor {
-    /// Order of preference if the leader can wait until the successor has the whole log.
+    /// Ranks successors for a transfer that can wait until the successor has the whole log. Higher is better.
     fn planned_rank(&self) -> impl Ord + use<> {
         (self.room, !self.is_slower, self.priority, self.durable, Reverse(self.id))
     }
 
-    /// Order of preference if this leader cannot continue.
+    /// Ranks successors for a leader that can't continue, so the longest log matters most. Higher is better.
     fn urgent_rank(&self) -> impl Ord + use<> {
         (self.durable, self.room, !self.is_slower, self.priority, Reverse(self.id))
     }
@@ -71,12 +79,12 @@ impl Leader {
 }
 
 impl LeaderContext<'_> {
-    /// Begins a transfer to `to`, or to the most suitable voter. Returns the successor.
+    /// Starts a transfer to `to`, or to the most suitable voter if `to` is `None`. Returns the successor.
     pub(crate) fn transfer(&mut self, to: Option<ServerId>) -> Result<ServerId, TransferRefused> {
         if self.leader.transfer.is_some() {
             return Err(TransferRefused::Pending);
         }
-        // The leader of a change must complete it.
+        // The leader must finish a membership change first.
         if self.server.is_change_pending() {
             return Err(TransferRefused::Changing);
         }
@@ -92,7 +100,8 @@ impl LeaderContext<'_> {
         Ok(best.id)
     }
 
-    /// Returns the other voters that answered within the minimum election timeout and whose log is whole.
+    /// Returns the other voters that responded within the minimum election timeout and aren't repairing their
+    /// logs.
     fn successors(&self) -> impl Iterator<Item = Successor> {
         let members = self.server.log.configuration().members.iter();
         members.filter(|m| m.kind == MemberKind::Voter && m.id != self.server.id).filter_map(move |m| {
@@ -101,16 +110,16 @@ impl LeaderContext<'_> {
             let room = progress.room;
             let eligible = self.leader.answers(self.server, self.now, m.id) && !progress.repairing;
             let lag = progress.acks.lag(self.now);
-            // A measurement counts until the next one. Otherwise an idle cluster would return the leadership
-            // to a slow disk again and again.
+            // A measurement remains valid until the next one replaces it. If it expired, an idle cluster
+            // would keep returning leadership to a server with a slow disk.
             let limit = self.server.config.election_timeout.0.max(self.server.last_write * 2);
             let is_slower = progress.acks.usual_lag(self.now) > limit;
             eligible.then_some(Successor { id: m.id, priority: m.priority, durable, room, lag, is_slower })
         })
     }
 
-    /// Returns how long a successor may take to be elected: the maximum election timeout, and more if its
-    /// disk is slow (D6).
+    /// Returns how long `to` may take to get elected. This is the maximum election timeout, plus extra time
+    /// if its disk is slow (D6).
     fn transfer_time(&self, to: ServerId) -> Duration {
         let longest = self.server.config.election_timeout.1;
         let write = self.leader.progress.get(&to).map_or(Duration::ZERO, |progress| progress.acks.usual());
@@ -128,7 +137,8 @@ impl LeaderContext<'_> {
         self.advance_transfer();
     }
 
-    /// Sends the successor a TimeoutNow once it holds the whole log durably. Before that it could not win.
+    /// Sends `TimeoutNow` once the successor has durably stored the whole log. Before that, the successor
+    /// might lose the election.
     pub(super) fn advance_transfer(&mut self) {
         let Some(transfer) = &mut self.leader.transfer else { return };
         let to = transfer.to;
@@ -140,15 +150,14 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Ends the own lease and returns the TimeoutNow. The message names the last round whose promises it
-    /// lifts.
+    /// Gives up the lease and builds a `TimeoutNow`, which cancels the promises up to the current round.
     fn timeout_now(&mut self) -> PeerMessage {
         let round = self.leader.reads.round;
         self.leader.lease.give_up(round);
         PeerMessage::TimeoutNow(TimeoutNow { term: self.server.hard_state.term, round })
     }
 
-    /// Ends a transfer whose successor was not elected in time.
+    /// Abandons the transfer if the successor wasn't elected in time.
     pub(super) fn end_late_transfer(&mut self) {
         let Some(late) = self.leader.transfer.take_if(|late| self.now >= late.until) else { return };
         self.server.stats.hand_over_failed += 1;
@@ -157,11 +166,12 @@ impl LeaderContext<'_> {
         }
     }
 
-    /// Hands over if the state machine hangs, or if the own disk is slow or hangs and those of others are
-    /// better. Returns whether the leader steps down, which it does if no successor takes over in time (D6, W2).
+    /// Transfers leadership if the state machine is hung, or if this server's disk is slow or hung and other
+    /// voters have better ones (D6, W2).
     ///
-    /// Neither needs the disk, since term and vote stay the same. Until then entries are committed by the
-    /// copies of others (§10.2.1).
+    /// Returns whether the leader must step down, which happens if no successor takes over in time. Neither
+    /// transferring nor stepping down changes the term or vote, so neither needs the disk. In the meantime,
+    /// the followers' copies are enough to commit entries (§10.2.1).
     pub(super) fn check_health(&mut self) -> bool {
         let (best, cause) = if self.server.machine_hangs {
             let best = self.successors().max_by_key(Successor::urgent_rank);
@@ -187,10 +197,10 @@ impl LeaderContext<'_> {
         false
     }
 
-    /// Returns the voter that should lead instead, because the own write takes too long (D6).
+    /// Returns the voter that should take over because the leader's pending write is taking too long (D6).
     ///
-    /// The voters with better disks must be a quorum. Otherwise the election and every commit would wait for
-    /// a slow disk anyway. A leader that stays can at least answer reads and keep sessions alive.
+    /// The voters with better disks must form a quorum. Otherwise, the election and every later commit would
+    /// wait for a slow disk anyway. By staying, the leader can at least serve reads and keep sessions alive.
     fn successor_with_better_disk(&self) -> Option<ServerId> {
         if !self.server.is_disk_stalled(self.now) {
             return None;
@@ -202,9 +212,9 @@ impl LeaderContext<'_> {
         };
         let hangs = waited >= self.server.config.election_timeout.1 * HUNG;
         let may_vote = |id| {
-            // A voter that does not answer this leader may still reach the successor.
+            // A voter that isn't responding to this leader may still be able to reach the successor.
             let is_silent = !self.leader.answers(self.server, self.now, id);
-            // A voter that waits for this disk can't show how good its own is.
+            // A voter that is waiting for data from the leader's disk can't show how fast its own disk is.
             let progress = self.leader.progress.get(&id);
             let is_starved = progress.is_some_and(|other| other.needs_leaders_disk() && !other.repairing);
             (hangs && (is_silent || is_starved)) || better().any(|other| other.id == id)
@@ -213,11 +223,11 @@ impl LeaderContext<'_> {
         quorum::holds(self.server.log.configuration(), may_vote).then_some(best.id)
     }
 
-    /// Hands over to a caught-up voter with free disk space, since a leader with a full disk accepts no
-    /// commands (D5).
+    /// If the leader's disk is full, transfers leadership to a caught-up voter that has free space, because a
+    /// leader with a full disk rejects commands (D5).
     ///
-    /// The pause before the next such hand-over holds across terms. Otherwise disks that fill up in turn
-    /// would keep moving the leadership.
+    /// The pause before the next such transfer lasts across terms. Otherwise, leadership would keep moving
+    /// between servers whose disks fill up one after another.
     pub(super) fn yield_for_disk_space(&mut self) {
         let is_pausing = self.now < self.server.yield_full_at;
         let has_committed_no_op = self.server.commit_index >= self.leader.first;
@@ -232,13 +242,14 @@ impl LeaderContext<'_> {
         self.begin_transfer(best.id, ElectionCause::FullDisk, false);
     }
 
-    /// Whether nothing else is in progress that a hand-over would disturb.
+    /// Whether an optional transfer can start, which requires that no other transfer, step-down or membership
+    /// change is pending.
     fn may_yield(&self) -> bool {
         self.leader.transfer.is_none() && self.leader.stalled.is_none() && !self.server.is_change_pending()
     }
 
-    /// Hands over to a caught-up voter of higher priority, except to the one that handed over to this leader
-    /// in this term.
+    /// Transfers leadership to a caught-up voter with a higher priority, unless that voter is the one that
+    /// transferred leadership to this server.
     pub(super) fn yield_to_priority(&mut self) {
         let longest = self.server.config.election_timeout.1;
         let settled = self.now.since(self.leader.since) >= longest * MIN_TENURE_FACTOR;
@@ -258,12 +269,13 @@ impl LeaderContext<'_> {
         self.begin_transfer(best.id, ElectionCause::Planned, false);
     }
 
-    /// Returns a last TimeoutNow for the most suitable voter, after the own disk has failed (D5).
+    /// Returns the most suitable successor and a final `TimeoutNow` for it, after the leader's disk failed
+    /// (D5).
     pub(crate) fn abdicate(&mut self) -> Option<(ServerId, PeerMessage)> {
         let caught_up = self.successors().filter(|other| other.durable >= self.server.commit_index);
         let best = caught_up.max_by_key(Successor::urgent_rank)?;
         if self.leader.has_sent_timeout_now() {
-            // A second candidate would compete with the successor that campaigns already.
+            // A second candidate would compete with the successor that is already campaigning.
             return None;
         }
         Some((best.id, self.timeout_now()))

@@ -1,4 +1,6 @@
-//! The configurations in the log, and the committed one before them (§4.1).
+//! Tracks the configurations in the log, and the committed one that precedes them (§4.1).
+//!
+//! The latest configuration is the *active* one, whether or not it is committed.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -7,11 +9,12 @@ use atomix_protocol::{Configuration, Entry, EntryKind, Index, codec};
 
 use super::Log;
 
-/// Known configurations, ascending by index. The first is committed, the others are in entries after it.
+/// The known configurations, in index order. The first is committed, and the others come from later log
+/// entries.
 #[derive(Debug)]
 pub(super) struct Configurations {
-    /// The first was in use at the log's base, or is a later one. A server that joins learns the current
-    /// configuration before it has the log, and then ignores older ones. Invariant: not empty.
+    /// Invariant: never empty. The first element is the configuration at the log's base, or a newer one. A
+    /// joining server learns the current configuration before it has the log, and then ignores older ones.
     known: Vec<Configuration>,
 }
 
@@ -20,24 +23,24 @@ impl Configurations {
         Configurations { known: vec![committed] }
     }
 
-    /// Adds the configuration in an appended entry.
+    /// Adds the configuration from an appended entry, unless it isn't newer than the first one.
     pub(super) fn append(&mut self, configuration: Configuration) {
         if configuration.index > self.first().index {
             self.known.push(configuration);
         }
     }
 
-    /// Removes the configurations after an index, except the committed one.
+    /// Removes the configurations after `index`, but always keeps the first one.
     pub(super) fn truncate_after(&mut self, index: Index) {
         while self.known.len() > 1 && self.latest().index > index {
             self.known.pop();
         }
     }
 
-    /// Adds a committed configuration, even if the log does not reach it yet. It replaces all before it.
+    /// Adds a committed configuration, even if the log doesn't reach it yet, and drops all older ones.
     ///
-    /// If the log `conflicts` with it at its index, the later configurations in the log were never committed,
-    /// and are removed.
+    /// `conflicts` means that the log has a different entry at that index. The log's later configurations
+    /// were then never committed, and are dropped too.
     pub(super) fn learn_committed(&mut self, configuration: Configuration, conflicts: bool) {
         if configuration.index < self.first().index {
             return;
@@ -46,7 +49,7 @@ impl Configurations {
         self.known.insert(0, configuration);
     }
 
-    /// Removes the configurations that were no longer in use at `through`.
+    /// Removes the configurations that were superseded at or before `through`.
     pub(super) fn compact(&mut self, through: Index) {
         while self.known.get(1).is_some_and(|second| second.index <= through) {
             self.known.remove(0);
@@ -61,12 +64,12 @@ impl Configurations {
         &self.known[self.known.len() - 1]
     }
 
-    /// Returns the latest configuration at or before an index, or the first one.
+    /// Returns the latest configuration at or before `index`, or the first one if all are newer.
     pub(super) fn at(&self, index: Index) -> &Configuration {
         self.known.iter().rev().find(|c| c.index <= index).unwrap_or(self.first())
     }
 
-    /// Returns the committed configurations after index `known`, if the log is committed through `commit`.
+    /// Returns the committed configurations after index `known`, given the commit index `commit`.
     pub(super) fn committed(&self, known: Index, commit: Index) -> impl Iterator<Item = &Configuration> {
         // The first one is committed even if the log does not reach it.
         let committed = move |(at, c): &(usize, &Configuration)| *at == 0 || c.index <= commit;
@@ -76,7 +79,7 @@ impl Configurations {
 }
 
 impl Log {
-    /// Returns the configuration in use: the latest, committed or not (§4.1).
+    /// Returns the active configuration, which is the latest one whether or not it is committed (§4.1).
     pub(crate) fn configuration(&self) -> &Configuration {
         self.configurations.latest()
     }
@@ -86,14 +89,13 @@ impl Log {
         self.configurations.known.iter().rev().nth(1)
     }
 
-    /// Returns the latest configuration at or before an index. If that is not known, returns the first one,
-    /// which is later.
+    /// Returns the latest configuration at or before `index`. If that one isn't known, returns the oldest
+    /// known configuration, which is newer.
     pub(crate) fn configuration_at(&self, index: Index) -> &Configuration {
         self.configurations.at(index)
     }
 
-    /// Returns the committed configurations after index `known`, ascending, if the log is committed through
-    /// `commit`.
+    /// Returns the committed configurations after index `known` in order, given the commit index `commit`.
     pub(crate) fn committed_configurations(
         &self,
         known: Index,
@@ -102,33 +104,34 @@ impl Log {
         self.configurations.committed(known, commit)
     }
 
-    /// Adds the configuration of a snapshot that agrees with the log.
+    /// Adds the configuration from a snapshot that ends at `last` and matches the log.
     pub(crate) fn rebase_configuration(&mut self, last: Index, configuration: Configuration) {
         self.learn_committed(later(self.configuration_at(last).clone(), configuration));
     }
 
-    /// Adds a committed configuration, even if the log does not reach it yet.
+    /// Adds a committed configuration, even if the log doesn't reach it yet.
     ///
-    /// If the log has a different entry at that index, the configurations after it no longer count.
+    /// If the log has a different entry at that index, the log's later configurations are discarded.
     pub(crate) fn learn_committed(&mut self, configuration: Configuration) {
         let logged = self.logged_at(configuration.index);
         let conflicts = logged.is_some_and(|logged| logged.as_ref() != Some(&configuration));
         self.configurations.learn_committed(configuration, conflicts);
     }
 
-    /// Whether a known entry contains this configuration.
+    /// Whether the log is known to contain an entry with exactly this configuration.
     pub(crate) fn carries(&self, configuration: &Configuration) -> bool {
         self.logged_at(configuration.index).flatten().as_ref() == Some(configuration)
     }
 
-    /// Returns the configuration in the entry at an index, if it has one. `None` if the entry is not known.
+    /// Returns the configuration in the entry at `index`. The result is `Some(None)` if the entry contains no
+    /// configuration, and `None` if the entry isn't available.
     fn logged_at(&self, index: Index) -> Option<Option<Configuration>> {
         let entry = self.get(index).map(Some).or_else(|| self.older.find(index))?;
         Some(entry.and_then(carried))
     }
 }
 
-/// Returns the configuration in an entry.
+/// Decodes the configuration in `entry`, if it contains one.
 pub(super) fn carried(entry: &Entry) -> Option<Configuration> {
     if entry.kind != EntryKind::Configuration {
         return None;

@@ -1,4 +1,9 @@
-//! The log in memory: the newest entries, the terms since the snapshot, and the configurations (§3.5, §4.1).
+//! The in-memory log, which holds the newest entries, the terms of all entries since the snapshot, and the
+//! configurations (§3.5, §4.1).
+//!
+//! An entry is *released* once it is durable and applied, and may then be dropped from memory. An *evicted*
+//! entry was dropped early to save memory, but the log still remembers its size. Sizes are stored as running
+//! totals, so that the size of any range of entries is a subtraction.
 
 mod configurations;
 mod older;
@@ -13,34 +18,36 @@ use configurations::{Configurations, carried};
 pub(crate) use configurations::later;
 pub use older::OlderEntries;
 
-/// A list with room for eight times this many entries never shrinks.
+/// `Log::evict` never shrinks an entry buffer whose capacity is at most eight times this number.
 const FEW_ENTRIES: usize = 4_096;
 
-/// Entries, terms and configurations of one server's log.
+/// The entries, terms and configurations of one server's log.
 #[derive(Debug)]
 pub(crate) struct Log {
-    /// First entry whose term is known. The known part of the log lies after it. Invariant: covered by the
-    /// snapshot.
+    /// The oldest entry whose term is still known. The log's contents start just after it. Invariant: covered
+    /// by the snapshot.
     base: EntryId,
-    /// Cluster time of the entry after which this log was created.
+    /// The cluster time of the base entry with which this log was created. Compaction doesn't update it.
     base_time: ClusterTime,
-    /// First index of each run of entries with the same term, after `base`, ascending.
+    /// The first index and the term of each run of entries with the same term, in ascending order, starting
+    /// after `base`.
     terms: Vec<(Index, Term)>,
     /// The newest entries. Invariant: consecutive, after `base`, ending with `last`.
     entries: VecDeque<StoredEntry>,
     last: EntryId,
-    /// Total bytes of all entries appended before the first one in memory.
+    /// The running total of bytes before the first entry in memory.
     start: u64,
-    /// The same total for each entry that [`Log::evict`] has dropped, and that memory would still have room
-    /// for. Invariant: these entries directly precede those in memory.
+    /// The running total of bytes before each entry that [`Log::evict`] dropped, kept as long as the entry
+    /// would still fit within the memory limit. Invariant: these entries directly precede those in memory.
     evicted: VecDeque<u64>,
-    /// Recovered entries that are not applied yet, and not in memory. They count as evicted.
+    /// Recovered entries that were left on disk and aren't all applied yet. They count as evicted.
     older: OlderEntries,
-    /// Cluster time of the entry before the first one in memory.
+    /// The cluster time of the entry just before the first one in memory.
     time_before: ClusterTime,
-    /// Last index that memory may drop: the entries through it are durable, committed and applied.
+    /// The last index that may be dropped from memory. The entries through it are durable, committed and
+    /// applied.
     released: Index,
-    /// Configurations in the entries, and a committed one before them.
+    /// The configurations in the entries, preceded by a committed one.
     configurations: Configurations,
 }
 
@@ -48,12 +55,12 @@ pub(crate) struct Log {
 #[derive(Debug)]
 struct StoredEntry {
     entry: Entry,
-    /// Total bytes of all entries appended through this one. Differences give the bytes between two entries.
+    /// The running total of bytes up to and including this entry.
     end: u64,
 }
 
 impl Log {
-    /// Returns the log after the entry `base`, which has this time and configuration.
+    /// Creates a log whose `entries` follow `base`. `time` and `configuration` are those in effect at `base`.
     pub(crate) fn new(
         base: EntryId,
         time: ClusterTime,
@@ -63,7 +70,7 @@ impl Log {
         Log::with_older(base, time, configuration, OlderEntries::default(), entries)
     }
 
-    /// As [`Log::new`]. The older entries precede the others.
+    /// Like [`Log::new`], but with `older` entries on disk between `base` and `entries`.
     pub(crate) fn with_older(
         base: EntryId,
         time: ClusterTime,
@@ -99,12 +106,13 @@ impl Log {
         self.base
     }
 
-    /// Returns the bytes of the entries that memory must hold.
+    /// Returns the total size of the entries that can't be dropped from memory yet.
     pub(crate) fn pinned_bytes(&self) -> u64 {
         self.bytes_after(self.released)
     }
 
-    /// Returns the bytes of the entries after an index, as far as they are in memory or evicted.
+    /// Returns the total size of the entries after `index`, counting only those that are in memory or
+    /// evicted.
     pub(crate) fn bytes_after(&self, index: Index) -> u64 {
         if index >= self.last.index {
             return 0;
@@ -112,8 +120,8 @@ impl Log {
         self.end() - self.total_through(index)
     }
 
-    /// Returns the index before the last entries through `through` that have at most `bytes` together. Only
-    /// entries count that are in memory or evicted.
+    /// Finds the longest run of entries that ends at `through` and fits in `bytes`, and returns the index
+    /// just before it. Only entries that are in memory or evicted can be part of the run.
     pub(crate) fn tail(&self, through: Index, bytes: u64) -> Index {
         if through < self.first_counted() || through > self.last.index {
             return through;
@@ -126,8 +134,8 @@ impl Log {
         self.first_counted().previous().plus(before as u64)
     }
 
-    /// Returns the total bytes through an index that is not after the last one. An index before the counted
-    /// entries has all of them after it.
+    /// Returns the running total of bytes through `index`, which must not be past the end of the log. For an
+    /// index before `first_counted`, returns the total just before that entry.
     fn total_through(&self, index: Index) -> u64 {
         if let Some(stored) = self.stored(index) {
             return stored.end;
@@ -150,12 +158,13 @@ impl Log {
         self.entries.get(usize::try_from(offset).ok()?)
     }
 
-    /// Returns the index of the first entry in memory. Without any it is the index after the last entry.
+    /// Returns the index of the first entry in memory, or the index after the last entry if none is in
+    /// memory.
     pub(crate) fn first_in_memory(&self) -> Index {
         Index(self.last.index.0 + 1 - self.entries.len() as u64)
     }
 
-    /// Returns the term of an entry, which is known from `base` on.
+    /// Returns the term of the entry at `index`, or `None` if the index is before `base` or past the end.
     pub(crate) fn term(&self, index: Index) -> Option<Term> {
         if index == self.base.index {
             return Some(self.base.term);
@@ -171,7 +180,8 @@ impl Log {
         self.term(index).map(|term| EntryId::new(term, index))
     }
 
-    /// Whether the log has this entry, as far as its terms are known.
+    /// Whether the log contains the entry `id`. Returns `false` for entries before `base`, whose terms are
+    /// unknown.
     pub(crate) fn contains(&self, id: EntryId) -> bool {
         self.term(id.index) == Some(id.term)
     }
@@ -180,7 +190,8 @@ impl Log {
         self.stored(index).map(|stored| &stored.entry)
     }
 
-    /// Returns entries in memory from `from` through `through`: as many as fit in `bytes`, but at least one.
+    /// Returns as many entries from `from` through `through` as fit in `bytes`, but at least one. The result
+    /// is empty if the range is empty or `from` isn't in memory.
     pub(crate) fn slice(&self, from: Index, through: Index, bytes: u64) -> Vec<Entry> {
         if from > through {
             return Vec::new();
@@ -230,24 +241,24 @@ impl Log {
         self.configurations.truncate_after(index);
     }
 
-    /// Replaces the log by an empty one after a snapshot.
+    /// Replaces the log with an empty one that starts after a snapshot.
     pub(crate) fn reset(&mut self, base: EntryId, time: ClusterTime, configuration: Configuration) {
-        // The entries conflict with the snapshot, and so may their configurations. Only the first
-        // configuration is committed.
+        // The old entries may conflict with the snapshot, and so may their configurations. Only the first
+        // configuration is known to be committed.
         let configuration = later(self.configurations.first().clone(), configuration);
         *self = Log::new(base, time, configuration, Vec::new());
     }
 
-    /// Allows memory to drop the entries through `through`. Drops the oldest of them while memory holds more
-    /// than `bound` bytes.
+    /// Marks the entries through `through` as released, and drops the oldest released entries until at most
+    /// `bound` bytes are in memory.
     pub(crate) fn release(&mut self, through: Index, bound: u64) {
         self.released = self.released.max(through.min(self.last.index));
         self.release_older();
         self.drop_oldest(self.released, bound);
     }
 
-    /// Drops released entries through `through`, the oldest first, while memory holds more than `bound`
-    /// bytes.
+    /// Drops the oldest released entries, but none after `through`, until at most `bound` bytes are in
+    /// memory. Also forgets the evicted entries that no longer fit within `bound`.
     pub(crate) fn drop_oldest(&mut self, through: Index, bound: u64) {
         let through = through.min(self.released);
         while let Some(start) = self.evicted.front()
@@ -259,20 +270,20 @@ impl Log {
         while self.drop_first(through, bound).is_some() {}
     }
 
-    /// Does the same as [`Log::drop_oldest`], but keeps the sizes of the entries. So they still count for the
-    /// tail, and for the next snapshot.
+    /// Drops entries like [`Log::drop_oldest`], but remembers their sizes, so that they still count toward
+    /// the tail and the next snapshot.
     pub(crate) fn evict(&mut self, through: Index, bound: u64) {
         while let Some(start) = self.drop_first(through.min(self.released), bound) {
             self.evicted.push_back(start);
         }
-        // Recovery may have loaded a long log.
+        // Recovery may have loaded a long log, so free the buffer's excess capacity.
         if self.entries.capacity() > 8 * self.entries.len().max(FEW_ENTRIES) {
             self.entries.shrink_to(2 * self.entries.len());
         }
     }
 
-    /// Drops the first entry in memory, if it is not after `through` and memory holds more than `bound`
-    /// bytes. Returns the total before it.
+    /// Drops the first entry in memory if it isn't after `through` and more than `bound` bytes are in memory.
+    /// Returns the running total before the dropped entry.
     fn drop_first(&mut self, through: Index, bound: u64) -> Option<u64> {
         let is_over = self.end() - self.start > bound;
         let oldest = self.entries.pop_front_if(|oldest| is_over && oldest.entry.id.index <= through)?;
@@ -280,14 +291,15 @@ impl Log {
         Some(core::mem::replace(&mut self.start, oldest.end))
     }
 
-    /// Drops terms and configurations through `through` that no entry in memory needs.
+    /// Advances `base` to `through`, and forgets the terms and configurations before it. Never advances over
+    /// an entry that is still in memory.
     pub(crate) fn compact(&mut self, through: Index) {
         let through = through.min(self.first_in_memory().previous());
         let Some(base) = self.id(through).filter(|id| id.index > self.base.index) else { return };
         let run = self.terms.partition_point(|(first, _)| *first <= through);
         let next_begins_run = self.terms.get(run).is_some_and(|(first, _)| *first <= through.next());
         if through < self.last.index && !next_begins_run {
-            // The run of `through` goes on after it, so that run is only shortened.
+            // The run that contains `through` continues after it, so shorten that run instead of removing it.
             self.terms[run - 1].0 = through.next();
             self.terms.drain(..run - 1);
         } else {
@@ -297,10 +309,11 @@ impl Log {
         self.configurations.compact(through);
     }
 
-    /// Returns the last index, at or before that of `id`, whose entry another log that contains `id` may have
-    /// too.
+    /// Returns the highest index, at or before `id.index`, at which this log could match another log that
+    /// contains `id`.
     ///
-    /// Whole terms later than that of `id` are skipped (§3.5). An index before `base` is returned as it is.
+    /// Runs of entries with a newer term than `id` are skipped entirely (§3.5). An index before `base` is
+    /// returned unchanged.
     pub(crate) fn could_match(&self, id: EntryId) -> Index {
         let index = id.index.min(self.last.index);
         if index < self.base.index {
@@ -313,7 +326,7 @@ impl Log {
             }
             end = first.previous();
         }
-        // All runs through `index` have later terms, so only the base is left.
+        // Every run through `index` has a newer term, so only the base can still match.
         if self.base.term <= id.term { self.base.index } else { self.base.index.previous() }
     }
 }

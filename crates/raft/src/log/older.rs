@@ -1,4 +1,5 @@
-//! Recovered entries that stay on the disk until they are applied. So a start needs no memory for a long log.
+//! Support for *older entries*: recovered entries that are left on disk until they are applied, so that a
+//! server with a long log can start without loading all of it into memory.
 
 use alloc::collections::VecDeque;
 use alloc::vec::Vec;
@@ -8,15 +9,16 @@ use atomix_protocol::{ClusterTime, Entry, EntryId, EntryKind, Index};
 use super::Log;
 use super::configurations::carried;
 
-/// What consensus needs to know of the first entries after the snapshot, without their payloads.
+/// The metadata that Raft needs about the first entries after the snapshot. Only configuration entries keep
+/// their payloads.
 #[derive(Clone, Debug, Default)]
 pub struct OlderEntries {
-    /// The last entry. Zero if there are none.
+    /// The ID of the last entry, or zero if there are no entries.
     last: EntryId,
-    /// Each entry whose term or time differs from that of the entry before.
+    /// The ID and time of each entry whose term or time differs from the previous entry's.
     stamps: Vec<(EntryId, ClusterTime)>,
     configurations: Vec<Entry>,
-    /// For each entry, the bytes of those before it.
+    /// For each entry, the total size of the entries before it.
     totals: VecDeque<u64>,
     bytes: u64,
 }
@@ -35,13 +37,14 @@ impl OlderEntries {
         }
     }
 
-    /// Returns the entries with a configuration.
+    /// Returns the configuration entries.
     #[must_use]
     pub fn configurations(&self) -> &[Entry] {
         &self.configurations
     }
 
-    /// Returns whether there is an entry at an index, and the entry if it has a configuration.
+    /// Returns the configuration entry at `index`. The result is `Some(None)` if the entry has another type,
+    /// and `None` if `index` is out of range.
     pub(super) fn find(&self, index: Index) -> Option<Option<&Entry>> {
         let (first, _) = self.stamps.first()?;
         let configuration = || self.configurations.iter().find(|entry| entry.id.index == index);
@@ -50,7 +53,7 @@ impl OlderEntries {
 }
 
 impl Log {
-    /// Begins an empty log with these entries.
+    /// Initializes an empty log with the older entries.
     pub(super) fn begin_with(&mut self, mut older: OlderEntries) {
         let Some((_, time)) = older.stamps.last() else { return };
         self.time_before = *time;
@@ -70,7 +73,7 @@ impl Log {
         self.older = older;
     }
 
-    /// Removes the older entries after an index. Memory holds no entry then.
+    /// Removes the older entries after `index`. The caller must already have removed all entries in memory.
     pub(super) fn truncate_older(&mut self, index: Index) {
         while self.last.index > index {
             self.start = self.evicted.pop_back().expect("only entries that are not applied can be removed");
@@ -83,7 +86,7 @@ impl Log {
         self.time_before = older.stamps.last().map_or(self.base_time, |(_, time)| *time);
     }
 
-    /// Forgets the older entries once they are applied.
+    /// Forgets the older entries once all of them are released.
     pub(super) fn release_older(&mut self) {
         if !self.older.stamps.is_empty() && self.older.last.index <= self.released {
             self.older = OlderEntries::default();

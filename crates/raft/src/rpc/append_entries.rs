@@ -1,4 +1,4 @@
-//! AppendEntries at a follower: entries, and heartbeats without any (§3.5, §10.2).
+//! How a follower handles `AppendEntries`, which carries entries or serves as a heartbeat (§3.5, §10.2).
 
 use core::time::Duration;
 
@@ -29,17 +29,18 @@ impl Raft {
 }
 
 impl Server {
-    /// Makes the log agree with the leader's, and replies.
+    /// Updates the log and commit index from a valid message of the current leader, and responds.
     fn follow_log(&mut self, now: LocalTime, leader: ServerId, message: AppendEntries) {
         let end = message.prev.index.plus(message.entries.len() as u64);
         self.record_leader_last_index(message.last_index.max(end));
         self.leader_view.fresh = Some((now, message.leader_commit));
         self.make_promise(now, leader, message.round, message.promise_ms);
-        // The leader waits for the answer to a heartbeat or to a new round, so that answer skips the disk.
+        // The leader needs a prompt response to a heartbeat or a new round, so that response doesn't wait for
+        // the disk.
         let prompt = message.entries.is_empty() || message.round > self.leader_view.answered;
         let prev = message.prev;
         if !self.agrees_at(prev) {
-            // The hint lets the leader skip whole terms, instead of going back entry by entry.
+            // The hint lets the leader skip whole terms, instead of backing up one entry at a time.
             let below = EntryId::new(prev.term, prev.index.previous());
             let hint = self.log.id(self.log.could_match(below)).unwrap_or(EntryId::ZERO);
             return self.reply_append(leader, AppendOutcome::Mismatch { prev, hint });
@@ -51,11 +52,11 @@ impl Server {
         self.acknowledge(prompt);
     }
 
-    /// Makes the promise that the leader requests; the acknowledgement of the round confirms it (R3).
+    /// Makes the promise that the leader requested. Acknowledging the round then confirms the promise (R3).
     ///
-    /// A promise longer than the minimum election timeout is declined, since the next process on this disk
-    /// would not keep it. The follower then still confirms the round, which is enough for the leader to know
-    /// that it leads.
+    /// A promise longer than the minimum election timeout is declined, because this server wouldn't keep it
+    /// after a restart. The follower still responds to the round, so that the leader can confirm its
+    /// leadership.
     fn make_promise(&mut self, now: LocalTime, leader: ServerId, round: Round, millis: u32) {
         let requested = Duration::from_millis(millis.into());
         if requested > self.config.election_timeout.0 {
@@ -71,7 +72,8 @@ impl Server {
         }
     }
 
-    /// Whether this log contains `prev`. Every leader's log contains what is committed here.
+    /// Whether this log matches the leader's at `prev`. Compacted entries count as matching, because they are
+    /// committed and every leader has all committed entries.
     fn agrees_at(&self, prev: EntryId) -> bool {
         if self.log.contains(prev) {
             return true;
@@ -80,25 +82,28 @@ impl Server {
         is_compacted || prev == EntryId::ZERO
     }
 
-    /// Appends new entries. Only an entry that conflicts is removed, with all after it (§3.5) (R5).
+    /// Appends the entries that are new. Existing entries are removed only from the first conflict onward
+    /// (§3.5).
     ///
-    /// Returns the last index that now agrees with the leader's log. When memory is at its bound, the
-    /// remaining entries are dropped.
+    /// Returns the last index that is now known to match the leader's log. If the memory limit is reached,
+    /// the remaining entries are dropped (R5).
     fn take_entries(&mut self, prev: EntryId, entries: Vec<Entry>) -> Index {
         let mut through = prev.index;
         for entry in entries {
             let index = entry.id.index;
             match self.log.term(index) {
-                // A delayed or repeated message must not remove the entries after those that it has.
+                // Keep an entry that is already here. A delayed or duplicate message must not truncate the
+                // entries that follow it.
                 Some(term) if term == entry.id.term => {}
                 Some(_) => self.truncate_suffix(index.previous()),
                 // The entry is new, or a snapshot covers it.
                 None => {}
             }
             if index > self.log.last().index {
-                // Only entries that wait for this disk or for the state machine count. The leader bounds those
-                // that wait for a commit, and dropping them could delay that commit forever. A server that
-                // waits for a new state commits nothing, so there they count too.
+                // The limit applies only to entries that are waiting to be written or applied. The leader
+                // already limits uncommitted entries, and dropping those could block their commit forever.
+                // The exception is a server that is waiting for a replacement state. It commits nothing, so
+                // its uncommitted entries count too.
                 let waiting = if self.snapshots.waits { self.commit_index } else { self.durability.index() };
                 if self.log.bytes_after(waiting).max(self.backlog_bytes()) >= self.config.log_memory_bytes {
                     self.stats.busy += 1;
@@ -127,22 +132,22 @@ impl Server {
         self.leader_view.matched = self.leader_view.matched.min(after);
     }
 
-    /// Acknowledges the entries that agree with the leader's log and are durable (R2).
+    /// Acknowledges the entries that match the leader's log and are durable (R2).
     ///
-    /// The reply waits for the disk if more entries are about to be durable. A `prompt` reply does not wait:
-    /// the leader needs it to confirm a round.
+    /// If some matching entries aren't durable yet, the response normally waits for the write. With `prompt`,
+    /// a response is also sent immediately, because the leader needs it to confirm a round.
     fn acknowledge(&mut self, prompt: bool) {
         let Some(leader) = self.leader_view.leader else { return };
         let matched = self.leader_view.matched;
         let durable = matched.min(self.durability.index());
-        // `acknowledge_durable` sends the rest after the write.
+        // `acknowledge_durable` acknowledges the remaining entries once they are written.
         self.leader_view.ack_due = durable < matched;
         if prompt || durable == matched {
             self.reply_append(leader, AppendOutcome::Durable(durable));
         }
     }
 
-    /// Sends the acknowledgement that waited for the disk.
+    /// Sends the acknowledgment that was waiting for a write, if there is one.
     pub(crate) fn acknowledge_durable(&mut self) {
         if self.leader_view.ack_due {
             self.acknowledge(true);
@@ -153,7 +158,7 @@ impl Server {
         let round = match outcome {
             AppendOutcome::StaleTerm => Round::ZERO,
             AppendOutcome::Unpromised | AppendOutcome::Mismatch { .. } => self.leader_view.round,
-            // The leader takes an acknowledgement as the promise of its round.
+            // The leader treats an acknowledgment as a promise for the round that it reports.
             AppendOutcome::Durable(_) => self.leader_view.promised,
         };
         self.leader_view.answered = self.leader_view.answered.max(round);
@@ -165,7 +170,8 @@ impl Server {
     }
 }
 
-/// Whether the entries are consecutive after `prev`, with terms that a log can have.
+/// Whether the entries follow `prev` without gaps, their terms are possible, and no index or time would
+/// overflow.
 fn is_well_formed(message: &AppendEntries) -> bool {
     let mut last = message.prev;
     let prev_exists = last.index.0 > 0 && last.term.0 > 0;

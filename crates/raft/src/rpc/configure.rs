@@ -1,4 +1,5 @@
-//! Configure: the committed configuration, for reserve members, which hold no log. It has no reply.
+//! The `Configure` message, which sends the committed configuration to reserve members because they don't
+//! receive the log. It has no response.
 
 use alloc::vec::Vec;
 
@@ -10,7 +11,7 @@ use crate::log::later;
 use crate::server::Server;
 
 impl Server {
-    /// Leader: sends the committed configuration to all reserve members.
+    /// Sends the committed configuration to all reserve members. Only the leader calls this.
     pub(crate) fn configure_reserves(&mut self) {
         let members = self.committed_configuration.members.iter().map(|member| member.id);
         let others: Vec<ServerId> = members.filter(|id| *id != self.id).collect();
@@ -19,7 +20,7 @@ impl Server {
         }
     }
 
-    /// Leader: sends a server the committed configuration, if it is a reserve member.
+    /// Sends the committed configuration to `to` if it is a reserve member. Only the leader calls this.
     pub(crate) fn send_configure(&mut self, to: ServerId) {
         let configuration = &self.committed_configuration;
         if configuration.member(to).is_some_and(|member| member.kind == MemberKind::Reserve) {
@@ -30,8 +31,8 @@ impl Server {
 }
 
 impl Raft {
-    /// Learns a committed configuration. A server that holds a log gets one too, if it became a reserve
-    /// member while it was away.
+    /// Adopts a committed configuration from the leader. The receiver may still have a log, for example if it
+    /// became a reserve member while it was down.
     pub(crate) fn on_configure(&mut self, now: LocalTime, message: Configure) {
         let Configure { term, configuration } = message;
         if !could_be_configuration(&configuration) {
@@ -41,17 +42,17 @@ impl Raft {
         if term < self.server.hard_state.term || self.as_leader().is_some() {
             return;
         }
-        // The newer of the two ends every change after it that the log contradicts and that was never
-        // committed.
+        // Use whichever committed configuration is newer. If the log conflicts with it, the log's later
+        // configurations were never committed, and `learn_committed` discards them.
         self.server.log.learn_committed(later(configuration, self.server.committed_configuration.clone()));
-        // A candidate that has lost its vote ends its campaign.
+        // A candidate that is no longer a voter stops campaigning.
         if !self.server.is_eligible(now) {
             self.follow(now);
         }
     }
 }
 
-/// Whether it could be a configuration of this cluster.
+/// Checks the basic invariants of a configuration that was received from another server.
 pub(super) fn could_be_configuration(configuration: &Configuration) -> bool {
     let ids = || configuration.members.iter().map(|member| member.id);
     let ascending = ids().zip(ids().skip(1)).all(|(id, next)| id < next);

@@ -1,4 +1,4 @@
-//! InstallSnapshot at a follower: chunks of the leader's snapshot (Figure 5.3).
+//! How a follower handles `InstallSnapshot`, which carries one chunk of the leader's snapshot (Figure 5.3).
 
 use atomix_protocol::peer::{InstallOutcome, InstallSnapshot, InstallSnapshotReply, PeerMessage};
 use atomix_protocol::{ClusterTime, EntryId, LocalTime, Round, ServerId, Term};
@@ -8,8 +8,8 @@ use crate::server::Server;
 use crate::snapshot::{ReceiveStage, SnapshotReceiver};
 use crate::{Output, Raft};
 
-/// Limit on the bytes that wait for this disk, in multiples of the own window. A leader's window may be
-/// larger than that.
+/// The limit on received bytes that aren't written yet, as a multiple of this server's
+/// `snapshot_bytes_in_flight`. The leader's setting may be larger than this server's.
 const UNWRITTEN_WINDOWS: u64 = 4;
 
 impl Raft {
@@ -29,7 +29,7 @@ impl Raft {
             return;
         }
         if self.server.snapshots.is_replacing() {
-            return; // The reply follows when the snapshot is installed.
+            return; // The response is sent once the snapshot is installed.
         }
         if last.index <= self.server.commit_index {
             return self.server.decline_snapshot(from, message.term, last);
@@ -39,32 +39,34 @@ impl Raft {
 }
 
 impl Server {
-    /// Declines a snapshot of entries that are committed here, and so are in this log already.
+    /// Declines a snapshot that covers only entries that this server has already committed.
     fn decline_snapshot(&mut self, from: ServerId, term: Term, last: EntryId) {
         self.snapshots.drop_if_covered(self.commit_index);
-        // Without a reply the leader sends the chunk again. By then these entries may be durable.
+        // Don't report success until the entries are durable. Without a response, the leader resends the
+        // chunk, and they may be durable by then.
         if last.index <= self.durability.index() {
             self.leader_view.matched = self.leader_view.matched.max(last.index);
             self.reply_install(from, term, last, InstallOutcome::Installed);
         }
     }
 
-    /// Hands a chunk to storage if it is the next one (R6).
+    /// Passes a chunk to storage if it is the next one expected (R6).
     ///
-    /// Chunks of the same snapshot count whichever leader sent them. So a repeated first chunk does not
-    /// restart the transfer. Otherwise a delayed copy of it would make leader and follower disagree for good.
+    /// Chunks of the same snapshot are accepted from any leader, and a repeated first chunk doesn't restart
+    /// the transfer. If it did, a delayed duplicate could leave the leader and follower permanently
+    /// disagreeing about the offset.
     ///
-    /// A reply names only what storage has written. A smaller offset than before would tell the leader that
-    /// the transfer restarted.
+    /// A response reports only bytes that storage has written. Reported offsets must not decrease, because
+    /// the leader would conclude that the transfer had restarted.
     fn take_chunk(&mut self, from: ServerId, message: InstallSnapshot) {
         let InstallSnapshot { term, meta, offset, data, done, .. } = message;
         let last = meta.last;
         let mut held = self.snapshots.receiver.as_mut().filter(|receiver| receiver.meta == meta);
         if held.is_none() && self.snapshots.writing > 0 {
-            return; // Storage still writes chunks of another snapshot. The leader sends this one again.
+            return; // Storage is still writing another snapshot. The leader will resend this chunk.
         }
         if let Some(held) = &mut held {
-            // This also applies during verification: the new sender then gets the reply.
+            // Update the sender even during verification, so that the response goes to the new sender.
             self.stats.install_taken_over += u64::from(held.from != from);
             held.from = from;
             held.term = term;
@@ -72,21 +74,21 @@ impl Server {
         }
         let (next, written, ended) = match held {
             Some(held) => (held.next, held.written, held.ended),
-            // A new snapshot begins at offset zero.
+            // A new snapshot starts at offset zero.
             None => (0, 0, false),
         };
         if ended {
-            return; // The reply follows the verification.
+            return; // The response is sent once the snapshot has been verified.
         }
         if offset != next {
             let outcome = if next == 0 { InstallOutcome::Restart } else { InstallOutcome::Next(next) };
             if written == next {
                 self.reply_install(from, term, last, outcome);
             }
-            return; // If storage is still writing, the reply follows the write.
+            return; // If storage is still writing, the response is sent when the write completes.
         }
         if next - written > self.config.snapshot_bytes_in_flight.saturating_mul(UNWRITTEN_WINDOWS) {
-            return; // No correct leader sends so far ahead.
+            return; // A correct leader never sends this far ahead.
         }
         let next = next + data.len() as u64;
         let stage = ReceiveStage::Gathering;
@@ -96,8 +98,10 @@ impl Server {
         self.outputs.push(Output::WriteChunk { meta, offset, data, done });
     }
 
-    /// Replies to a chunk that was sent in term `asked`. After a change of term the leader would misread the
-    /// reply, so it is dropped.
+    /// Responds to a chunk that was sent in term `asked`.
+    ///
+    /// If the term has changed since, any response other than `StaleTerm` is dropped, because the leader
+    /// would mistake it for a response in the new term.
     pub(crate) fn reply_install(
         &mut self,
         to: ServerId,
@@ -119,7 +123,7 @@ fn is_well_formed(message: &InstallSnapshot) -> bool {
     let InstallSnapshot { meta, offset, data, done, .. } = message;
     let end = offset.checked_add(data.len() as u64);
     let inside = end.is_some_and(|end| end <= meta.size && (end == meta.size) == *done);
-    // Only the last chunk may be empty. Any other would be sent again without end.
+    // Only the last chunk may be empty. Any other empty chunk would be resent forever.
     let advances = *done || !data.is_empty();
     let ends_with_entry = meta.last.index.0 > 0 && meta.last.index.0 < u64::MAX && meta.last.term.0 > 0;
     let ordered = meta.last.term <= message.term && message.time < ClusterTime(u64::MAX);

@@ -1,4 +1,5 @@
-//! One file per RPC: how this server receives it and replies. The leader's side is in `leader`.
+//! The handlers for Raft's RPCs, with one file per RPC. The code that sends entries, snapshots and
+//! `TimeoutNow` is in `leader`.
 
 mod append_entries;
 mod configure;

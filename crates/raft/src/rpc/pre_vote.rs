@@ -1,7 +1,7 @@
-//! PreVote: whether an election could be won (§9.6).
+//! The `PreVote` RPC, with which a server checks that it could win an election before it starts one (§9.6).
 //!
-//! It changes neither term nor vote of the receiver, so a server that was cut off does not disturb the
-//! cluster when it returns.
+//! A pre-vote changes neither the receiver's term nor its vote, so a server that returns from a partition
+//! doesn't disrupt the cluster.
 
 use alloc::boxed::Box;
 use alloc::collections::BTreeSet;
@@ -23,7 +23,8 @@ impl Server {
 }
 
 impl Raft {
-    /// Requests pre-votes from all voters (D7).
+    /// Becomes a pre-candidate and requests pre-votes from all voters. The votes from an election that timed
+    /// out are kept, because late votes can still win it (D7).
     pub(crate) fn start_pre_vote(&mut self, now: LocalTime) {
         self.server.leader_view.lost = true;
         self.server.abandon_snapshot();
@@ -37,7 +38,7 @@ impl Raft {
         for to in quorum::log_holders(self.server.log.configuration()) {
             self.server.send_pre_vote(to);
         }
-        // The own pre-vote may be a quorum.
+        // This server may be a quorum by itself.
         self.count_pre_votes(now);
     }
 
@@ -57,7 +58,7 @@ impl Raft {
         let granted = deserves_vote && !server.is_repairing();
         server.stats.vote_abstained += u64::from(deserves_vote && !granted);
         if granted {
-            // An own pre-vote right now could split the votes.
+            // Starting a competing pre-vote right now could split the vote.
             server.timers.postpone_fast(now, &mut server.rng);
         }
         let current = server.hard_state.term;
@@ -77,7 +78,7 @@ impl Raft {
             {
                 ballot.refused.insert(from);
             }
-            // A refusal also conveys a later term. Otherwise a server that is behind in term could never win.
+            // Adopt a newer term from a rejection. Otherwise, a server whose term is behind could never win.
             return self.adopt_term(now, reply.current);
         }
         if let Some(ballot) = ballot {

@@ -1,4 +1,4 @@
-//! RequestVote (§3.4, §3.6.1).
+//! The `RequestVote` RPC: starting an election, granting votes and counting them (§3.4, §3.6.1).
 
 use alloc::boxed::Box;
 
@@ -11,7 +11,7 @@ use crate::state::{Ballot, State};
 use crate::{Raft, quorum};
 
 impl Server {
-    /// Requests a vote that the candidate lacks.
+    /// Requests a vote from `to`, if it is a voter that hasn't granted one yet.
     pub(crate) fn send_request_vote(&mut self, ballot: &Ballot, to: ServerId) {
         if to != self.id && !ballot.granted.contains(&to) && quorum::votes(self.log.configuration(), to) {
             let term = self.hard_state.term;
@@ -21,8 +21,8 @@ impl Server {
         }
     }
 
-    /// Whether a candidate's log is at least as up to date as this server's (§3.6.1): by term first, then by
-    /// length.
+    /// Whether a log that ends at `last` is at least as up to date as this server's (§3.6.1). The last
+    /// entries are compared by term, and then by index.
     pub(crate) fn is_up_to_date(&self, last: EntryId) -> bool {
         let own = self.log.last();
         last >= own
@@ -30,13 +30,13 @@ impl Server {
 }
 
 impl Raft {
-    /// Starts an election in the next term. The requests, and the own vote, wait until term and vote are
-    /// durable.
+    /// Starts an election in the next term. The requests aren't sent, and this server's own vote isn't
+    /// counted, until the term and vote are durable.
     pub(crate) fn start_election(&mut self, now: LocalTime, transfer: Option<(ServerId, Round)>) {
         let server = &mut self.server;
         let term = server.hard_state.term.next();
         if term == server.hard_state.term {
-            return; // This is the greatest possible term, so no further election can be held.
+            return; // The term is at its maximum, so no more elections are possible.
         }
         server.counters.elections += 1;
         server.hard_state = HardState { term, voted_for: Some(server.id) };
@@ -52,13 +52,13 @@ impl Raft {
     }
 
     pub(crate) fn on_request_vote(&mut self, now: LocalTime, from: ServerId, message: &RequestVote) {
-        // A TimeoutNow of the previous term's leader may have caused this election. It lifts promises to that
-        // leader.
+        // If a `TimeoutNow` from the previous term's leader triggered this election, that leader canceled the
+        // promises up to the given round.
         let lifted = message.transfer.map(|round| (message.term.previous(), round));
         let bound = self.is_bound(now, lifted);
         let sticky = bound || (lifted.is_none() && self.is_sticky(now, from));
         if sticky && message.term > self.server.hard_state.term {
-            // While a leader is alive, this server does not even adopt a later term (§4.2.3).
+            // While a leader is alive, this server doesn't even adopt the newer term (§4.2.3).
             self.server.stats.prevote_refused_sticky += 1;
             self.server.stats.promise_kept += u64::from(bound);
         } else {
@@ -70,7 +70,8 @@ impl Raft {
         let vote_is_free = server.hard_state.voted_for.is_none_or(|candidate| candidate == from);
         let log_is_current = server.is_up_to_date(message.last);
         let deserves_vote = same_term && vote_is_free && log_is_current && !bound;
-        // A corrupt log may have held entries that the candidate lacks, so the comparison proves nothing.
+        // The candidate may be missing entries that this server lost to corruption, so comparing the logs
+        // proves nothing during a repair.
         let granted = deserves_vote && !server.is_repairing();
         server.stats.vote_abstained += u64::from(deserves_vote && !granted);
         if granted {
@@ -90,16 +91,17 @@ impl Raft {
         }
     }
 
-    /// Counts a candidate's own vote once term and vote are durable (R2).
+    /// Counts a candidate's vote for itself once the term and vote are durable (R2).
     pub(crate) fn count_own_vote(&mut self, now: LocalTime) {
         if self.server.is_vote_durable() {
             self.count_vote(now, self.server.id);
         }
     }
 
-    /// Counts a vote, and makes the candidate leader if a quorum has voted for it (§3.4) (D7).
+    /// Counts a vote, and becomes the leader if a quorum has voted for this server (§3.4).
     ///
-    /// A vote counts for as long as its term lasts, even if the candidate asks for pre-votes again.
+    /// A vote remains valid for its whole term, even if the candidate has started another pre-vote since
+    /// (D7).
     fn count_vote(&mut self, now: LocalTime, from: ServerId) {
         let ballot = match &mut self.state {
             State::Candidate(ballot) => Some(ballot),

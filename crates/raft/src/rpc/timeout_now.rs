@@ -1,4 +1,4 @@
-//! TimeoutNow: the leader hands over to this server (§3.10).
+//! The `TimeoutNow` message, with which the leader transfers leadership to this server (§3.10).
 
 use atomix_protocol::peer::TimeoutNow;
 use atomix_protocol::{LocalTime, ServerId};
@@ -6,10 +6,12 @@ use atomix_protocol::{LocalTime, ServerId};
 use crate::Raft;
 
 impl Raft {
-    /// Starts an election at once, without a pre-vote, since the leader itself hands over.
+    /// Starts an election immediately. No pre-vote is needed, because the leader itself asked for the
+    /// election.
     ///
-    /// The message lifts only the promises through the round that it names. This server ignores the message
-    /// if it is from an earlier term, if this server leads, or if it is not eligible.
+    /// The message is ignored unless it comes from the current term's leader and this server is eligible. It
+    /// cancels only the promises up to the round that it carries, so a newer promise also blocks the
+    /// election.
     pub(crate) fn on_timeout_now(&mut self, now: LocalTime, from: ServerId, message: &TimeoutNow) {
         let from_leader =
             message.term == self.server.hard_state.term && self.server.leader_view.leader == Some(from);
